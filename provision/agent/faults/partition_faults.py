@@ -52,6 +52,8 @@ class Partition(Fault):
         """Start the NFQUEUE daemon if needed, and return its queue number, PID and start time."""
         if self.shared_chains:
             raise RequestError("outdated", OUTDATED)
+        if self.queues:
+            tc.require_free(self.queues, _queue_handles(folder))
         if not self.hold:
             return None
         # A packet that leaves an NFQUEUE skips the rest of its table, so delays would not add up.
@@ -139,6 +141,17 @@ class StallClients(Fault):
 
     def check(self, folder: str, record: Record) -> str:
         return "" if all(map(Path.exists, map(Path, self.files))) else "its files were deleted"
+
+
+def _queue_handles(folder: str) -> set[str]:
+    """Return the handles of the tc queues that `fab heal` would remove from this host."""
+    handles = set()
+    for record in Records(folder).all():
+        arguments = record.effect["arguments"]
+        handles |= {queue["handle"] for queue in arguments.get("queues", ())}
+        if old_queue := arguments.get("queue"):  # see SharedChainPartition in legacy.py
+            handles.add(old_queue["handle"])
+    return handles
 
 
 def _with_queue(rule: iptables.Rule, record: Record) -> iptables.Rule:

@@ -2,7 +2,7 @@
 
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import ExitStack
 from typing import TypedDict
 
@@ -29,14 +29,32 @@ class Queue(TypedDict):
     jitter: float
 
 
+def require_free(queues: Sequence[Queue], fault_handles: Collection[str]) -> None:
+    """Raise OSError if a device already has a root queue, because we never replace one.
+
+    `fault_handles` has the handles of the queues that belong to this host's active faults.
+    """
+    handles = root_handles()
+    for queue in queues:
+        device = queue["device"]
+        if device not in handles:
+            continue
+        if handles[device].removesuffix(":") in fault_handles:
+            raise OSError(
+                f"Traffic shaping is already active on {device}. A host supports only one --rate or"
+                " --delay at a time, so run `fab heal` first."
+            )
+        raise OSError(
+            f"{device} already has a tc queue (qdisc {handles[device]}) that this cluster did not"
+            " create, and --rate and --delay would have to replace it. Use --loss instead, or run"
+            f" `tc qdisc del dev {device} root` on the host if you do not need that queue."
+        )
+
+
 def add(queue: Queue) -> None:
+    """Add a queue to a device that has none. Call `require_free` first."""
     handle, rate = f"{queue['handle']}:", queue["rate"] or UNLIMITED
     device = queue["device"]
-    if device in root_handles():  # never replace another program's or fault's queue
-        raise OSError(
-            f"Traffic shaping is already active on {device}. A host supports only one --rate or"
-            " --delay at a time, so run `fab heal` first."
-        )
     try:
         _tc(f"qdisc add dev {device} root handle {handle} htb")
     except TimeoutError:

@@ -158,6 +158,19 @@ def test_a_rate_limit_slows_down_one_direction(cluster):
     assert len(heal(cluster)["healed"]) == 1
 
 
+def test_a_rate_limit_names_an_operators_queue_and_leaves_it_alone(cluster):
+    run = cluster.connector("h1").run
+    run("tc qdisc add dev eth0 root handle e007: htb")  # looks just like one of ours
+    try:
+        error = errors_of(partition(cluster, code=1, one_way="h1:h2", rate="1mbit"))
+        assert "`tc qdisc del dev eth0 root`" in error
+        assert "heal" not in error
+        assert "htb e007:" in run("tc qdisc show dev eth0").stdout
+        assert not records(cluster)
+    finally:
+        run("tc qdisc del dev eth0 root")
+
+
 def test_a_partition_overrides_existing_firewall_rules_without_changing_them(cluster):
     shell = cluster.connector("h2").run
     shell("iptables -w -N OTHER && iptables -w -A OTHER -s 10.1.1.1 -j DROP")
