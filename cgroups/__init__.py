@@ -3,6 +3,8 @@
 This package runs on hosts and needs only the standard library.
 
 Groups are named CLUSTER/HOST/PROGRAM and live under `faultline-CLUSTER`, which marks them as ours.
+With cgroup v2 and systemd, that is the cgroup of one of our units (see delegation.py).
+
 A limit applies to a group rather than a process, so it survives restarts. The supervisor starts
 each program through `python -m cgroups exec`, which joins the group before any of the program's
 code runs.

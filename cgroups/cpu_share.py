@@ -48,6 +48,7 @@ def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
     cores = os.cpu_count() or 1
     limit = tree.limit(group)
     count = cores if limit is None else min(cores, math.ceil(limit / 100))
+    tree.create(group)  # this can take longer than the spinners' warm-up
     present = tree.pids(group)
     spinners = [_spinner(tree, group, seconds) for _ in range(count)]
     try:

@@ -69,7 +69,7 @@ def leave_login(pid: int, *names: str) -> None:
     If systemd refuses, the process stays where it is. `fab doctor` reports that.
     """
     with suppress(OSError):
-        if not (login := login_of(pid)) or not _shares_pids_with_systemd():
+        if not (login := login_of(pid)) or not shares_pids_with_systemd():
             return
         unit = "-".join(("faultline", *names, os.urandom(4).hex())) + ".scope"
         if os.geteuid() == 0:
@@ -79,7 +79,7 @@ def leave_login(pid: int, *names: str) -> None:
             _start("--user", unit, pid)
 
 
-def _shares_pids_with_systemd() -> bool:
+def shares_pids_with_systemd() -> bool:
     """Return False in a nested PID namespace, where systemd would move an unrelated process."""
     if os.readlink(PROC / "self/ns/pid") == INITIAL_PID_NAMESPACE:
         return True

@@ -2,8 +2,8 @@
 
 A group can only be limited if all of its ancestors list `cpu` in cgroup.subtree_control. Except for
 the root, those ancestors must not contain any processes directly. Under systemd, the top-level
-group is the one delegated to our unit. systemd starts supervisord there, so we first move
-supervisord to a leaf group.
+group is the one delegated to our unit (see delegation.py). systemd starts the unit's main process
+there, so we first move that process to a leaf group.
 
 See Documentation/admin-guide/cgroup-v2.rst in the kernel source.
 """
@@ -15,6 +15,7 @@ import os
 import time
 from pathlib import Path
 
+from cgroups import delegation
 from cgroups.hierarchy import (
     LEAVE_SECONDS,
     PERIOD_US,
@@ -25,19 +26,35 @@ from cgroups.hierarchy import (
 )
 
 LEAF = "supervisord"
+#: The groups in a unit that do not belong to a host. systemd runs `ExecStop=` in `.control`.
+UNIT_GROUPS = (LEAF, ".control")
+
+#: Caches each cluster's top-level group, because a fault's timer checks its limit every second.
+_bases: dict[tuple[Path, str], Path] = {}
 
 
 class V2(Hierarchy):
     version = 2
 
     def base(self, cluster: str) -> Path:
-        unit = self.root / "system.slice" / f"faultline-{cluster}.service"
-        return unit if unit.is_dir() else super().base(cluster)
+        """Return the cgroup of the cluster's unit, or a group under the root if it has no unit."""
+        key = (self.root, cluster)
+        if key not in _bases or not _bases[key].is_dir():
+            unit = delegation.find(cluster) if delegation.is_required() else None
+            _bases[key] = self._cgroup_of(unit) if unit else super().base(cluster)
+        return _bases[key]
 
     def create(self, group: str) -> Path:
-        path, base = self.path(group), self.base(group.partition("/")[0])
+        cluster = group.partition("/")[0]
+        self.path(group)  # rejects an invalid name before a unit is named after it
+        # A cluster that an older version started under the root cgroup stays there, because its
+        # processes and limits do.
+        if delegation.is_required() and not self.base(cluster).is_dir():
+            delegation.start(cluster)
+
+        path, base = self.path(group), self.base(cluster)
         # systemd enables the controllers above our unit when it delegates the group.
-        top = base if base.parent != self.root else self.root
+        top = self.root if base == super().base(cluster) else base
         if path == top:
             return path
         chain = [
@@ -56,11 +73,37 @@ class V2(Hierarchy):
         return None if quota == "max" else 100 * int(quota) / int(period)
 
     def set_limit(self, group: str, percent: float | None) -> None:
+        if percent is None and not self.path(group).is_dir():
+            return  # healing a fault must not start a unit
         quota, period = ("max", PERIOD_US) if percent is None else quota_and_period(percent)
         self._write(self.create(group) / "cpu.max", f"{quota} {period}")
 
     def set_weight(self, group: str, percent: int) -> None:
         self._write(self.create(group) / "cpu.weight", str(percent))
+
+    def remove(self, group: str) -> list[Path]:
+        """Remove a group recursively, and stop the cluster's transient unit if no host is left."""
+        top = self.path(group)
+        cluster = group.partition("/")[0]
+        unit = delegation.find(cluster) if delegation.is_required() else None
+        if unit is None:
+            return super().remove(group)
+
+        base = self._cgroup_of(unit)
+        # Only systemd may remove the unit's own cgroup.
+        subtrees = self._host_groups(base) if top == base else [top]
+        paths = [path for subtree in subtrees for path in self._below(subtree)]
+        removed = [path for path in paths if self._remove(path, LEAVE_SECONDS)]
+        if unit.name == delegation.transient_unit(cluster) and not self._host_groups(base):
+            delegation.stop(cluster)
+            removed.append(base)
+        return removed
+
+    def _cgroup_of(self, unit: delegation.Unit) -> Path:
+        return self.root / unit.cgroup.lstrip("/")
+
+    def _host_groups(self, base: Path) -> list[Path]:
+        return [child for child in self._children(base) if child.name not in UNIT_GROUPS]
 
     def _enable_cpu_below(self, path: Path) -> None:
         """Enable the cpu controller for the children of `path`.

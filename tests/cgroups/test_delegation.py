@@ -1,0 +1,182 @@
+"""Groups under systemd. CI may have neither systemd nor cgroup v2, so both are faked."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from cgroups import delegation, scopes
+from cgroups.hierarchy import GroupError
+from tests.cgroups.cgroup2 import Cgroup2
+
+GROUP = "lab/h1/worker-0"
+SERVICE, TRANSIENT = "faultline-lab.service", "faultline-lab.groups.service"
+MAIN_PID = "100"
+
+
+class Systemd:
+    """Answers `systemctl` and `systemd-run`, and keeps the cgroups of its units in `tree`."""
+
+    def __init__(self, tree: Cgroup2) -> None:
+        self.tree = tree
+        self.units: dict[str, Path] = {}
+        #: If set, another process starts each transient unit just before we do.
+        self.loses_races = False
+
+    def start(self, name: str, slice_name: str = "system.slice") -> Path:
+        cgroup = self.tree.root / slice_name / name
+        self.tree._put(self.tree.root / "cgroup.subtree_control", "+cpu")
+        self.tree._mkdir(cgroup.parent)
+        self.tree._put(cgroup.parent / "cgroup.subtree_control", "+cpu")
+        self.tree._mkdir(cgroup)
+        self.tree._put(cgroup / "cgroup.procs", MAIN_PID)
+        self.units[name] = cgroup
+        return cgroup
+
+    def stop(self, name: str) -> None:
+        shutil.rmtree(self.units.pop(name))
+
+    def run(self, command: tuple[str, ...], **_options: object) -> subprocess.CompletedProcess[str]:
+        code, output = 0, ""
+        match command:
+            case ("systemctl", "show", _properties, *names):
+                output = "\n".join(map(self._describe, names))
+            case ("systemctl", "stop", name):
+                self.stop(name)
+            case ("systemd-run", unit, *options):
+                assert "--property=Delegate=cpu" in options
+                self.start(unit.removeprefix("--unit="))
+                code = 1 if self.loses_races else 0
+        return subprocess.CompletedProcess(command, code, output, "")
+
+    def _describe(self, name: str) -> str:
+        if name not in self.units:
+            return f"ControlGroup=\nId={name}\nActiveState=inactive\nJob=\n"
+        cgroup = self.units[name].relative_to(self.tree.root)
+        return f"ControlGroup=/{cgroup}\nId={name}\nActiveState=active\nJob=\n"
+
+
+@pytest.fixture
+def tree(tmp_path: Path) -> Cgroup2:
+    return Cgroup2(tmp_path)
+
+
+@pytest.fixture
+def systemd(tree: Cgroup2, monkeypatch: pytest.MonkeyPatch) -> Systemd:
+    systemd = Systemd(tree)
+    monkeypatch.setattr(delegation, "BOOTED", tree.root)
+    monkeypatch.setattr(scopes, "shares_pids_with_systemd", lambda: True)
+    monkeypatch.setattr(subprocess, "run", systemd.run)
+    return systemd
+
+
+def groups_under_root(tree: Cgroup2) -> list[str]:
+    return sorted(path.name for path in tree.root.iterdir() if path.is_dir())
+
+
+@pytest.mark.parametrize("slice_name", ["system.slice", "batch.slice"])
+def test_groups_are_created_inside_the_hosts_service_in_whichever_slice_it_is(
+    tree: Cgroup2, systemd: Systemd, slice_name: str
+) -> None:
+    """Only leaf groups may contain processes, so supervisord is moved to a leaf of its own."""
+    unit = systemd.start(SERVICE, slice_name)
+    tree._put(unit / "cgroup.procs", "101")
+    tree.enter(GROUP, 101)
+    tree.set_limit(GROUP, 20)
+    assert tree.pids(GROUP) == [101]
+    assert (unit / "h1/worker-0/cpu.max").read_text() == "1000 5000"
+    assert (unit / "supervisord/cgroup.procs").read_text() == MAIN_PID
+    assert groups_under_root(tree) == [slice_name]
+    assert list(systemd.units) == [SERVICE]
+    assert not tree.refused
+
+
+def test_groups_follow_a_service_that_restarts_in_another_slice(
+    tree: Cgroup2, systemd: Systemd
+) -> None:
+    systemd.start(SERVICE)
+    tree.create(GROUP)
+    systemd.stop(SERVICE)
+    unit = systemd.start(SERVICE, "batch.slice")
+    assert tree.create(GROUP) == unit / "h1/worker-0"
+
+
+def test_a_units_cgroup_is_repaired_if_it_has_become_threaded(
+    tree: Cgroup2, systemd: Systemd
+) -> None:
+    """A group becomes threaded if its cpu controller is enabled while it contains a process.
+
+    The kernel allows this change, but then no group below the unit can contain processes.
+    """
+    unit = systemd.start(SERVICE)
+    tree._put(unit / "cgroup.subtree_control", "+cpu")
+    tree.enter(GROUP, 100)
+    assert tree.pids(GROUP) == [100]
+    assert (unit / "cgroup.procs").read_text() == ""
+    assert (unit / "cgroup.subtree_control").read_text() == "cpu"
+    assert not tree.refused
+
+
+@pytest.mark.parametrize("loses_races", [False, True])
+def test_local_hosts_share_a_transient_unit_until_the_last_one_is_removed(
+    tree: Cgroup2, systemd: Systemd, loses_races: bool
+) -> None:
+    systemd.loses_races = loses_races
+    tree.set_limit(GROUP, 50)
+    tree.create("lab/h2/worker-0")
+    assert tree.path(GROUP) == systemd.units[TRANSIENT] / "h1/worker-0"
+    assert groups_under_root(tree) == ["system.slice"]
+
+    tree.remove("lab/h2")
+    assert tree.limit(GROUP) == 50
+    tree.remove("lab/h1")
+    assert not systemd.units
+    assert not tree.refused
+
+
+def test_removing_a_whole_cluster_stops_its_transient_unit_but_not_its_service(
+    tree: Cgroup2, systemd: Systemd
+) -> None:
+    systemd.start(SERVICE)
+    for cluster in ("lab", "trial"):
+        group = tree.create(f"{cluster}/h1")
+        assert group in tree.remove(cluster)
+    assert list(systemd.units) == [SERVICE]
+    assert not tree.refused
+
+
+def test_healing_a_limit_after_its_service_has_stopped_creates_nothing(
+    tree: Cgroup2, systemd: Systemd
+) -> None:
+    systemd.start(SERVICE)
+    tree.set_limit(GROUP, 50)
+    systemd.stop(SERVICE)
+    tree.set_limit(GROUP, None)
+    assert not systemd.units
+    assert groups_under_root(tree) == ["system.slice"]
+
+
+def test_a_cluster_from_an_older_version_keeps_its_groups_under_the_root_cgroup(
+    tree: Cgroup2, systemd: Systemd
+) -> None:
+    tree._put(tree.root / "cgroup.subtree_control", "+cpu")
+    tree._mkdir(tree.root / "faultline-lab")
+    assert tree.create(GROUP) == tree.root / "faultline-lab/h1/worker-0"
+    tree.remove("lab/h1")
+    assert not systemd.units
+    assert not groups_under_root(tree)
+
+
+@pytest.mark.usefixtures("systemd")
+def test_nothing_is_created_if_systemd_does_not_answer(
+    tree: Cgroup2, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(delegation, "RECONNECT_SECONDS", 0)
+    refusal = subprocess.CompletedProcess((), 1, "", "Failed to connect to bus")
+    monkeypatch.setattr(subprocess, "run", lambda *_, **__: refusal)
+    with pytest.raises(GroupError, match="Failed to connect to bus"):
+        tree.create(GROUP)
+    assert not groups_under_root(tree)
