@@ -63,7 +63,7 @@ def _is_running(facts: Facts) -> bool:
 
 def _primary(cluster: Hosts, hosts: Sequence[Host]) -> str:
     """Return the host in the inventory that has the primary or leader, or "" if there is none."""
-    with suppress(ConnectorError):
+    with suppress(ConnectorError, ValueError):  # damaged code may not reply at all
         name = redis_queries.primary(cluster, hosts)
         return name if name in (host.name for host in cluster.inventory.hosts) else ""
     return ""

@@ -63,11 +63,12 @@ def call(
     *,
     python: str = "",
     outside: bool = False,
+    is_damaged: bool = False,
 ) -> R:
     """Run a request on the host whose data directory is `folder`, and return the result.
 
     `python` is a shell expression for a fallback interpreter, used if the host's environment is
-    broken.
+    broken. Set `is_damaged` if it is known to be, so that none of its code is run.
 
     Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
     """
@@ -81,9 +82,13 @@ def call(
         except CommandTimedOut:
             raise CommandTimedOut(connector.host.name, type(request).__name__, seconds) from None
 
+    result: R
+    if is_damaged:
+        result = _result(connector, run(*with_own_copy(python, folder, request)))
+        return result
     done = shortcut(connector, folder, request) if shortcut and not outside else None
     try:
-        result: R = _result(connector, done or run(_installed(folder), _json(request)))
+        result = _result(connector, done or run(_installed(folder), _json(request)))
     except AgentError as error:
         is_broken = python and error.cause != "failed"
         if request.needs_installed_agent or not (is_broken or error.cause == "outdated"):

@@ -15,6 +15,7 @@ from provision.agent.inspection import Inspect
 from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, ConnectorError
 from provision.connect.hosts import Hosts
 from provision.host.facts import Facts, gather, host_facts
+from provision.host.integrity import INTACT
 from provision.host.layout import readiness_checks
 from provision.host.operations import Action, Command, NoOp, StepHeading, WriteFile
 from provision.host.supervision import REDIS
@@ -77,8 +78,14 @@ class Plan:
         checks, redis = readiness_checks(self.inventory, host), self.inventory.redis
         ports = [redis.port, redis.sentinel_port] if redis.replication == "wait" else [redis.port]
         request = Inspect(checks=checks, address=host.address, ports=ports)
-        python = shlex.quote(facts.python_path)
-        return replace(facts, **self.cluster.call(host, request, python=python, outside=outside))
+        inspection = self.cluster.call(
+            host,
+            request,
+            python=shlex.quote(facts.python_path),
+            outside=outside,
+            is_damaged=any(state != INTACT for state in facts.environments.values()),
+        )
+        return replace(facts, **inspection)
 
     def update(self, host: Host) -> None:
         facts = self.facts[host.name]

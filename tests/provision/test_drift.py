@@ -37,10 +37,11 @@ def test_random_damage_is_reported_and_repaired(vandal):
         vandal.play_round()
 
 
-def test_a_deleted_package_and_a_recursive_chown_are_reported_and_repaired(vandal):
+def test_damaged_packages_and_a_recursive_chown_are_reported_and_repaired(vandal):
     cluster = vandal.cluster
     (package,) = cluster.folder("h1").glob("env/lib/python3*/site-packages/redis")
     shutil.rmtree(package)
+    package.with_name("provision").joinpath("agent/faults/engine.py").write_text("")
     subprocess.run(["chown", "-hR", str(STRANGER), cluster.folder("h2")], check=False)
     assert problems(cluster) == {"h1 environment", "h2 environment", "h2 files"}
     vandal.assert_repaired()

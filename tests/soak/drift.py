@@ -93,30 +93,32 @@ class Vandal:
         kinds += [self.damage_environment, self.damage_contents, self.damage_resource]
         return self.rng.choice(kinds)(host, may_lose_data)
 
+    def pick(self, candidates):
+        """Choose one, in a way that the number of candidates does not affect any later choice."""
+        return candidates[int(self.rng.random() * len(candidates))]
+
     def damage_managed_path(self, host, may_lose_data):
         inventory = self.cluster.inventory
         cluster_folder = Path(inventory.cluster_folder(host))
         # The base directory is shared with other clusters.
         paths = map(Path, layout.managed_paths(inventory, host))
-        path = self.rng.choice([path for path in paths if path.is_relative_to(cluster_folder)])
+        paths = [path for path in paths if path.is_relative_to(cluster_folder)]
+        if self.rng.random() < 0.4:  # there are fewer directories, but they do more harm
+            paths = [path for path in paths if path.is_dir()] or paths
+        path = self.pick(paths)
         data = [Path(inventory.folder(host), name) for name in ("jobs", "redis")]
         holds_data = any(folder.is_relative_to(path) for folder in data)
         may_delete = path != cluster_folder and (may_lose_data or not holds_data)
         return self.damage_path(path, may_delete)
 
     def damage_environment(self, host, _):
-        environment = self.cluster.folder(host.name) / "env"
-        if not environment.is_dir():
+        environment = (self.cluster.folder(host.name) / "env").resolve()
+        if not (marker := environment / ".complete").is_file():
             return ""
-        listed = (
-            (environment / ".complete").read_text()
-            if environment.joinpath(".complete").is_file()
-            else ""
-        )
-        names = sorted(re.findall(r" \./(.+)", listed))
-        return (
-            self.damage_path(environment.resolve() / self.rng.choice(names), True) if names else ""
-        )
+        names = sorted(re.findall(r" \./(.+)", marker.read_text()))
+        if self.rng.random() < 0.5:  # provisioning itself needs this code
+            names = [name for name in names if re.search("/(provision|supervisor|cli)/", name)]
+        return self.damage_path(environment / self.pick(names), may_delete=True) if names else ""
 
     def damage_contents(self, host, _):
         """Give away the files that a program has written, as a restore from a backup might."""
@@ -132,7 +134,7 @@ class Vandal:
         programs = self.cluster.programs(host.name)
         kind = self.rng.choice(["program", "supervisord", "namespace", "interface"])
         if kind == "program" and programs:
-            name = self.rng.choice(sorted(programs))
+            name = self.pick(sorted(programs))
             lifecycle.stop(str(folder), [name])
             return f"stop {name} on {host.name}"
         if kind == "supervisord" and programs and (folder / "run/supervisord.pid").exists():
@@ -149,7 +151,7 @@ class Vandal:
         return ""
 
     def damage_path(self, path, may_delete):
-        action = self.rng.choice(["delete", "truncate", "chown", "chown -R", "chmod"])
+        action = self.rng.choice(["delete", "delete", "truncate", "chown", "chown -R", "chmod"])
         if not os.path.lexists(path):
             return ""
         if action == "delete" and may_delete:
