@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import errno
 import getpass
+import os
 import re
 import shlex
 import socket
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from faultline_common.reporting.exit_codes import ProvisionError
@@ -131,6 +133,19 @@ def _explain_local_lock(name: str) -> str:
                 advice = RESUME if process.status() == psutil.STATUS_STOPPED else WAIT
                 return f"The lock is held by {_describe(process)}. {advice}"
     return WAIT
+
+
+def file_lock_holder(path: Path) -> str:
+    """Say which process has had a lock file open the longest, or return "" if that is unknown."""
+    import psutil  # noqa: PLC0415 - slow to import
+
+    real_path = os.path.realpath(path)
+    processes = psutil.process_iter(["open_files", "create_time"])
+    for process in sorted(processes, key=lambda process: process.info["create_time"] or 0):
+        if any(file.path == real_path for file in process.info["open_files"] or ()):
+            with suppress(psutil.Error):  # it has just exited
+                return f"The lock is held by {_describe(process)}."
+    return ""
 
 
 def _describe(process: Process) -> str:

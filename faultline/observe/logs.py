@@ -4,7 +4,7 @@ import heapq
 import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from datetime import datetime
 from queue import Queue
 from shlex import quote
@@ -53,26 +53,23 @@ def hosts_of(inventory: Inventory, program: str) -> list[Host]:
     ] or list(inventory.hosts)
 
 
-@contextmanager
-def _connect(inventory: Inventory, hosts: Sequence[Host], listener: Listener) -> Iterator[Hosts]:
-    """Connect even if the inventory differs, as it does after a change of hosts has failed."""
-    with Hosts(inventory, may_differ=True) as cluster:
-        cluster.read_rosters(hosts)
-        if mismatch := cluster.mismatch():
-            listener.warn(f"warning: {mismatch}")
-        yield cluster
+def _warn_of_mismatch(cluster: Hosts, listener: Listener) -> None:
+    """Warn instead of stopping, because the logs are needed after a change of hosts has failed."""
+    if mismatch := cluster.mismatch():
+        listener.warn(f"warning: {mismatch}")
 
 
 def of_program(
     inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
 ) -> Result[Log]:
     """Return the last ``count`` lines of a program's log on each host, merged by time."""
-    with _connect(inventory, hosts, listener) as cluster:
+    with Hosts(inventory, may_differ=True) as cluster:
         logs, errors = split_results(
             cluster.each(
                 lambda host: HostLog(cluster.connector(host), inventory, program).last(count), hosts
             )
         )
+    _warn_of_mismatch(cluster, listener)
     unreachable = _unreachable(errors, hosts, listener)
     untimed = [host for host, lines in logs.items() if lines and not lines[-1].at]
     if untimed and len(hosts) > 1:
@@ -105,7 +102,7 @@ def follow(
             lost[host] = error
 
     with (
-        _connect(inventory, hosts, listener) as cluster,
+        Hosts(inventory, may_differ=True) as cluster,
         ExitStack() as ends,
         suppress(KeyboardInterrupt),
     ):
@@ -114,6 +111,7 @@ def follow(
         logs, errors = split_results(
             cluster.each(lambda host: HostLog(cluster.connector(host), inventory, program), hosts)
         )
+        _warn_of_mismatch(cluster, listener)
         unreachable |= _unreachable(errors, hosts, listener)
         queues = {host: Queue[Line](count + WAITING_LINES) for host in logs}
         for host in logs:

@@ -41,7 +41,7 @@ from provision.agent.programs.process_tree import descendants
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
 from provision.connect.local_connectors import NAMESPACES
-from provision.exclusive import PYTEST, exclusive_hosts
+from provision.exclusive import PYTEST, exclusive_hosts, file_lock_holder
 from provision.inventory.inventory_file import InventoryError, load
 from provision.inventory.renaming import renamed
 from provision.inventory.schema import Inventory
@@ -146,6 +146,7 @@ class Reservation:
         )
         path = lock_path(file)
         if not (lock := wait_until(lambda: try_lock(path), SILENT_SECONDS, POLL_SECONDS)):
+            reason = f"{reason} {file_lock_holder(path)}".rstrip()
             self._say(f"{reason} Waiting for up to {WAIT_SECONDS} s.")
             lock = wait_until(lambda: try_lock(path), WAIT_SECONDS - SILENT_SECONDS, POLL_SECONDS)
         if not lock:

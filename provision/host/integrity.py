@@ -23,7 +23,9 @@ is_intact() (
 )
 """
 #: The states of an environment. Older versions did not list their files, so they cannot be checked.
-INTACT, DAMAGED, UNLISTED = "intact", "damaged", "unlisted"
+INTACT = "intact"
+DAMAGED = "damaged"
+UNLISTED = "unlisted"
 #: The `find` test for files that their owner cannot use, or that anyone can change.
 WRONG_MODE = "-type d ! -perm -700 -o ! -type l ! -perm -600 -o -type d,f -perm -002"
 #: Stands for the ID of a user that does not exist yet, and so owns nothing.

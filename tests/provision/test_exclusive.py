@@ -59,3 +59,10 @@ def test_locking_waits_if_the_lock_is_about_to_be_released(
         monkeypatch.setattr(time, "sleep", lambda _: holder.close())
         with cluster_lock(name):
             assert holder.fileno() == -1
+
+
+def test_the_holder_of_a_lock_file_is_named(tmp_path):
+    path = tmp_path / "lock"
+    with path.open("w"):
+        assert f"process {os.getpid()} " in exclusive.file_lock_holder(path)
+    assert not exclusive.file_lock_holder(path)
