@@ -36,27 +36,31 @@ UNUSED_ID = 2**32 - 2
 class Tree:
     """A directory whose contents are written by programs, and must all belong to `user`.
 
-    The modes in a user program's directory are up to that program, so `checks_modes` is False.
-    `skipped` names a subdirectory that is left alone.
+    `is_users` marks the working directory of a user's program. The modes in it are up to that
+    program, and it may have files that the user has put there as root. `skipped` names a
+    subdirectory that is left alone.
     """
 
     path: str
     user: str
-    checks_modes: bool = True
+    is_users: bool = False
     skipped: str = ""
 
     def check_command(self) -> str:
         """Return a command that prints the directory's path if anything in it needs repair."""
-        wrong = f"{self._has_other_owner} -o {WRONG_MODE}"
-        test = wrong if self.checks_modes else self._has_other_owner
-        first = f"{self._contents} \\( {test} \\) -print -quit"
-        return f'[ -z "$({first})" ] || echo {self.path}'
+        if self.is_users:
+            test = f"{self._has_other_owner} ! -uid 0"
+        else:
+            test = f"{self._has_other_owner} -o {WRONG_MODE}"
+        directory = f"find {self.path}/ -maxdepth 0 {self._has_other_owner}"
+        first_file = f"{self._contents} \\( {test} \\) -print -quit"
+        return f'[ -z "$({directory}; {first_file})" ] || echo {self.path}'
 
     def repair_command(self) -> str:
         """Return a command that repairs the contents, without following the user's symlinks."""
         owner = f"{self._id('u')}:{self._id('g')}"
         chown = f"{self._contents} {self._has_other_owner} -execdir chown -fh {owner} {{}} +"
-        if not self.checks_modes:
+        if self.is_users:
             return chown
         chmod = f"{self._contents} \\( {WRONG_MODE} \\) -exec chmod u+rwX,o-w {{}} \\;"
         return f"{chown}; {run_as(self.user)}{chmod}"
@@ -87,7 +91,7 @@ def trees(inventory: Inventory, host: Host) -> Iterator[Tree]:
         yield Tree(f"{folder}/crash", inventory.worker_user)
     for program in inventory.programs_of(host):
         paths = ProgramPaths(folder, program.name)
-        yield Tree(paths.work, inventory.worker_user, checks_modes=False)
+        yield Tree(paths.work, inventory.worker_user, is_users=True)
         yield Tree(paths.state, inventory.worker_user)
 
 

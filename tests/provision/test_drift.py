@@ -48,6 +48,11 @@ def test_damaged_packages_and_a_recursive_chown_are_reported_and_repaired(vandal
     assert not problems(cluster)
 
 
+def test_a_file_that_root_has_put_in_a_programs_directory_is_left_alone(vandal):
+    (vandal.cluster.folder("h1") / "programs/idle/settings").touch()
+    assert vandal.cluster.call("provision", "--check")["hosts"]["h1"]["changed"] == 0
+
+
 def test_directories_can_be_deleted_while_their_programs_are_running(vandal):
     for host, name in (("h1", "redis"), ("h2", "run")):
         shutil.rmtree(vandal.cluster.folder(host) / name)
