@@ -37,8 +37,8 @@ class Tree:
     """A directory whose contents are written by programs, and must all belong to `user`.
 
     `is_users` marks the working directory of a user's program. The modes in it are up to that
-    program, and it may have files that the user has put there as root. `skipped` names a
-    subdirectory that is left alone.
+    program, and it may have files that the user has put there as root. `skipped` is a glob
+    for any paths that are left alone.
     """
 
     path: str
@@ -49,12 +49,11 @@ class Tree:
     def check_command(self) -> str:
         """Return a command that prints the directory's path if anything in it needs repair."""
         if self.is_users:
-            test = f"{self._has_other_owner} ! -uid 0"
+            directory = f"find {self.path}/ -maxdepth 0 {self._has_other_owner}"
+            search = f"{directory}; {self._contents} {self._has_other_owner} ! -uid 0"
         else:
-            test = f"{self._has_other_owner} -o {WRONG_MODE}"
-        directory = f"find {self.path}/ -maxdepth 0 {self._has_other_owner}"
-        first_file = f"{self._contents} \\( {test} \\) -print -quit"
-        return f'[ -z "$({directory}; {first_file})" ] || echo {self.path}'
+            search = f"{self._contents} \\( {self._has_other_owner} -o {WRONG_MODE} \\)"
+        return f'[ -z "$({search} -print -quit)" ] || echo {self.path}'
 
     def repair_command(self) -> str:
         """Return a command that repairs the contents, without following the user's symlinks."""
@@ -68,7 +67,7 @@ class Tree:
     @property
     def _contents(self) -> str:
         find = f"find {self.path}/ -xdev -ignore_readdir_race -mindepth 1"
-        return f"{find} -path {self.path}/{self.skipped} -prune -o" if self.skipped else find
+        return f"{find} -path '{self.path}/{self.skipped}' -prune -o" if self.skipped else find
 
     @property
     def _has_other_owner(self) -> str:
@@ -87,7 +86,8 @@ def trees(inventory: Inventory, host: Host) -> Iterator[Tree]:
     if inventory.cluster.counting:
         yield Tree(f"{folder}/redis", inventory.redis_user)
         yield Tree(f"{folder}/sentinel", inventory.redis_user)
-        yield Tree(f"{folder}/jobs", inventory.worker_user)
+        # A map-reduce app can create temporary files with any mode.
+        yield Tree(f"{folder}/jobs", inventory.worker_user, skipped=".workers/*.tmp/*")
         yield Tree(f"{folder}/crash", inventory.worker_user)
     for program in inventory.programs_of(host):
         paths = ProgramPaths(folder, program.name)

@@ -34,7 +34,7 @@ def firewall(cluster, host, rule):
 def check(inventory, *names):
     """Check the ports of the named hosts without provisioning. Return the errors and notes."""
     reporter = Reporter(names, None)
-    with Hosts(inventory) as hosts:
+    with Hosts(inventory, may_differ=True) as hosts:
         check_ports(hosts, names, reporter, dry_run=False)
     return {name: reporter.counts[name].error for name in names}, " ".join(reporter.notes)
 

@@ -34,6 +34,7 @@ def test_unsaved_redis_data_survives_when_a_disk_is_added(tmp_path):
         give_disks(cluster, "64MiB")
         provision(cluster)
         assert redis_cli(cluster, "get", "key") == job_file.read_text() == "kept"
+        assert provision(cluster, check=True).changed == 0
 
         # A power cut kills the checkpoint process, even if its Redis server has already died.
         wait_for_programs(cluster)
