@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -18,6 +17,7 @@ from provision.connect import hosts
 from provision.connect.contract import ConnectionFailed
 from provision.connect.local_connectors import LoopbackConnector
 from provision.inventory.inventory_file import load
+from provision.inventory.schema import Inventory
 from wc.backends.redis.start import say
 
 START = 1.8e9  # 08:00 UTC
@@ -51,7 +51,8 @@ def inventory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    return SimpleNamespace(hosts=load(str(path)).hosts, folder=lambda host: tmp_path / host.name)
+    monkeypatch.setattr(Inventory, "cluster_folder", lambda *_: str(tmp_path))
+    return load(path)
 
 
 def test_lines_are_merged_on_our_clock_and_an_unreachable_host_is_named(inventory):
@@ -78,7 +79,9 @@ def test_following_shows_new_lines_from_every_reachable_host(inventory):
             for text in result.text:
                 shown.append(text.split()[-1])
                 if shown[-1] == "four":
-                    with (inventory.folder(inventory.hosts[0]) / "log/node.log").open("a") as log:
+                    with Path(inventory.folder(inventory.hosts[0]), "log/node.log").open(
+                        "a"
+                    ) as log:
                         log.write(f"{stamped(START + 9000, 'five')}\n")
             if "five" in shown:
                 raise KeyboardInterrupt
@@ -89,7 +92,7 @@ def test_following_shows_new_lines_from_every_reachable_host(inventory):
 
 def test_faults_and_exits_are_on_the_same_clock_as_the_logs(inventory):
     host, theirs = inventory.hosts[1], (ours := time.time()) + 3600
-    (folder := inventory.folder(host) / "run").mkdir()
+    (folder := Path(inventory.folder(host), "run")).mkdir()
     vanished = {"reason": "its rules were removed", "until": theirs + 200}
     for name, at in (("too early", theirs - 1800), ("recent", theirs)):
         fault = {"id": name, "fault": "partition", "began": at, "ended": at + 100}
