@@ -112,9 +112,11 @@ class Disk:
     def mount(self) -> None:
         self._attach()
         for name in ON_DISK:
-            if not os.path.lexists(self.folder / name):
+            link = self.folder / name
+            if not link.exists():  # the link or its target is missing
                 (self.point / name).mkdir(exist_ok=True)
-                (self.folder / name).symlink_to(f"{self.point.name}/{name}")
+            if not os.path.lexists(link):
+                link.symlink_to(f"{self.point.name}/{name}")
 
     def unmount(self) -> None:
         if self.device():

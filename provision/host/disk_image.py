@@ -60,7 +60,8 @@ def mounted(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
             "[cluster] disk requires loop devices, but /dev/loop-control does not exist. Run"
             " `modprobe loop`, start the container with --privileged, or remove the setting."
         )
-    if "image" in facts.disk and not {"mounted", "linked"} <= facts.disk:
+    is_usable = {"mounted", "linked"} <= facts.disk and "incomplete" not in facts.disk
+    if "image" in facts.disk and not is_usable:
         # Programs that failed to start without the disk are backing off, so reload them.
         notify = (RELOAD,) if facts.programs else ()
         mount = command("mount the disk", inventory, host, ManageDisk(step="mount"))

@@ -291,10 +291,13 @@ def disk_script(folder: str) -> str:
     - `image`, followed by its size: the disk image exists.
     - `mounted`: the image is mounted.
     - `linked`: all data has been moved to the image.
+    - `incomplete`: one of the data directories cannot be reached.
     """
     links = " && ".join(f"[ -L {folder}/{name} ]" for name in ON_DISK)
+    directories = " && ".join(f"[ -d {folder}/{name} ]" for name in ON_DISK)
     return (
-        f"[ -e /dev/loop-control ] && echo loop; [ -e {folder}/disk.img ] && echo image &&"
+        f"{directories} || echo incomplete;"
+        f" [ -e /dev/loop-control ] && echo loop; [ -e {folder}/disk.img ] && echo image &&"
         f" stat -c %s {folder}/disk.img; [ -d {folder}/disk ] && mountpoint -q {folder}/disk &&"
         f" echo image mounted; {links} && [ ! -e {folder}/disk.tmp ] && echo linked"
     )

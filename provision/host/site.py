@@ -102,6 +102,7 @@ class Site:
             Stage(self.software, gather_again=True, step="system packages"),
             Stage(lambda facts: disk_image.mounted(facts, inventory, host), gather_again=True),
             Stage(self.stranded_redis, gather_again=True),
+            Stage(self.redis_without_user, gather_again=True),
             Stage(self.base, step="ports and users"),
             *([raft_files.stage(inventory, host)] if self.copies_raft else []),
             Stage(self.files, step="Python environment"),
@@ -132,14 +133,25 @@ class Site:
         Redis can then neither save its data nor shut down. It gets the data back from the saved
         results and the other replicas.
         """
-        deleted = f"{self.folder}/redis (deleted)"
-        if not any(directory == deleted for *_, directory in facts.listeners):
+        deleted = [f"{self.folder}/{name} (deleted)" for name in ("redis", "disk/redis")]
+        if not any(directory in deleted for *_, directory in facts.listeners):
             return
         config = f"{self.folder}/etc/wc.json"
         save = f"{self.folder}/env/bin/python -P -m wc results --save --config {config}"
         command = f"{run_as(self.inventory.worker_user)}{save} || :"  # its files may be gone too
         yield Command("save the results, because Redis has lost its directory", command)
         yield self._stop_everything(facts, now=True)
+
+    def redis_without_user(self, facts: Facts) -> Iterator[Action]:
+        """Stop the host's programs if Redis's user was deleted while it was running.
+
+        The user may get another ID when it is created again, and the old server could then no
+        longer write to its directory.
+        """
+        is_running = self.has_redis and REDIS in (facts.programs or ()) and bool(facts.listeners)
+        if is_running and self.inventory.redis_user not in facts.users:
+            stop = self._stop_everything(facts)
+            yield replace(stop, command=f"{self._save_redis()} </dev/null; {stop.command}")
 
     def base(self, facts: Facts) -> Iterator[Action]:
         """Check the Redis version and ports, then create users and directories."""

@@ -95,6 +95,13 @@ def test_the_disk_shrinks_only_if_the_data_fits(small_cluster):
     assert (folder / "disk.img").stat().st_size == 64 << 20
 
 
+def test_a_directory_that_was_deleted_from_the_disk_is_created_again(small_cluster):
+    directory = small_cluster.folder("h1") / "disk/jobs"
+    directory.rmdir()
+    assert_provisioning_keeps_the_data(small_cluster)
+    assert directory.is_dir()
+
+
 def test_data_survives_if_moving_it_off_the_disk_is_interrupted(small_cluster, tmp_path):
     # Interrupt the fourth `cp` command, which copies the directory that holds the data file.
     interrupt_move(small_cluster, tmp_path, size=0, copies=4)

@@ -10,7 +10,7 @@ import pytest
 
 from tests.netns import netns_cluster
 from tests.provision.support import MINIMAL
-from tests.soak.drift import PROGRAM, STRANGER, Vandal
+from tests.soak.drift import PROGRAM, STRANGER, Vandal, delete
 
 pytestmark = pytest.mark.cluster
 
@@ -55,7 +55,7 @@ def test_a_file_that_root_has_put_in_a_programs_directory_is_left_alone(vandal):
 
 def test_directories_can_be_deleted_while_their_programs_are_running(vandal):
     for host, name in (("h1", "redis"), ("h2", "run")):
-        shutil.rmtree(vandal.cluster.folder(host) / name)
+        delete(vandal.cluster.folder(host) / name)
     vandal.assert_repaired()
 
 

@@ -30,6 +30,7 @@ ROUNDS, DAMAGES = 6, 4
 MODES = (0o000, 0o400, 0o600, 0o644, 0o700, 0o777, 0o2755)
 #: The owner of damaged files. No program runs as this user.
 STRANGER = 54321
+DATA = ("jobs", "redis", "disk/jobs", "disk/redis")
 PROGRAM = {"name": "idle", "command": "sleep 9000", "ready": "run:true"}
 
 
@@ -106,7 +107,7 @@ class Vandal:
         if self.rng.random() < 0.4:  # there are fewer directories, but they do more harm
             paths = [path for path in paths if path.is_dir()] or paths
         path = self.pick(paths)
-        data = [Path(inventory.folder(host), name) for name in ("jobs", "redis")]
+        data = [Path(inventory.folder(host), name) for name in DATA]
         holds_data = any(folder.is_relative_to(path) for folder in data)
         may_delete = path != cluster_folder and (may_lose_data or not holds_data)
         return self.damage_path(path, may_delete)
@@ -132,7 +133,7 @@ class Vandal:
     def damage_resource(self, host, _):
         inventory, folder = self.cluster.inventory, self.cluster.folder(host.name)
         programs = self.cluster.programs(host.name)
-        kind = self.rng.choice(["program", "supervisord", "namespace", "interface"])
+        kind = self.rng.choice(["program", "supervisord", "namespace", "interface", "user"])
         if kind == "program" and programs:
             name = self.pick(sorted(programs))
             lifecycle.stop(str(folder), [name])
@@ -141,6 +142,10 @@ class Vandal:
             os.kill(int((folder / "run/supervisord.pid").read_text()), signal.SIGKILL)
             poll(lambda: not self.cluster.programs(host.name))
             return f"kill supervisord on {host.name}"
+        if kind == "user" and not inventory.workers.user:
+            user = self.rng.choice(inventory.users)
+            done = subprocess.run(["userdel", "--force", user], capture_output=True, check=False)
+            return "" if done.returncode else f"delete user {user}"
         if kind in ("namespace", "interface") and capabilities(inventory).has_namespace:
             namespace = inventory.namespace(host)
             command = (
@@ -190,7 +195,8 @@ def play(seed):
     connection = rng.choice(["netns", "netns", "loopback", "ssh"])
     mode = rng.choice(["crdt", "crdt", "single", "wait"])
     redis = {"replication": mode, "tls": rng.random() < 0.3}
-    print(f"seed {seed}: {connection}, {redis}", flush=True)
+    settings = {"connection": connection} | ({"disk": "64MiB"} if rng.random() < 0.3 else {})
+    print(f"seed {seed}: {settings | redis}", flush=True)
     tables = {"workers": {"per_host": 1}, "redis": redis, "programs": [PROGRAM]}
     tables["job"] = {"shared_files": True}
     new_cluster = ssh_cluster if connection == "ssh" else netns_cluster
@@ -198,7 +204,7 @@ def play(seed):
         folder = Path(name)
         folder.chmod(0o755)
         with new_cluster(folder, 3 if mode == "wait" else 2, **tables) as cluster:
-            cluster.edit(lambda document: document["cluster"].update(connection=connection))
+            cluster.edit(lambda document: document["cluster"].update(settings))
             vandal = Vandal(cluster, folder, seed)
             for number in range(1, ROUNDS + 1):
                 print(f" round {number}", flush=True)
