@@ -57,6 +57,9 @@ class Hierarchy(ABC):
     def set_limit(self, group: str, percent: float | None) -> None:
         """Limit the group to `percent` of one core, or remove the limit if `percent` is None."""
 
+    def validate_limit(self, group: str, percent: float) -> None:  # noqa: B027 - only for v1
+        """Raise GroupError if the kernel would reject a limit for the group."""
+
     def is_enforced(self, group: str) -> bool:  # noqa: ARG002 - the kernel never stops
         """Return False if the group's limit is set, but nothing applies it."""
         return True

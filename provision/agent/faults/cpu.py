@@ -21,6 +21,9 @@ class LimitCpu(Fault):
     group: str
     percent: float
 
+    def validate(self) -> None:
+        hierarchy().validate_limit(self.group, self.percent)
+
     def prepare(self, folder: str) -> float | None:
         return hierarchy().limit(self.group)
 

@@ -7,10 +7,11 @@ can all safely heal the same fault.
 
 Something outside faultline, such as a firewall reload, can make a fault vanish. A fault is watched
 from the end of its injection until healing starts, so a fault that is only partly in place never
-raises an alarm. Its timer checks it every second, and it is checked once more before it is healed.
+raises an alarm. Its timer checks it regularly, and it is checked once more before it is healed.
 """
 
 import math
+import resource
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -25,6 +26,9 @@ from provision.agent.protocol import Request, decode, encode
 
 LONGEST_SLEEP_SECONDS = 1.0  # wake up regularly in case the machine was suspended
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0)  # delays between heal attempts; the last one repeats
+#: The share of a core that a timer may spend on checking its fault. On a slow host, or one with a
+#: large firewall, it checks less often than every second.
+CHECK_CPU_SHARE = 0.015
 
 
 class ActiveFault(TypedDict):
@@ -75,6 +79,7 @@ class StartFault(Request[Any]):
     every: float = 0
 
     def run(self, folder: str) -> Any:
+        self.fault.validate()
         records = Records(folder)
         if not self.seconds:
             record = self._record(self.fault.prepare(folder))
@@ -146,20 +151,34 @@ class StartFault(Request[Any]):
                 time.sleep(next(delays, RETRY_SECONDS[-1]))
 
     def _await_end(self, folder: str, record: Record) -> None:
-        records, due = Records(folder), since_boot() + (self.every or math.inf)
+        records = Records(folder)
+        next_repeat = since_boot() + (self.every or math.inf)
+        next_check = since_boot()
         while record.seconds_left and records.exists(record.id):
-            if due <= since_boot():
-                with records.lock(), suppress(OSError):  # the target may not have restarted yet
-                    if records.exists(record.id):
-                        before = self.fault.prepare(folder)
-                        self.fault.inject(folder, record._replace(before=before))
-                due = max(due + self.every, since_boot())  # skip any missed repetitions
-            until_due = max(0.0, due - since_boot())
-            time.sleep(min(record.seconds_left, until_due, LONGEST_SLEEP_SECONDS))
-            if why_vanished(folder, record) or self.fault.is_over(folder, record):
-                with records.lock():  # check again, in case the injection was still in progress
-                    if _stop_if_vanished(folder, record) or self.fault.is_over(folder, record):
-                        return
+            if next_repeat <= since_boot():
+                self._repeat(folder, record)
+                next_repeat = max(next_repeat + self.every, since_boot())  # skip any missed ones
+            until_repeat = max(0.0, next_repeat - since_boot())
+            time.sleep(min(record.seconds_left, until_repeat, LONGEST_SLEEP_SECONDS))
+
+            if next_check <= since_boot():
+                cpu_before = _cpu_seconds()
+                if self._has_ended_early(folder, record):
+                    return
+                next_check = since_boot() + (_cpu_seconds() - cpu_before) / CHECK_CPU_SHARE
+
+    def _repeat(self, folder: str, record: Record) -> None:
+        records = Records(folder)
+        with records.lock(), suppress(OSError):  # the target may not have restarted yet
+            if records.exists(record.id):
+                before = self.fault.prepare(folder)
+                self.fault.inject(folder, record._replace(before=before))
+
+    def _has_ended_early(self, folder: str, record: Record) -> bool:
+        if not (why_vanished(folder, record) or self.fault.is_over(folder, record)):
+            return False
+        with Records(folder).lock():  # check again, in case the injection was still in progress
+            return _stop_if_vanished(folder, record) or self.fault.is_over(folder, record)
 
 
 class ListFaults(Request[list[ActiveFault]]):
@@ -254,6 +273,12 @@ def _end(folder: str, record: Record) -> None:
         else:
             decode(record.effect).heal(folder, record)
         records.close(record, **counters)
+
+
+def _cpu_seconds() -> float:
+    """Return the CPU time of this process and of the commands that it has run."""
+    commands = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return time.process_time() + commands.ru_utime + commands.ru_stime
 
 
 def _counters(record: Record) -> dict[str, int]:

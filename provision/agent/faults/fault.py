@@ -19,6 +19,9 @@ class Fault(Message):
     #: How many seconds the controller waits for the injection.
     timeout: ClassVar[float] = 90
 
+    def validate(self) -> None:
+        """Raise OSError if the host would reject the fault, before it replaces an active one."""
+
     def prepare(self, folder: str) -> Any:
         """Return any state that should be saved before the fault is injected.
 
