@@ -34,6 +34,8 @@ HOLDER_SECONDS = 60.0
 POLL_SECONDS = 0.01
 #: The subdirectory of the private /run and /var/lib where the original is mounted.
 MACHINE = ".machine"
+#: The file that iptables-legacy locks while it runs.
+IPTABLES_LOCK = Path("/run/xtables.lock")
 #: The holder's script, which runs in the user's data directory. $1 is its PID outside the
 #: namespace. It runs as PID 1 and ignores SIGCHLD, so that the kernel reaps orphaned processes.
 HOLD = f"""
@@ -154,6 +156,9 @@ def enter(cluster: str = "rootless") -> None:
         scopes.leave_login(os.getpid(), cluster, "command")
         _join(holder)
         is_only_user.cache_clear()
+        # Only root can open the machine's lock file. Without the link, iptables creates a new one.
+        if IPTABLES_LOCK.is_symlink():
+            IPTABLES_LOCK.unlink(missing_ok=True)
         # A regular user's PATH may not include `ip` and `iptables`.
         os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 

@@ -20,6 +20,7 @@ from provision.connect.placement import MARK
 from provision.host.operations import MACHINE_LOCK
 from tests.docs.blocks import shell_blocks
 from tests.environments import CREATE_FOLDER
+from tests.iptables import link_backend
 from tests.large import large
 from tests.machine import require_root
 from tests.netns import CHECKOUT, TestCluster, poll, unique_name
@@ -196,6 +197,28 @@ def test_a_program_runs_as_the_user_and_sees_its_own_host_name(student):
         student.run(f".venv/bin/python -c '{USE_TEST_HELPERS}'")
     finally:
         student.run(f"{fab} destroy --yes")
+
+
+def test_a_partition_works_after_root_has_used_iptables_legacy(student):
+    programs = student.home / "legacy"
+    programs.mkdir()
+    link_backend("legacy", programs)
+    prepare_machine = f"""
+        mount -t tmpfs -o mode=755 tmpfs /run
+        mount -t tmpfs -o mode=755 tmpfs /usr/local/sbin
+        cp -P {programs}/* /usr/local/sbin
+        unshare --net iptables-legacy -S  # creates a lock file that only root can open
+        exec "$@"
+    """
+    (student.home / CLONE / "who.toml").write_text(WHO)
+    script = """
+        export FAULTLINE_INVENTORY=who.toml PATH=$PWD/.venv/bin:$PATH
+        trap 'fab destroy --yes' EXIT
+        fab provision partition --for 10m
+        fab exec --host h1 'iptables-legacy -w -S'
+    """
+    printed = student.run(script, prefix=("bash", "-ec", prepare_machine, "bash"))
+    assert "-j DROP" in printed
 
 
 def test_fab_destroy_suggests_sudo_if_only_root_has_the_cluster(student):
