@@ -20,6 +20,7 @@ HTB = (
     "unshare -n sh -c 'tc qdisc add dev lo root handle 1: htb"
     " && tc class add dev lo parent 1: classid 1:1 htb rate 1mbit burst 16kb'"
 )
+TBF = "unshare -n tc qdisc add dev lo root tbf rate 1mbit burst 16kb limit 16kb"
 #: The two ways to delay packets.
 NETEM = f"{HTB} && unshare -n tc qdisc add dev lo root netem delay 1ms"
 NFQUEUE = "unshare -n iptables -w -t mangle -A INPUT -j NFQUEUE --queue-bypass"
@@ -51,11 +52,19 @@ PARTITIONS = (
     ),
     CapabilityCheck(
         "packets of a user",
-        "unshare -n iptables -w -A OUTPUT -m owner --uid-owner 0 -j DROP",
+        "unshare -n iptables -w -A OUTPUT -m owner --uid-owner 0 -j CONNMARK --set-mark 1",
         False,
         f"`fab partition --links` is unavailable. {OTHERS}",
     ),
+    CapabilityCheck(
+        "leak detection",
+        "unshare -n iptables -w -t security -A INPUT",
+        False,
+        "Partitions work, but cannot count the packets that another firewall rule lets through."
+        " Try `modprobe iptable_security` as root.",
+    ),
     CapabilityCheck("htb", HTB, False, f"`fab partition --rate` is unavailable. {OTHERS}"),
+    CapabilityCheck("tbf", TBF, False, f"`fab partition --rate` is unavailable. {OTHERS}"),
     CapabilityCheck(
         "netem or NFQUEUE",
         f"{NETEM} || {NFQUEUE}",

@@ -23,11 +23,11 @@ from faultline.faults.network.topology import connected, pairs
 from faultline_common.reporting.result import Result
 from provision.agent.faults import iptables
 from provision.agent.faults.engine import EndFaults, StartFault
-from provision.agent.faults.interfaces import ListInterfaces
+from provision.agent.faults.interfaces import Interfaces, ListInterfaces
 from provision.agent.faults.partition_faults import Partition
 from provision.agent.probe import TRIES
 from provision.connect.factory import capabilities
-from provision.connect.hosts import split_results
+from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host, Inventory
 
 #: A link counts as down if a connection takes longer than this many seconds.
@@ -101,9 +101,7 @@ def _plans(
 ) -> dict[Host, FaultPlan]:
     """Ask the hosts for their addresses, plan their rules, and report whatever stays open."""
     hosts, inventory, answer = report.hosts, report.hosts.inventory, report.answer
-    request = ListInterfaces(queues=spec.shaped)
-    asked = inventory.hosts if spec.cuts and answer["firewall"] else ()
-    interfaces, failed = split_results(hosts.each(lambda host: hosts.call(host, request), asked))
+    interfaces, failed = _list_interfaces(hosts, spec)
     coverage, plans = Coverage(inventory, interfaces), {}
     for host in affected_hosts(inventory, spec):
         if host.name in failed and not answer["dry_run"]:
@@ -116,6 +114,18 @@ def _plans(
         for gap in coverage.left_open:
             report.listener.warn(gap["text"])
     return plans
+
+
+def _list_interfaces(
+    hosts: Hosts, spec: PartitionSpec
+) -> tuple[dict[str, Interfaces], dict[str, Exception]]:
+    """Return the network of each host that the rules depend on, and any errors, by host name."""
+    inventory = hosts.inventory
+    if not capabilities(inventory).has_firewall:
+        return {}, {}
+    request = ListInterfaces(queues=spec.shaped, uids=bool(spec.links))
+    asked = affected_hosts(inventory, spec) if spec.links else inventory.hosts
+    return split_results(hosts.each(lambda host: hosts.call(host, request), asked))
 
 
 def _probes(spec: PartitionSpec, host: str) -> int:

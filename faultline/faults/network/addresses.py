@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from faultline.faults.answers import LeftOpen
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import sentence
-from provision.agent.faults.interfaces import Device, Interfaces
+from provision.agent.faults.interfaces import ALL_UIDS, Device, Interfaces
 from provision.connect.ssh_config import target
 from provision.inventory.schema import Host, Inventory
 
@@ -65,6 +65,12 @@ class Coverage:
         """Return the port that the controller connects to, and the port that sshd listens on."""
         ssh = self._ssh(host)
         return {target(host).port, ssh[1]} if ssh else {target(host).port}
+
+    def uid_ranges(self, host: Host) -> list[str]:
+        """Return the ranges of user IDs that exist on a host."""
+        if host.name not in self.interfaces:  # a dry run continues without the host
+            return [ALL_UIDS]
+        return self.interfaces[host.name]["uid_ranges"]
 
     def _obstacle(self, host: Host, peer: Host, peers: Sequence[Host], address: str) -> str:
         """Return the reason why `host` cannot have rules for one of a peer's addresses, or ""."""

@@ -12,6 +12,7 @@ from faultline.faults.network import reachability
 from faultline.faults.network.iptables_rules import PartitionSpec
 from faultline_common.reporting.formats import format_list
 from provision.agent.faults.engine import ListFaults
+from provision.agent.faults.tc import NETEM_MAX_JITTER_SECONDS
 from provision.agent.probe import MeasureRoundTrips
 from provision.connect.factory import capabilities
 from provision.connect.hosts import split_results
@@ -27,7 +28,7 @@ MIN_DELAY_FRACTION = 0.9
 
 
 def choose_backend(spec: PartitionSpec, report: FaultReport[Partitioned]) -> PartitionSpec:
-    """Choose how to delay packets: netem if all sending hosts support it, otherwise NFQUEUE.
+    """Choose how to delay packets: netem if it works on all sending hosts, otherwise NFQUEUE.
 
     If NFQUEUE is needed, report an error for each receiving host that does not support it.
     Unreachable hosts are reported later, when the partition is applied.
@@ -43,11 +44,20 @@ def choose_backend(spec: PartitionSpec, report: FaultReport[Partitioned]) -> Par
         codes, _ = split_results(hosts.each(run, map(hosts.inventory.host, {*asked.values()})))
         return [name for name in asked if codes.get(asked[name])]
 
-    if not (senders := lacking(NETEM, {sender for sender, _ in spec.cuts})):
+    if spec.jitter > NETEM_MAX_JITTER_SECONDS:
+        error = (
+            f"--jitter above {NETEM_MAX_JITTER_SECONDS:g} s needs NFQUEUE on this host. Use less"
+            " jitter, or try `modprobe xt_NFQUEUE` as root."
+        )
+    elif senders := lacking(NETEM, {sender for sender, _ in spec.cuts}):
+        error = (
+            f"--delay needs NFQUEUE on this host or netem on {format_list(senders)}."
+            f" {DELAY_REMEDY} --loss and --rate need neither."
+        )
+    else:
         return spec
     for name in lacking(NFQUEUE, {receiver for _, receiver in spec.cuts}):
-        reason = f"--delay needs NFQUEUE on this host or netem on {format_list(senders)}."
-        report.fail(name, NoEffectError(f"{reason} {DELAY_REMEDY} --loss and --rate need neither."))
+        report.fail(name, NoEffectError(error))
     return replace(spec, by_nfqueue=True)
 
 

@@ -15,18 +15,18 @@ provision/agent/faults/iptables.py applies the rules.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import string
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from functools import partial
-from itertools import pairwise, product
+from itertools import pairwise
 
 from faultline.faults.kind import FaultPlan
 from faultline.faults.network import stalls
 from faultline.faults.network.addresses import Coverage
+from faultline.faults.network.ruleset import Match, Ruleset
 from faultline.faults.network.topology import Cuts, both_ways
-from provision.agent.faults.iptables import Rule
 from provision.agent.faults.partition_faults import Hold, Partition
-from provision.agent.faults.tc import Queue
+from provision.agent.faults.tc import LIMIT_BYTES, Queue
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import describe_duration
@@ -42,16 +42,24 @@ ESSENTIAL_ICMPV6 = (
     "-d ff00::/8",
 )
 RESET = "-j REJECT --reject-with tcp-reset"
+IS_RESET = "-p tcp --tcp-flags RST RST"
 #: What --reset lets through: the errors that it sends, and the SYNs that wake idle connections (see
-#: provision/agent/faults/idle_connections.py). The entries are (hook, is IPv6, match).
+#: provision/agent/faults/idle_connections.py).
 RESET_EXEMPTIONS = (
-    *product(("INPUT", "OUTPUT"), (False, True), ["-p tcp --tcp-flags RST RST"]),
-    *product(["INPUT"], (False, True), ["-i lo -p tcp"]),
-    ("INPUT", False, "-p icmp --icmp-type destination-unreachable"),
-    ("INPUT", True, "-p ipv6-icmp --icmpv6-type destination-unreachable"),
+    Match("INPUT", IS_RESET),
+    Match("OUTPUT", IS_RESET),
+    Match("INPUT", "-i lo -p tcp"),
+    Match("INPUT", "-p icmp --icmp-type destination-unreachable"),
+    Match("INPUT", IS_RESET, ipv6=True),
+    Match("OUTPUT", IS_RESET, ipv6=True),
+    Match("INPUT", "-i lo -p tcp", ipv6=True),
+    Match("INPUT", "-p ipv6-icmp --icmpv6-type destination-unreachable", ipv6=True),
 )
-#: Builds a fault in the current format, in which each partition has its own chains.
-_partition = partial(Partition, shared_chains=False)
+#: The bit of the connection mark with which --links remembers the connections of other users.
+OTHER_USER_MARK = "0x2000"
+BYTES_PER_SECOND = {"kbit": 125, "mbit": 125_000, "gbit": 125_000_000}
+#: A rate limit may send this much time's worth of data at once, to catch up after a late timer.
+BURST_SECONDS = 0.01
 
 
 @dataclass(frozen=True)
@@ -109,108 +117,206 @@ def plan(
     inventory = coverage.inventory
     if not capabilities(inventory).has_firewall:
         return stalls.plan(inventory, host, spec.cuts, spec.links, name)
-    if spec.reset:
-        return _plan_resets(coverage, host, spec)
-    senders = _hosts(inventory, (a for a, b in spec.cuts if b == host.name))
-    receivers = _hosts(inventory, (b for a, b in spec.cuts if a == host.name))
-    replicas = _hosts(inventory, (b for a, b in spec.links if a == host.name))
-    rules: list[Rule] = []
-    texts: list[str] = []
-    queues: list[Queue] = []
-    lost, matches = _lost(spec.loss), _matches(spec.ports)
-    packets = _on_ports("packets", spec.ports)
-    if spec.dead or spec.loss is not None:
-        if senders:
-            drops = [f"{match} {lost} -j DROP" for match in matches]
-            rules += _rules(coverage, host, senders, "filter", "INPUT", drops)
-            texts.append(_text(spec, f"{packets} from {_names(senders)}"))
-        if replicas:
-            rules += _link_rules(inventory, replicas, f"{lost} -j DROP")
-            texts.append(_text(spec, f"packets from workers to Redis on {_names(replicas)}"))
-    if spec.shaped and receivers:
-        delay = 0.0 if spec.by_nfqueue else spec.delay
-        classes = []
+
+    planner = _HostPlanner(coverage, host, spec)
+    if spec.links:
+        planner.cut_redis_links()
+    elif spec.reset:
+        planner.reset_connections()
+    elif spec.dead or spec.loss is not None:
+        planner.drop_incoming()
+    if spec.shaped:
+        planner.shape_outgoing(tag)
+    if spec.by_nfqueue:
+        planner.delay_incoming(seconds)
+    return planner.finish()
+
+
+class _HostPlanner:
+    """Builds one host's part of a partition, one effect at a time."""
+
+    def __init__(self, coverage: Coverage, host: Host, spec: PartitionSpec) -> None:
+        self.coverage = coverage
+        self.inventory = coverage.inventory
+        self.host = host
+        self.spec = spec
+        self.senders = _hosts(self.inventory, (a for a, b in spec.cuts if b == host.name))
+        self.receivers = self._destinations(spec.cuts)
+
+        self.ruleset = Ruleset()
+        self.ports = spec.ports
+        self.queues: list[Queue] = []
+        self.hold: Hold | None = None
+        self.resets: list[str] = []
+        self.descriptions: list[str] = []
+
+    def finish(self) -> FaultPlan:
+        fault = Partition(
+            cluster=self.inventory.cluster.name,
+            rules=self.ruleset.rules,
+            ports=self.ports,
+            queues=self.queues,
+            hold=self.hold,
+            shared_chains=False,
+        )
+        if self.resets:  # older hosts reject this argument, even if it is empty
+            fault.resets = self.resets
+        return FaultPlan("; ".join(self.descriptions), fault)
+
+    def drop_incoming(self) -> None:
+        if not self.senders:
+            return
+        for match in self._select("filter", "INPUT", self.senders, _port_conditions(self.ports)):
+            self.ruleset.drop(match, self.spec.loss)
+        packets = f"{_on_ports('packets', self.ports)} from {_names(self.senders)}"
+        self.descriptions.append(_dropped(self.spec, packets))
+
+    def delay_incoming(self, seconds: float) -> None:
+        if not self.senders:
+            return
+        spec = self.spec
+        for match in self._select("mangle", "INPUT", self.senders, _port_conditions(self.ports)):
+            self.ruleset.apply("mangle", match, "-j NFQUEUE")
+        addresses = {peer.name: peer.address for peer in self.senders}
+        self.hold = Hold(senders=addresses, seconds=seconds, delay=spec.delay, jitter=spec.jitter)
+        packets = f"{_on_ports('packets', self.ports)} from {_names(self.senders)}"
+        self.descriptions.append(f"{packets}: {_delayed(spec)}")
+
+    def shape_outgoing(self, tag: str) -> None:
+        if not self.receivers:
+            return
+        # A dry run may not know the devices.
+        devices = self.coverage.devices(self.host, self.receivers) or ["DEVICE"]
+        matches = self._select("mangle", "OUTPUT", self.receivers, _port_conditions(self.ports))
         # Each device gets its own handle, so that a packet that passes through two devices, such as
-        # a VLAN and its parent, is only slowed down once. A dry run may not know the devices.
-        for number, device in enumerate(coverage.devices(host, receivers) or ["DEVICE"]):
+        # a VLAN and its parent, is only slowed down once.
+        for number, device in enumerate(devices):
             handle = f"{HANDLE | (int(tag[:3], 16) + number) & 0xFFF:x}"
-            queues.append(
-                Queue(handle=handle, device=device, rate=spec.rate, delay=delay, jitter=spec.jitter)
+            self.queues.append(_queue(self.spec, handle, device))
+            classify = f"-j CLASSIFY --set-class {handle}:1"
+            for match in matches:
+                self.ruleset.apply("mangle", match.narrowed(f"-o {device}"), classify)
+        packets = f"{_on_ports('packets', self.ports)} to {_names(self.receivers)}"
+        self.descriptions.append(f"{packets}: {_shaped(self.spec)}")
+
+    def reset_connections(self) -> None:
+        """Reset TCP in both directions, even if a cut is one-way, and reject other protocols."""
+        peers = self._destinations(both_ways(self.spec.cuts))
+        self.resets = self.coverage.addresses(self.host, peers)
+        for match in RESET_EXEMPTIONS:
+            if any(_is_ipv6(address) == match.ipv6 for address in self.resets):
+                self.ruleset.exempt("filter", match)
+
+        if self.ports:
+            tcp = _port_conditions(self.ports, ["tcp"])
+            other_protocols = _port_conditions(self.ports, ["udp"])
+        else:
+            tcp = ["-p tcp"]
+            other_protocols = ["! -p tcp"]
+        for hook in ("INPUT", "OUTPUT"):
+            for match in self._select("filter", hook, peers, tcp):
+                self.ruleset.apply("filter", match, RESET)
+        for match in self._select("filter", "INPUT", self.senders, other_protocols):
+            self.ruleset.apply("filter", match, "-j REJECT")
+        connections = _on_ports("connections", self.ports)
+        self.descriptions.append(f"resetting {connections} with {_names(peers)}")
+
+    def cut_redis_links(self) -> None:
+        """Drop or reset everything that is sent to Redis, unless another user is known to send it.
+
+        Matching the workers' user is not enough. The kernel keeps sending a socket's queued data
+        after it is closed, and those packets have no owner.
+        """
+        replicas = self._destinations(self.spec.links)
+        port = self.inventory.redis.port
+        matches = [Match("OUTPUT", f"-d {peer.address} -p tcp --dport {port}") for peer in replicas]
+        for match in matches:
+            self._exempt_other_users(match)
+
+        link = f"from workers to Redis on {_names(replicas)}"
+        if self.spec.reset:
+            self.ruleset.exempt("filter", Match("OUTPUT", IS_RESET))
+            for match in matches:
+                self.ruleset.apply("filter", match, RESET)
+            self.ports = (port,)
+            self.resets = [peer.address for peer in replicas]
+            self.descriptions.append(f"resetting connections {link}")
+        else:
+            for match in matches:
+                self.ruleset.drop(match, self.spec.loss)
+            self.descriptions.append(_dropped(self.spec, f"packets {link}"))
+
+    def _exempt_other_users(self, match: Match) -> None:
+        """Exempt everyone but the workers, and mark their connections for when they are closed."""
+        uid_ranges = self.coverage.uid_ranges(self.host)
+        if uid_ranges == ["0-0"]:  # a rootless host has no other users
+            return
+
+        worker = f"--uid-owner {self.inventory.worker_user}"
+        # A worker may reuse the port of an earlier connection, and so inherit its mark.
+        unmark = f"-j CONNMARK --set-xmark 0/{OTHER_USER_MARK}"
+        self.ruleset.add("filter", match.narrowed(f"-m owner {worker}"), unmark)
+
+        mark = f"{OTHER_USER_MARK}/{OTHER_USER_MARK}"
+        for uid_range in uid_ranges:
+            # The negation alone would also match the packets that have no owner.
+            others = match.narrowed(f"-m owner --uid-owner {uid_range} -m owner ! {worker}")
+            # With --reset, root sends SYNs on the workers' connections to wake them.
+            self.ruleset.add(
+                "filter", others, f"--tcp-flags SYN NONE -j CONNMARK --set-xmark {mark}"
             )
-            classes += [f"-o {device} {one} -j CLASSIFY --set-class {handle}:1" for one in matches]
-        rules += _rules(coverage, host, receivers, "mangle", "OUTPUT", classes)
-        limits = [f"at most {spec.rate}"] if spec.rate else []
-        limits += [_delayed(spec)] if delay else []
-        texts.append(f"{packets} to {_names(receivers)}: {', '.join(limits)}")
-    hold = None
-    if spec.by_nfqueue and senders:
-        holds = [f"{match} -j NFQUEUE" for match in matches]
-        rules += _rules(coverage, host, senders, "mangle", "INPUT", holds)
-        texts.append(f"{packets} from {_names(senders)}: {_delayed(spec)}")
-        addresses = {peer.name: peer.address for peer in senders}
-        hold = Hold(senders=addresses, seconds=seconds, delay=spec.delay, jitter=spec.jitter)
-    cluster = inventory.cluster.name
-    fault = _partition(cluster=cluster, rules=rules, ports=spec.ports, queues=queues, hold=hold)
-    return FaultPlan("; ".join(texts), fault)
+            self.ruleset.exempt("filter", others)
+        self.ruleset.exempt("filter", match.narrowed(f"-m connmark --mark {mark}"))
+
+    def _select(
+        self, table: str, hook: str, peers: list[Host], conditions: list[str]
+    ) -> list[Match]:
+        """Return matches for the traffic with `peers`, after exempting what must always pass."""
+        peer_option = "-s" if hook == "INPUT" else "-d"
+        ssh_conditions = self._ssh_conditions(hook, peers)
+        matches = []
+        for address in self.coverage.addresses(self.host, peers):
+            ipv6 = _is_ipv6(address)
+            for condition in ssh_conditions:
+                self.ruleset.exempt(table, Match(hook, condition, ipv6))
+            if ipv6:
+                for condition in ESSENTIAL_ICMPV6:
+                    self.ruleset.exempt(table, Match(hook, f"-p ipv6-icmp {condition}", ipv6))
+            with_peer = Match(hook, f"{peer_option} {address}", ipv6)
+            matches += [with_peer.narrowed(condition) for condition in conditions]
+        return matches
+
+    def _ssh_conditions(self, hook: str, peers: list[Host]) -> list[str]:
+        """Return the conditions that match SSH traffic with `peers`.
+
+        Blocking SSH could lock out the controller, which may be running on one of the peers or
+        using one as a jump host.
+        """
+        if capabilities(self.inventory).is_local:
+            return []
+        local = "--dport" if hook == "INPUT" else "--sport"
+        remote = "--sport" if hook == "INPUT" else "--dport"
+        conditions = {f"-p tcp {local} {port}" for port in self.coverage.ssh_ports(self.host)}
+        for peer in peers:
+            conditions |= {f"-p tcp {remote} {port}" for port in self.coverage.ssh_ports(peer)}
+        return sorted(conditions)
+
+    def _destinations(self, pairs: Cuts) -> list[Host]:
+        return _hosts(self.inventory, (b for a, b in pairs if a == self.host.name))
 
 
-def _plan_resets(coverage: Coverage, host: Host, spec: PartitionSpec) -> FaultPlan:
-    """Return the plan for --reset. TCP is reset in both directions, even if a cut is one-way."""
-    inventory, ports = coverage.inventory, spec.ports
-    if peers := _hosts(inventory, (b for a, b in spec.links if a == host.name)):
-        text, addresses = "connections from workers to Redis on", [peer.address for peer in peers]
-        rules, ports = _link_rules(inventory, peers, RESET), (inventory.redis.port,)
-    else:
-        peers = _hosts(inventory, (a for a, b in both_ways(spec.cuts) if b == host.name))
-        senders = [peer for peer in peers if (peer.name, host.name) in spec.cuts]
-        matches = _matches(ports) if ports else ["-p tcp", "! -p tcp"]
-        tcp = [f"{match} {RESET}" for match in matches if match.startswith("-p tcp")]
-        rest = [f"{match} -j REJECT" for match in matches if not match.startswith("-p tcp")]
-        text, addresses = f"{_on_ports('connections', ports)} with", coverage.addresses(host, peers)
-        rules = [
-            Rule(table="filter", hook=hook, text=f"{match} -j RETURN", ipv6=ipv6)
-            for hook, ipv6, match in RESET_EXEMPTIONS
-            if any((":" in address) == ipv6 for address in addresses)
-        ]
-        rules += _rules(coverage, host, peers, "filter", "INPUT", tcp)
-        rules += _rules(coverage, host, senders, "filter", "INPUT", rest)
-        rules += _rules(coverage, host, peers, "filter", "OUTPUT", tcp)
-    fault = _partition(cluster=inventory.cluster.name, rules=rules, ports=ports, resets=addresses)
-    return FaultPlan(f"resetting {text} {_names(peers)}", fault)
+def _queue(spec: PartitionSpec, handle: str, device: str) -> Queue:
+    delay = 0.0 if spec.by_nfqueue else spec.delay
+    queue = Queue(handle=handle, device=device, rate=spec.rate, delay=delay, jitter=spec.jitter)
+    if spec.rate:
+        unit = spec.rate.lstrip(string.digits)
+        bytes_per_second = int(spec.rate.removesuffix(unit)) * BYTES_PER_SECOND[unit]
+        queue["burst"] = min(round(bytes_per_second * BURST_SECONDS), LIMIT_BYTES)
+    return queue
 
 
-def _link_rules(inventory: Inventory, replicas: list[Host], action: str) -> list[Rule]:
-    """Return rules that apply `action` to the packets that workers send to Redis on `replicas`."""
-    match = f"-p tcp --dport {inventory.redis.port} -m owner --uid-owner {inventory.worker_user}"
-    return [
-        Rule(table="filter", hook="OUTPUT", text=f"-d {peer.address} {match} {action}")
-        for peer in replicas
-    ]
-
-
-def _rules(
-    coverage: Coverage, host: Host, peers: list[Host], table: str, hook: str, actions: list[str]
-) -> list[Rule]:
-    """Return rules that apply `actions` to the traffic with `peers`, except for SSH.
-
-    Blocking SSH could lock out the controller, which may be running on one of the peers or using
-    one as a jump host.
-    """
-    own, other, side = ("--dport", "--sport", "-s")
-    if hook == "OUTPUT":
-        own, other, side = ("--sport", "--dport", "-d")
-    ssh = set()
-    if not capabilities(coverage.inventory).is_local:
-        ssh |= {f"-p tcp {own} {port}" for port in coverage.ssh_ports(host)}
-        ssh |= {f"-p tcp {other} {port}" for peer in peers for port in coverage.ssh_ports(peer)}
-    icmp = [f"-p ipv6-icmp {match}" for match in ESSENTIAL_ICMPV6]
-    addresses, rules = coverage.addresses(host, peers), []
-    for ipv6, exempt in ((False, sorted(ssh)), (True, sorted(ssh) + icmp)):
-        if family := [address for address in addresses if (":" in address) == ipv6]:
-            texts = [f"{match} -j RETURN" for match in exempt]
-            texts += [f"{side} {address} {action}" for address in family for action in actions]
-            rules += [Rule(table=table, hook=hook, text=text, ipv6=ipv6) for text in texts]
-    return rules
+def _is_ipv6(address: str) -> bool:
+    return ":" in address
 
 
 def _on_ports(noun: str, ports: tuple[int, ...]) -> str:
@@ -219,7 +325,7 @@ def _on_ports(noun: str, ports: tuple[int, ...]) -> str:
     return f"{noun} on {'ports' if len(ports) > 1 else 'port'} {', '.join(map(str, ports))}"
 
 
-def _matches(ports: tuple[int, ...]) -> list[str]:
+def _port_conditions(ports: Sequence[int], protocols: Sequence[str] = ("tcp", "udp")) -> list[str]:
     """Return iptables match conditions for traffic to or from a sorted list of ports.
 
     The conditions never overlap, because a packet that matched twice would be more likely to be
@@ -230,17 +336,19 @@ def _matches(ports: tuple[int, ...]) -> list[str]:
     others = [f"{a + 1}:{b - 1}" for a, b in pairwise((-1, *ports, 1 << 16)) if b - a > 1]
     pairs = [f"--dport {port}" for port in ports]
     pairs += [f"--sport {port} --dport {other}" for port in ports for other in others]
-    return [f"-p {protocol} {pair}" for protocol in ("tcp", "udp") for pair in pairs]
+    return [f"-p {protocol} {pair}" for protocol in protocols for pair in pairs]
 
 
-def _lost(percent: float | None) -> str:
-    """Return an iptables condition that matches `percent` of packets at random, or "" for all."""
-    if percent is None or percent >= 100:
-        return ""
-    return f"-m statistic --mode random --probability {percent / 100:.6f}"
+def _shaped(spec: PartitionSpec) -> str:
+    limits = []
+    if spec.rate:
+        limits.append(f"at most {spec.rate}")
+    if spec.delay and not spec.by_nfqueue:
+        limits.append(_delayed(spec))
+    return ", ".join(limits)
 
 
-def _text(spec: PartitionSpec, packets: str) -> str:
+def _dropped(spec: PartitionSpec, packets: str) -> str:
     return f"no {packets}" if spec.loss is None else f"{spec.loss:g}% of {packets} lost"
 
 

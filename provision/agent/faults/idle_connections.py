@@ -23,7 +23,9 @@ from provision.agent.faults import daemonize
 IDLE_STATES = ("01", "05", "08")
 #: A socket ignores the SYN if it has answered a keepalive probe within the last 0.5 s.
 REPEAT_SECONDS = 0.6
-SYN, TTL = 0x02, 64
+#: Connection tracking could take a plain SYN for a new connection, and lose track of the real one.
+SYN_ACK = 0x12
+TTL = 64
 
 
 class Endpoint(NamedTuple):
@@ -70,7 +72,7 @@ def _endpoint(text: str) -> Endpoint:
 
 def _send_syn(source: Endpoint, target: Endpoint) -> None:
     addresses, tcp = source.address.packed + target.address.packed, socket.IPPROTO_TCP
-    segment = bytearray(struct.pack("!HH8xBB6x", source.port, target.port, 5 << 4, SYN))
+    segment = bytearray(struct.pack("!HH8xBB6x", source.port, target.port, 5 << 4, SYN_ACK))
     checksum = -(int.from_bytes(addresses + segment) + tcp + len(segment)) % 0xFFFF
     segment[16:18] = checksum.to_bytes(2)
     if target.address.version == 4:  # the kernel fills in the length and the checksum

@@ -4,7 +4,8 @@ import json
 import os
 import re
 from contextlib import suppress
-from typing import Any, TypedDict
+from pathlib import Path
+from typing import Any, NotRequired, TypedDict
 
 from cgroups import processes
 from provision.agent.faults import iptables, tc
@@ -15,6 +16,7 @@ TUNNELS = (
     "wireguard", "tun", "ovpn", "ovpn-dco", "vxlan", "geneve", "gre", "gretap", "ip6gre",
     "ip6gretap", "ipip", "sit", "ip6tnl", "vti", "vti6", "xfrm",
 )  # fmt: skip
+ALL_UIDS = "0-4294967294"
 
 
 class Device(TypedDict):
@@ -32,18 +34,21 @@ class Interfaces(TypedDict):
     - `ipv6_error`: the reason why IPv6 packets cannot be filtered, or "".
     - `ssh`: the address and port at which the controller's connection arrives, if they are known.
       Port forwarding can make them differ from the inventory's.
+    - `uid_ranges`: the user IDs that a firewall rule can name, such as "0-65535" in a container.
     """
 
     devices: dict[str, Device]
     shaped: list[str]
     ipv6_error: str
     ssh: tuple[str, int] | None
+    uid_ranges: NotRequired[list[str]]
 
 
 class ListInterfaces(Request[Interfaces]):
-    """Describe this host's network. Existing tc queues are only listed if `queues` is set."""
+    """Describe this host's network. Set `queues` to list its tc queues, and `uids` for its UIDs."""
 
     queues: bool
+    uids: bool = False
 
     def run(self, folder: str) -> Interfaces:
         links = json.loads(run("ip", "-json", "address"))
@@ -57,6 +62,7 @@ class ListInterfaces(Request[Interfaces]):
             shaped=list(tc.root_handles()) if self.queues else [],
             ipv6_error=iptables.ipv6_error(),
             ssh=_ssh_server(),
+            uid_ranges=_uid_ranges() if self.uids else [],
         )
 
 
@@ -68,6 +74,18 @@ def _device(link: dict[str, Any], kinds: list[str]) -> Device:
         sends=bool(addresses) and is_up and "bridge_slave" not in kinds,
         is_tunnel=any(kind in TUNNELS for kind in kinds),
     )
+
+
+def _uid_ranges() -> list[str]:
+    try:
+        uid_map = Path("/proc/self/uid_map").read_text()
+    except FileNotFoundError:  # this kernel has no user namespaces
+        return [ALL_UIDS]
+    ranges = []
+    for line in uid_map.splitlines():
+        first, _, count = map(int, line.split())
+        ranges.append(f"{first}-{first + count - 1}")
+    return ranges
 
 
 def _ssh_server() -> tuple[str, int] | None:

@@ -6,9 +6,10 @@ lists a table, because iptables cannot list one that contains a native nftables 
 
 Someone may save the ruleset during a fault and load it later. Every rule must therefore survive
 `nft list ruleset`, and each chain starts with a rule that skips the rest after the deadline.
+
+leak_detection.py checks that the rules keep working.
 """
 
-import ipaddress
 import math
 import re
 import time
@@ -17,6 +18,13 @@ from contextlib import ExitStack, suppress
 from typing import NamedTuple, NotRequired, TypedDict
 
 from provision.agent.system_commands import run
+
+#: The table for the rules that count what gets past a fault. Packets reach it after the mangle and
+#: filter tables, even if a rule there has accepted them.
+WITNESS_TABLE = "security"
+#: The comment on a rule that matches nothing, but whose packet counter starts at 1. If the counter
+#: is 0, someone has reset the chain's counters.
+RESET_DETECTOR = "detects-counter-resets"
 
 
 class Rule(TypedDict):
@@ -34,7 +42,7 @@ class Rule(TypedDict):
 
 
 class Chain(NamedTuple):
-    """One of our chains. `family` is "ip" or "ip6", and `hook` is the chain that jumps to it."""
+    """A chain. `family` is "ip" or "ip6", and `hook` is the built-in chain that leads to it."""
 
     family: str
     table: str
@@ -44,6 +52,15 @@ class Chain(NamedTuple):
     @property
     def program(self) -> str:
         return f"{self.family}tables"
+
+    @property
+    def parent(self) -> "Chain":
+        """The built-in chain that jumps to this one."""
+        return self._replace(name=self.hook)
+
+    @property
+    def is_witness(self) -> bool:
+        return self.table == WITNESS_TABLE
 
     def change(self, *lines: str) -> None:
         """Run several iptables commands on the chain's table, atomically."""
@@ -60,25 +77,12 @@ class Chain(NamedTuple):
             return False
         return True
 
-    def rules(self) -> list[str]:
-        """Return the chain's rules, or [] if it is missing or was replaced with native rules."""
-        try:
-            return run(self.program, "-w", "-t", self.table, "-S", self.name).splitlines()[1:]
-        except OSError as error:
-            if re.search("No chain|does not exist|is incompatible", str(error)):
-                return []
-            raise
-
-    def rules_ahead(self) -> list[str] | None:
-        """Return the hook's rules up to the jump to this chain, or None if there is no jump."""
-        try:
-            listing = run(self.program, "-w", "-t", self.table, "-S", self.hook)
-        except TimeoutError:
-            raise
-        except OSError:  # the hook contains a native nftables rule
-            listing = run("nft", "list", "chain", self.family, self.table, self.hook)
-        ahead, jump, _ = listing.partition(f" {self.name}\n")
-        return ahead.splitlines() if jump else None
+    def move_to_front(self) -> None:
+        """Make the jump to this chain the first rule of its hook again, atomically."""
+        if self.try_change(f"-D {self.hook} -j {self.name}", f"-I {self.hook} 1 -j {self.name}"):
+            return
+        insert = f"insert rule {self.family} {self.table} {self.hook} counter jump {self.name}"
+        run("nft", f"{self._nft_unhook_command()}; {insert}")
 
     def delete(self) -> None:
         """Delete the chain, its rules and the jump to it, if they exist."""
@@ -87,11 +91,13 @@ class Chain(NamedTuple):
         unhook = f"-D {self.hook} -j {self.name}"
         if self.try_change(empty, unhook, delete) or self.try_change(empty, delete):
             return
+        if self.is_witness and not self.try_change():  # this kernel does not have the table
+            return
         self.change(empty)
         try:
             while not self.try_change(empty, delete):  # restoring saved rules can repeat the jump
                 if not self.try_change(unhook):
-                    self._unhook_with_nft()
+                    run("nft", self._nft_unhook_command())
         except OSError as error:
             raise OSError(
                 f"The {self.program} chain {self.name} no longer affects traffic, but the jump to"
@@ -99,13 +105,16 @@ class Chain(NamedTuple):
                 f" run `fab heal`. The error was: {error}"
             ) from None
 
-    def _unhook_with_nft(self) -> None:
-        """Remove a jump that iptables cannot find because a native nftables rule precedes it."""
-        hook = self.family, self.table, self.hook
-        rules = run("nft", "--handle", "list", "chain", *hook)
+    def _nft_unhook_command(self) -> str:
+        """Return the nft command that removes the jump to this chain.
+
+        iptables cannot find a jump if a native nftables rule precedes it.
+        """
+        hook = f"{self.family} {self.table} {self.hook}"
+        rules = run("nft", "--handle", f"list chain {hook}")
         if not (jump := re.search(rf" jump {re.escape(self.name)} # handle (\d+)$", rules, re.M)):
             raise OSError(f"The jump is not in {self.hook}.")
-        run("nft", "delete", "rule", *hook, "handle", jump[1])
+        return f"delete rule {hook} handle {jump[1]}"
 
 
 def chain(cluster: str, fault: str, rule: Rule) -> Chain:
@@ -130,68 +139,61 @@ def lines(cluster: str, fault: str, rules: Sequence[Rule]) -> dict[Chain, list[s
 
 def add(cluster: str, fault: str, rules: Sequence[Rule], until: float) -> None:
     """Create a fault's chains and rules, which stop matching at the Unix time `until`."""
-    expiry = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(math.ceil(until)))
-    for ours, appends in lines(cluster, fault, rules).items():
-        create = f"-N {ours.name}", *appends, f"-I {ours.hook} 1 -j {ours.name}"
-        expire = f"-I {ours.name} 1 -m time --datestart {expiry} -j RETURN"
+    planned = lines(cluster, fault, rules)
+    for ours, appends in planned.items():
+        if ours.is_witness:
+            continue
         try:
-            if not ours.try_change(*create, expire):  # some kernels lack the time match
-                ours.change(*create)
+            _create(ours, appends, until)
         except OSError as error:
-            remedy = (
-                f"If nftables defines that chain in `table {ours.family} {ours.table}` with a"
-                " custom priority, rename the chain. Otherwise, run `fab doctor`."
-            )
-            if _lacks_reject(ours, appends):
-                module = "ip6t_REJECT" if ours.family == "ip6" else "ipt_REJECT"
-                remedy = f"--reset needs the REJECT target. Try `modprobe {module}` as root."
+            reason = " ".join(str(error).split())
             raise type(error)(
-                f"Could not add {ours.program} rules to {ours.hook}. {remedy} The error was:"
-                f" {' '.join(str(error).split())}"
+                f"Could not add {ours.program} rules to {ours.hook}."
+                f" {_remedy(ours, appends, reason)} The error was: {reason}"
             ) from None
 
-
-def _lacks_reject(ours: Chain, appends: list[str]) -> bool:
-    """Return True if the rules need the REJECT target, and the kernel does not accept it."""
-    trial = f"-N {ours.name}", f"-A {ours.name} -j REJECT", f"-F {ours.name}", f"-X {ours.name}"
-    return any("-j REJECT" in line for line in appends) and not ours.try_change(*trial)
-
-
-def check(cluster: str, fault: str, rules: Sequence[Rule]) -> str:
-    """Return the reason why a fault's rules no longer see its packets, or "" if they do."""
-    for ours, appends in lines(cluster, fault, rules).items():
-        present = [rule for rule in ours.rules() if "--datestart" not in rule]
-        if len(present) < len(appends) or (ahead := ours.rules_ahead()) is None:
-            return "its firewall rules were removed or replaced"
-        if any(_bypasses(rule, appends) for rule in ahead):
-            return "a firewall rule that accepts its packets was inserted ahead of it"
-    return ""
+    # The witnesses come last, or they would count the packets that crossed before the fault began.
+    for ours, appends in planned.items():
+        if ours.is_witness:
+            with suppress(OSError):  # the fault works without them, and `fab doctor` warns
+                _create(ours, appends, until)
 
 
-def packets(cluster: str, fault: str, rules: Sequence[Rule]) -> int:
-    """Return how many packets a fault's rules have acted on, apart from our own probes."""
-    total = -sum(rule.get("probes", 0) for rule in rules)
-    for ours in lines(cluster, fault, rules):
-        listing = run(ours.program, "-w", "-t", ours.table, "-nvxL", ours.name)
-        counters = re.findall(r"(?m)^ *(\d+) +\d+ +(\w+)", listing)
-        total += sum(int(number) for number, target in counters if target != "RETURN")
-    return max(0, total)
+def _create(ours: Chain, appends: list[str], until: float) -> None:
+    commands = [f"-N {ours.name}", *appends, f"-I {ours.hook} 1 -j {ours.name}"]
+    if not ours.is_witness:
+        # Protocol 255 is reserved, so no packet has it.
+        detector = f"-p 255 -m comment --comment {RESET_DETECTOR} -c 1 0 -j RETURN"
+        commands.append(f"-A {ours.name} {detector}")
+
+    expiry = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(math.ceil(until)))
+    expire = f"-I {ours.name} 1 -m time --datestart {expiry} -j RETURN"
+    if not ours.try_change(*commands, expire):  # some kernels lack the time match
+        ours.change(*commands)
 
 
-def _bypasses(rule: str, ours: list[str]) -> bool:
-    """Return True if someone else's rule accepts a peer's packets, whatever their port."""
-    if not rule.endswith((" -j ACCEPT", " accept", "\taccept")) or re.search(r"\blo\b|port", rule):
+def _remedy(ours: Chain, appends: list[str], error: str) -> str:
+    """Return advice for a chain that could not be created."""
+    if "lock file" in error or "timed out" in error:
+        return "Check that /run/xtables.lock is writable, and that no other program holds it."
+    if "CHAIN_ADD failed" in error or "CHAIN_UPDATE failed" in error:
+        return (
+            f"If nftables defines that chain in `table {ours.family} {ours.table}` with a custom"
+            " priority, rename the chain. Otherwise, run `fab doctor`."
+        )
+    if _lacks_target(ours, appends, "REJECT"):
+        return f"--reset needs the REJECT target. Try `modprobe {ours.family}t_REJECT` as root."
+    if _lacks_target(ours, appends, "CONNMARK", "--set-mark 0"):
+        return "--links needs the CONNMARK target. Try `modprobe xt_connmark` as root."
+    return "Run `fab doctor` for advice."
+
+
+def _lacks_target(ours: Chain, appends: list[str], target: str, options: str = "") -> bool:
+    """Return True if the rules need a target, and the kernel does not accept it."""
+    if not any(f"-j {target}" in line for line in appends):
         return False
-    named, peers = _networks(rule), _networks(" ".join(ours))
-    return not named or any(one.overlaps(peer) for one in named for peer in peers)
-
-
-def _networks(text: str) -> list[ipaddress.IPv4Network | ipaddress.IPv6Network]:
-    found = []
-    for word in set(text.split()):
-        with suppress(ValueError):
-            found.append(ipaddress.ip_network(word))
-    return found
+    trial = f"-A {ours.name} -j {target} {options}"
+    return not ours.try_change(f"-N {ours.name}", trial, f"-F {ours.name}", f"-X {ours.name}")
 
 
 def remove(cluster: str, fault: str, rules: Sequence[Rule]) -> None:

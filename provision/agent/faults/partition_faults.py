@@ -8,7 +8,7 @@ from typing import ClassVar, TypedDict
 
 from cgroups import processes
 from provision.agent.fault_records import Record, Records
-from provision.agent.faults import idle_connections, iptables, nfqueue, tc
+from provision.agent.faults import idle_connections, iptables, leak_detection, nfqueue, tc
 from provision.agent.faults.fault import Fault
 from provision.agent.protocol import OUTDATED, Request, RequestError
 
@@ -95,10 +95,10 @@ class Partition(Fault):
             return "the process that delayed its packets was killed"
         if self.queues and not tc.exist(self.queues):
             return "its tc queue was removed"
-        return iptables.check(self.cluster, record.id, self.rules)
+        return leak_detection.check(self.cluster, record.id, self.rules)
 
     def packets(self, record: Record) -> int | None:
-        return iptables.packets(self.cluster, record.id, self.rules)
+        return leak_detection.affected_packets(self.cluster, record.id, self.rules)
 
 
 class RemoveRestoredRules(Request[list[str]]):

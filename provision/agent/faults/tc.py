@@ -1,16 +1,31 @@
-"""Rate-limit and delay outgoing packets with tc. An iptables rule selects the packets."""
+"""Rate-limit and delay outgoing packets with tc. An iptables rule selects the packets.
 
+A queue is a stack of up to three qdiscs. HTB separates the selected packets from all others, TBF
+limits their rate, and netem delays them.
+
+HTB can limit rates too, but it would send an offloaded packet of up to 64 kB at once, and charge
+for it afterwards. TBF splits such a packet into the segments that a real link would carry.
+"""
+
+import json
 import re
 import time
 from collections.abc import Collection, Sequence
 from contextlib import ExitStack
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from provision.agent.system_commands import run
 
 #: The maximum number of queued packets per host.
 LIMIT = 50_000
+LIMIT_BYTES = LIMIT * 1500
 UNLIMITED = "100gbit"
+#: The handle of the TBF qdisc. It only has to be unique on its device, whose root qdisc is ours.
+TBF_HANDLE = "1:"
+#: Room for the link-layer headers, which a device's MTU does not include.
+HEADER_BYTES = 100
+#: netem silently clamps the jitter to 2**31 - 1 nanoseconds.
+NETEM_MAX_JITTER_SECONDS = 2.147
 #: Removing netem drops any queued packets, so healing waits up to this long for them to drain.
 DRAIN_SECONDS = 1.0
 ROOT_QUEUE = re.compile(r"^qdisc \S+ (?!0:)(\w+:) dev (\S+) root", re.M)
@@ -19,7 +34,8 @@ ROOT_QUEUE = re.compile(r"^qdisc \S+ (?!0:)(\w+:) dev (\S+) root", re.M)
 class Queue(TypedDict):
     """A tc queue that applies a `rate` limit and a `delay` to packets in class `HANDLE:1`.
 
-    An empty `rate` means no limit. `delay` and `jitter` are in seconds.
+    An empty `rate` means no limit. `delay` and `jitter` are in seconds. `burst` is how many bytes
+    may be sent at once. Older versions omit it, and their queues have no TBF.
     """
 
     handle: str
@@ -27,6 +43,7 @@ class Queue(TypedDict):
     rate: str
     delay: float
     jitter: float
+    burst: NotRequired[int]
 
 
 def require_free(queues: Sequence[Queue], fault_handles: Collection[str]) -> None:
@@ -53,20 +70,39 @@ def require_free(queues: Sequence[Queue], fault_handles: Collection[str]) -> Non
 
 def add(queue: Queue) -> None:
     """Add a queue to a device that has none. Call `require_free` first."""
-    handle, rate = f"{queue['handle']}:", queue["rate"] or UNLIMITED
     device = queue["device"]
+    root = f"{queue['handle']}:"
+    parent = f"{root}1"
+    _add_qdisc(f"dev {device} root handle {root}", "htb")
+    _tc(f"class add dev {device} parent {root} classid {parent} htb rate {UNLIMITED} burst 16kb")
+
+    if queue["rate"]:
+        # TBF drops any segment that is larger than its burst.
+        burst = max(queue.get("burst", 0), _mtu(device) + HEADER_BYTES)
+        options = f"rate {queue['rate']} burst {burst} limit {LIMIT_BYTES}"
+        _add_qdisc(f"dev {device} parent {parent} handle {TBF_HANDLE}", "tbf", options)
+        parent = f"{TBF_HANDLE}1"
+
+    if queue["delay"]:
+        times = f"{queue['delay'] * 1e6:.0f}us {queue['jitter'] * 1e6:.0f}us"
+        _add_qdisc(f"dev {device} parent {parent}", "netem", f"delay {times} limit {LIMIT}")
+
+
+def _add_qdisc(position: str, kind: str, options: str = "") -> None:
     try:
-        _tc(f"qdisc add dev {device} root handle {handle} htb")
+        _tc(f"qdisc add {position} {kind} {options}")
     except TimeoutError:
         raise
     except OSError as error:
         raise OSError(
-            f"--rate needs the kernel module sch_htb. Try --loss instead. The error was: {error}"
+            f"Slowing down traffic needs the kernel module sch_{kind}. Try --loss instead. The"
+            f" error was: {error}"
         ) from None
-    _tc(f"class add dev {device} parent {handle} classid {handle}1 htb rate {rate} burst 16kb")
-    if queue["delay"]:
-        times = f"{queue['delay'] * 1e6:.0f}us {queue['jitter'] * 1e6:.0f}us"
-        _tc(f"qdisc add dev {device} parent {handle}1 netem delay {times} limit {LIMIT}")
+
+
+def _mtu(device: str) -> int:
+    (link,) = json.loads(run("ip", "-json", "link", "show", "dev", device))
+    return int(link["mtu"])
 
 
 def remove(queues: Sequence[Queue]) -> None:
@@ -81,10 +117,16 @@ def remove(queues: Sequence[Queue]) -> None:
 
 
 def exist(queues: Sequence[Queue]) -> bool:
-    """Return True if all the queues are still in place, along with any netem below them."""
+    """Return True if every qdisc of these queues is still in place."""
+    patterns = []
+    for queue in queues:
+        device = re.escape(queue["device"])
+        patterns.append(rf"htb {queue['handle']}: dev {device} root")
+        if queue.get("burst"):
+            patterns.append(rf"tbf {TBF_HANDLE} dev {device} parent")
+        if queue["delay"]:
+            patterns.append(rf"netem \w+: dev {device} parent")
     shown = _tc("qdisc show")
-    patterns = [rf"htb {one['handle']}: dev {re.escape(one['device'])} root" for one in queues]
-    patterns += [rf"netem .* parent {one['handle']}:1 " for one in queues if one["delay"]]
     return all(re.search(pattern, shown) for pattern in patterns)
 
 

@@ -1,4 +1,4 @@
-"""A three-host cluster that is shared by all the partition tests."""
+"""A three-host cluster that the partition tests share, and bare hosts for the lower-level ones."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ from collections.abc import Iterator
 import pytest
 
 from tests.faults.commands import run
+from tests.faults.network.bare_hosts import bare_hosts
 from tests.faults.network.wires import all_rules
 from tests.faults.worker import records, timers
+from tests.iptables import BACKENDS, link_backend
+from tests.machine import require_root
 from tests.netns import TestCluster, netns_cluster, poll
 
 WORKERS = {"per_host": 1, "lease_seconds": 2}
@@ -36,3 +39,12 @@ def cluster(three_hosts: TestCluster, original_rules: dict[str, str]) -> Iterato
         pytest.fail("The test left a fault active.")
     assert all_rules(three_hosts) == original_rules
     poll(lambda: not timers(three_hosts.name))
+
+
+@pytest.fixture(params=BACKENDS)
+def hosts(request, tmp_path, monkeypatch):
+    """Two bare hosts, once for each back end of iptables."""
+    require_root()
+    monkeypatch.setenv("PATH", link_backend(request.param, tmp_path))
+    with bare_hosts(tmp_path) as new_hosts:
+        yield new_hosts

@@ -14,10 +14,14 @@ from datetime import timedelta
 import pytest
 
 from cgroups import processes
+from faultline.faults.injection import FaultReport
+from faultline.faults.network.delay import choose_backend
+from faultline.faults.network.iptables_rules import PartitionSpec, affected_hosts
+from faultline_common.reporting.result import Listener
 from provision.agent.fault_records import Records
 from provision.agent.faults.tc import LIMIT
-from provision.host.capability_checks import NETEM
 from tests.faults.commands import errors_of, run
+from tests.faults.network.bare_hosts import has_netem
 from tests.faults.network.wires import PORT, all_rules, heal, partition, udp_link
 from tests.faults.worker import records
 from tests.machine import skip_deliberately
@@ -28,7 +32,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.xdist_group("partitions")]
 
 @pytest.fixture
 def without_netem(cluster: TestCluster) -> TestCluster:
-    if subprocess.run(["sh", "-c", NETEM], capture_output=True, check=False).returncode == 0:
+    if has_netem():
         skip_deliberately("this kernel has netem, so --delay does not use NFQUEUE")
     return cluster
 
@@ -68,6 +72,19 @@ def test_a_delay_with_jitter_reorders_packets_without_losing_any(cluster: TestCl
         received += [receiver.recv(8) for _ in sent[1:]]
     assert sorted(received) == sent != received
     heal(cluster)
+
+
+@pytest.mark.parametrize(("jitter", "delaying_host"), [(2.147, "h1"), (2.148, "h2")])
+def test_jitter_that_netem_would_clamp_is_applied_with_nfqueue(
+    cluster, monkeypatch, jitter, delaying_host
+):
+    """netem delays packets on the sender, and NFQUEUE on the receiver."""
+    monkeypatch.setattr("faultline.faults.network.delay.NETEM", "true")
+    spec = PartitionSpec(frozenset({("h1", "h2")}), delay=5, jitter=jitter)
+    report = FaultReport(Listener(), {})
+    with report.connect(cluster.inventory):
+        spec = choose_backend(spec, report)
+    assert [host.name for host in affected_hosts(cluster.inventory, spec)] == [delaying_host]
 
 
 def test_a_delay_affects_only_the_chosen_direction_and_port(without_netem: TestCluster) -> None:

@@ -257,6 +257,18 @@ def test_a_partition_is_reported_as_vanished_if_its_firewall_rules_are_flushed(c
     assert [(one["id"], one["host"]) for one in answer["vanished"]] == [(name, "h2")]
 
 
+def test_a_timer_keeps_its_partition_ahead_of_an_unrelated_firewall_rule(cluster):
+    shell = cluster.connector("h2").run
+    name = partition(cluster, one_way="h1:h2", unmeasured=True)["id"]
+    shell("iptables -w -I INPUT -i docker0 -j ACCEPT")
+    try:
+        poll(lambda: "FL-" in shell("iptables -w -S INPUT 1").stdout)
+        assert_open_links(cluster, ALL_LINKS - {("h1", "h2")})
+    finally:
+        shell("iptables -w -D INPUT -i docker0 -j ACCEPT")
+    assert [fault["id"] for fault in heal(cluster)["healed"]] == [name]
+
+
 def test_heal_reports_a_rate_limit_whose_queue_was_deleted(cluster):
     name = partition(cluster, one_way="h1:h2", rate="1mbit")["id"]
     cluster.connector("h1").run("tc qdisc del dev eth0 root")

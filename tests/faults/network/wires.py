@@ -94,7 +94,13 @@ def assert_open_links(cluster: TestCluster, expected: set[tuple[str, str]]) -> N
 
 def rules(cluster: TestCluster, host: str) -> str:
     """Return all of a host's firewall rules and tc queues."""
-    command = "for ip in iptables ip6tables; do $ip -w -S; $ip -w -t mangle -S; done; tc qdisc show"
+    command = """
+        for table in filter mangle security; do
+            iptables -w -t $table -S
+            ip6tables -w -t $table -S
+        done
+        tc qdisc show
+    """
     return cluster.connector(host).run(command).stdout
 
 

@@ -14,10 +14,12 @@ import pytest
 
 from provision.agent.fault_records import Records, boot_id
 from provision.agent.faults.engine import EndFaults
-from provision.agent.faults.iptables import Rule, add, chains, check, remove
+from provision.agent.faults.iptables import Rule, add, chains, remove
+from provision.agent.faults.leak_detection import check
 from provision.agent.legacy import remove_shared
 from provision.agent.system_commands import run
 from tests.end_to_end.support import inside
+from tests.iptables import BACKENDS, link_backend
 from tests.machine import needs_namespaces
 from tests.netns import unique_name
 
@@ -30,17 +32,13 @@ RULES = [
 ]
 
 
-@pytest.fixture(params=["nft", "legacy"], autouse=True)
+@pytest.fixture(params=BACKENDS, autouse=True)
 def _network(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Iterator[None]:
     """Run the test in a new network namespace, with one variant of `iptables` on the PATH."""
     name = unique_name()
-    for program in ("iptables", "ip6tables"):
-        for suffix in ("", "-restore", "-save"):
-            link = tmp_path / f"{program}{suffix}"
-            link.symlink_to(f"/usr/sbin/{program}-{request.param}{suffix}")
-    monkeypatch.setenv("PATH", f"{tmp_path}:/usr/sbin:/usr/bin:/sbin:/bin")
+    monkeypatch.setenv("PATH", link_backend(request.param, tmp_path))
     subprocess.run(["ip", "netns", "add", name], check=True)
     try:
         with inside(name):
@@ -130,25 +128,19 @@ def test_a_partition_that_was_recorded_with_shared_chains_is_healed(
 
 @needs_namespaces
 @pytest.mark.parametrize(
-    ("change", "reason"),
+    "change",
     [
-        ("iptables -F INPUT", "removed"),
-        ("iptables -t mangle -F; iptables -t mangle -X", "removed"),
-        ("ip6tables -F FL-ab-in-1", "removed"),
-        ("iptables -I INPUT -j ACCEPT", "inserted ahead"),
-        ("iptables -I INPUT -s 198.18.0.0/24 -j ACCEPT", "inserted ahead"),
-        ("iptables -I INPUT -s 10.0.0.0/8 -j ACCEPT; iptables -I INPUT -i lo -j ACCEPT", ""),
-        ("iptables -I INPUT -p tcp --dport 9100 -j ACCEPT; iptables -A INPUT -j ACCEPT", ""),
-        ("iptables -N BANS; iptables -I INPUT -j BANS", ""),
+        "iptables -w -F INPUT",
+        "iptables -w -t mangle -F; iptables -w -t mangle -X",
+        "ip6tables -w -F FL-ab-in-1",
+        "iptables -w -R FL-ab-in-1 2 -j ACCEPT",
     ],
 )
-def test_a_firewall_change_is_reported_only_if_it_undoes_the_fault(
-    change: str, reason: str
-) -> None:
+def test_a_fault_ends_if_any_of_its_rules_is_removed(change: str) -> None:
     add("ab", "partition-1", RULES, LATER)
+    assert check("ab", "partition-1", RULES) == ""
     run("sh", "-ec", change)
-    found = check("ab", "partition-1", RULES)
-    assert reason in found if reason else not found
+    assert "removed" in check("ab", "partition-1", RULES)
 
 
 @needs_namespaces
@@ -173,12 +165,32 @@ def test_rules_only_apply_until_their_deadline(seconds: float) -> None:
 
 
 @needs_namespaces
-def test_the_error_names_the_module_if_the_kernel_has_no_reject_target(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("action", "module"), [("-j REJECT", "ipt_REJECT"), ("-j CONNMARK --set-mark 1", "xt_connmark")]
+)
+def test_the_error_names_the_module_if_the_kernel_lacks_a_target(tmp_path, action, module):
     real = (program := tmp_path / "iptables-restore").readlink()
     program.unlink()
-    program.write_text(f'#!/bin/sh\nsed s/REJECT/MISSING/ | {real} "$@"\n')
+    program.write_text(f'#!/bin/sh\nsed -E "s/REJECT|CONNMARK/MISSING/" | {real} "$@"\n')
     program.chmod(0o755)
     before = show()
-    with pytest.raises(OSError, match="modprobe ipt_REJECT"):
-        add("ab", "partition-1", [Rule(table="filter", hook="INPUT", text="-j REJECT")], LATER)
+    with pytest.raises(OSError, match=f"modprobe {module}"):
+        add("ab", "partition-1", [Rule(table="filter", hook="INPUT", text=action)], LATER)
     assert show() == before
+
+
+@needs_namespaces
+@pytest.mark.parametrize("_network", ["legacy"], indirect=True)
+def test_an_unusable_lock_file_is_not_blamed_on_nftables(tmp_path, monkeypatch):
+    monkeypatch.setenv("XTABLES_LOCKFILE", str(tmp_path / "missing/lock"))
+    with pytest.raises(OSError, match=r"xtables\.lock is writable"):
+        add("ab", "partition-1", RULES, LATER)
+
+
+@needs_namespaces
+@pytest.mark.needs("nftables")
+@pytest.mark.parametrize("_network", ["nft"], indirect=True)
+def test_the_error_explains_a_clash_with_a_native_nftables_chain():
+    run("nft", "table ip filter { chain INPUT { type filter hook input priority 5; }; }")
+    with pytest.raises(OSError, match="custom priority"):
+        add("ab", "partition-1", RULES, LATER)

@@ -1,0 +1,85 @@
+"""Read the rules and packet counters of iptables chains."""
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from provision.agent.faults.iptables import Chain
+from provision.agent.system_commands import run
+
+
+class ListedRule(NamedTuple):
+    """A rule as the kernel reports it. A rule without a `target` only counts packets."""
+
+    target: str
+    comment: str = ""
+    packets: int = 0
+
+
+Listings = dict[Chain, list[ListedRule]]
+
+
+def read(chains: Sequence[Chain]) -> Listings:
+    """Return the rules of each chain, and leave out any chain that cannot be read.
+
+    Our own chains count as empty if they are missing, or were replaced with native nftables rules.
+    """
+    listings: Listings = {}
+    for family in {chain.family for chain in chains}:
+        family_chains = [chain for chain in chains if chain.family == family]
+        try:
+            listings |= _read_together(family_chains)
+        except TimeoutError:
+            raise
+        except (OSError, ValueError):  # a single unreadable chain fails the whole command
+            for chain in family_chains:
+                with suppress(OSError):
+                    listings[chain] = _read_alone(chain)
+    return listings
+
+
+def _read_together(chains: Sequence[Chain]) -> Listings:
+    """List chains of one family with one command, because starting it is most of the cost."""
+    script = "".join(f"*{chain.table}\n-v -S {chain.name}\nCOMMIT\n" for chain in chains)
+    output = run(f"{chains[0].program}-restore", "-w", "--noflush", stdin=script)
+    # Each chain's rules follow its declaration (-N) or its policy (-P).
+    sections = re.split(r"(?m)^-[NP] .*", output)[1:]
+    return {chain: _parse(section) for chain, section in zip(chains, sections, strict=True)}
+
+
+def _read_alone(chain: Chain) -> list[ListedRule]:
+    try:
+        return _parse(run(chain.program, "-w", "-t", chain.table, "-v", "-S", chain.name))
+    except OSError as error:
+        if chain.name == chain.hook:
+            return _read_jumps_with_nft(chain)
+        if re.search("No chain|does not exist|is incompatible", str(error)):
+            return []
+        raise
+
+
+def _read_jumps_with_nft(chain: Chain) -> list[ListedRule]:
+    """List a chain that contains a native nftables rule. Only the jumps get a `target`."""
+    listing = run("nft", "--handle", "list", "chain", chain.family, chain.table, chain.name)
+    lines = re.findall(r"(?m)^\t\t(.*) # handle \d+$", listing)
+    return [ListedRule(target=_word_after("jump", line)) for line in lines]
+
+
+def _parse(listing: str) -> list[ListedRule]:
+    rules = []
+    for line in listing.splitlines():
+        if line.startswith("-A "):
+            counter = re.search(r" -c (\d+) \d+", line)
+            rule = ListedRule(
+                target=_word_after("-j", line),
+                comment=_word_after("--comment", line),
+                packets=int(counter[1]) if counter else 0,
+            )
+            rules.append(rule)
+    return rules
+
+
+def _word_after(keyword: str, line: str) -> str:
+    match = re.search(rf'(?:^| ){keyword} "?([^ "]+)', line)
+    return match[1] if match else ""

@@ -1,0 +1,109 @@
+"""Check that a partition holds, by counting the packets that get past it.
+
+Other programs change the firewall too, and the text of their rules does not tell us which packets
+they accept. Instead, each of a partition's chains has a *witness*: a chain in a later table that
+matches the same packets, and only counts them.
+
+    peer -> [someone's ACCEPT] -> [our DROP]
+                   '------------------------> [witness] -> program
+
+A packet that the witness counts, but that our rules did not let through, proves a leak. The
+evidence is the real traffic, because a probe would miss a rule that accepts only one port, one
+device or established connections.
+
+A rule that was inserted ahead of ours proves nothing. If no packet has leaked, we move back in
+front of it, and the partition continues.
+"""
+
+from collections.abc import Sequence
+
+from provision.agent.faults import iptables, iptables_listing
+from provision.agent.faults.iptables import RESET_DETECTOR, WITNESS_TABLE, Chain, Rule
+from provision.agent.faults.iptables_listing import ListedRule, Listings
+
+#: The targets with which a partition acts on a packet.
+AFFECTING_TARGETS = ("DROP", "REJECT", "CLASSIFY", "NFQUEUE")
+#: The targets of the rules that count a packet and let it continue.
+PASSING_TARGETS = ("", "CLASSIFY", "NFQUEUE")
+
+
+def check(cluster: str, fault: str, rules: Sequence[Rule]) -> str:
+    """Return the reason why a partition no longer holds, or "" if it does.
+
+    If it holds, also move its chains ahead of any new rules. Raises OSError if they cannot be read.
+    """
+    planned = iptables.lines(cluster, fault, rules)
+    parents = [chain.parent for chain in planned]
+    listings = iptables_listing.read([*planned, *parents])
+
+    for chain, planned_rules in planned.items():
+        if chain.is_witness:
+            continue
+        remaining = [rule for rule in _rules_of(chain, listings) if rule.comment == fault]
+        if len(remaining) < len(planned_rules) or _is_unhooked(chain, listings):
+            return "its firewall rules were removed or replaced"
+        if _has_leaked(chain, listings):
+            return "another firewall rule let its packets through"
+
+    for chain in planned:
+        if _is_overtaken(chain, listings):
+            chain.move_to_front()
+    return ""
+
+
+def affected_packets(cluster: str, fault: str, rules: Sequence[Rule]) -> int | None:
+    """Return how many packets a partition's rules have acted on, apart from our own probes.
+
+    Return None if any of its chains is gone or cannot be read.
+    """
+    chains = [chain for chain in iptables.lines(cluster, fault, rules) if not chain.is_witness]
+    listings = iptables_listing.read(chains)
+    if not all(listings.get(chain) for chain in chains):
+        return None
+    affected = sum(_count(listings[chain], AFFECTING_TARGETS) for chain in chains)
+    probes = sum(rule.get("probes", 0) for rule in rules)
+    return max(0, affected - probes)
+
+
+def _has_leaked(chain: Chain, listings: Listings) -> bool:
+    """Return True if a chain's witness has counted more packets than the chain let through."""
+    witness = chain._replace(table=WITNESS_TABLE)
+    crossed = _count(listings.get(witness, []), PASSING_TARGETS)
+    blocks_everything = not any(rule.target in PASSING_TARGETS for rule in listings[chain])
+    if blocks_everything:
+        return crossed > 0
+
+    # Two counters can also differ because NAT rewrites an address between their tables, so only
+    # compare them if a packet had a way around our chain.
+    if not _is_overtaken(chain, listings):
+        return False
+    # Read our counters after the witness's, so that they include every packet that it has counted.
+    rules = _rules_of(chain, iptables_listing.read([chain]))
+    counters_are_intact = any(rule.comment == RESET_DETECTOR and rule.packets for rule in rules)
+    return counters_are_intact and crossed > _count(rules, PASSING_TARGETS)
+
+
+def _is_unhooked(chain: Chain, listings: Listings) -> bool:
+    """Return True if the jump to a chain is known to be gone."""
+    if chain.parent not in listings:
+        return False
+    return all(rule.target != chain.name for rule in listings[chain.parent])
+
+
+def _is_overtaken(chain: Chain, listings: Listings) -> bool:
+    """Return True if the jump to a chain comes after a rule that does not belong to a fault."""
+    targets = [rule.target for rule in listings.get(chain.parent, [])]
+    if chain.name not in targets:
+        return False
+    targets_ahead = targets[: targets.index(chain.name)]
+    return not all(target.startswith("FL-") for target in targets_ahead)
+
+
+def _rules_of(chain: Chain, listings: Listings) -> list[ListedRule]:
+    if chain not in listings:
+        raise OSError(f"Cannot list the {chain.program} chain {chain.name}.")
+    return listings[chain]
+
+
+def _count(rules: Sequence[ListedRule], targets: Sequence[str]) -> int:
+    return sum(rule.packets for rule in rules if rule.target in targets)
