@@ -47,8 +47,8 @@ class Fault(Message):
     def check(self, folder: str, record: Record) -> str:
         """Return "" if the fault is still in place, or say what happened to it.
 
-        The reason is a phrase such as "its firewall rules were removed". This is called every
-        second, so it must be cheap.
+        The reason is a phrase such as "its firewall rules were removed". This is called up to once
+        a second, and without the lock, so it must be cheap and safe to run during `heal`.
         """
         return ""
 

@@ -174,8 +174,8 @@ def _create(ours: Chain, appends: list[str], until: float) -> None:
 
 def _remedy(ours: Chain, appends: list[str], error: str) -> str:
     """Return advice for a chain that could not be created."""
-    if "lock file" in error or "timed out" in error:
-        return "Check that /run/xtables.lock is writable, and that no other program holds it."
+    if "lock file" in error:
+        return "Check that /run/xtables.lock is writable on the host."
     if "CHAIN_ADD failed" in error or "CHAIN_UPDATE failed" in error:
         return (
             f"If nftables defines that chain in `table {ours.family} {ours.table}` with a custom"

@@ -1,5 +1,8 @@
 """Two hosts without programs or timers, so that a test controls every packet and every check."""
 
+import ctypes
+import errno
+import pwd
 import socket
 import subprocess
 import time
@@ -10,14 +13,13 @@ from functools import cache
 from faultline.faults.network.addresses import Coverage
 from faultline.faults.network.iptables_rules import affected_hosts, plan
 from faultline.faults.network.partition_options import PartitionOptions, parse_partition
-from provision.agent import accounts
 from provision.agent.fault_records import Record
 from provision.agent.faults.interfaces import ListInterfaces
 from provision.agent.system_commands import run
 from provision.host import namespaces
 from provision.host.capability_checks import NETEM
 from tests.end_to_end.support import inside
-from tests.netns import SECONDS, unique_name, write_inventory
+from tests.netns import SECONDS, poll, unique_name, write_inventory
 
 WORKER = "nobody"
 #: The address of h2's Redis, where the tests listen instead.
@@ -54,6 +56,8 @@ class BareHosts:
         self._folder = folder
         self._cleanup = cleanup
         self._faults = []
+        # A new link takes a moment to come up.
+        poll(lambda: self.socket("h1").connect_ex(SERVER) == errno.ECONNREFUSED)
         self.server = self.socket("h2")
         self.server.bind(SERVER)
         self.server.listen()
@@ -66,7 +70,7 @@ class BareHosts:
             return run("sh", "-ec", script)
 
     def socket(self, host, user="root", kind=socket.SOCK_STREAM, family=socket.AF_INET):
-        with self.on(host), accounts.acting_as(*accounts.ids(user)):
+        with self.on(host), _owned_by(user):
             new_socket = socket.socket(family, kind)
         new_socket.settimeout(SECONDS)
         return self._cleanup.enter_context(new_socket)
@@ -122,6 +126,17 @@ class BareHosts:
             host, fault, record = self._faults.pop()
             with self.on(host):
                 fault.heal(self._folder, record)
+
+
+@contextmanager
+def _owned_by(user):
+    """Make new sockets belong to a user. Unlike seteuid, this does not affect other threads."""
+    libc = ctypes.CDLL(None)
+    previous = libc.setfsuid(pwd.getpwnam(user).pw_uid)
+    try:
+        yield
+    finally:
+        libc.setfsuid(previous)
 
 
 def _record(name, before):

@@ -88,8 +88,7 @@ def test_a_leak_over_ipv6_is_noticed(hosts):
     sender = hosts.socket("h1", kind=socket.SOCK_DGRAM, family=socket.AF_INET6)
     sender.connect(("fd00::2", 7000))
     hosts.partition(**ONE_WAY)
-    sender.send(b"x")
-    poll(hosts.affected_packets)
+    poll(lambda: sender.send(b"x") and hosts.affected_packets())
     assert hosts.check() == [], "neighbor discovery is not a leak"
 
     hosts.shell("h2", "ip6tables -w -I INPUT -p udp -j ACCEPT")

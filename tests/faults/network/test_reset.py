@@ -48,6 +48,15 @@ def test_both_ends_of_an_idle_connection_are_reset_and_new_connections_are_refus
     assert heal(cluster)["reachable"]
 
 
+@pytest.mark.parametrize("shape", ["between", "links"])
+def test_an_idle_connection_is_reset_behind_a_stateful_firewall(hosts, shape):
+    for hook in ("INPUT", "OUTPUT"):
+        hosts.shell("h1", f"iptables -w -A {hook} -m conntrack --ctstate INVALID -j DROP")
+    client, _ = hosts.connect()
+    hosts.partition(**{shape: "h1:h2"}, reset=True)
+    assert_reset(client)
+
+
 def test_a_one_way_reset_refuses_tcp_in_both_directions_but_udp_in_one(cluster):
     partition(cluster, one_way="h1:h2", reset=True, unmeasured=True)
     with pytest.raises(ConnectionRefusedError):

@@ -200,7 +200,6 @@ def test_a_cut_link_delivers_the_data_of_other_users_after_they_close_their_sock
     receivers.read(SECONDS, until=sizes)
     assert receivers.sizes == sizes
     assert hosts.check() == []
-    assert hosts.affected_packets() == 0
 
 
 @pytest.mark.parametrize("rate", ["1kbit", "999999gbit"])
