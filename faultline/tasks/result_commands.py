@@ -221,8 +221,8 @@ class ResultCommands(Commands):
     ) -> "Result[Repair | Transfer]":
         """Merge counts between replicas, directly or through a file.
 
-        A merge only adds missing data, so it is safe to repeat. See docs/reference/formats.md for
-        the file format.
+        A merge only adds missing data, so it is safe to repeat. See docs/how-to/backups.md for
+        how to back up and restore a cluster.
 
         Exits with code 1 if the replicas still differ, or if a replica is still missing data from
         the file.

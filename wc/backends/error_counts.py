@@ -54,6 +54,10 @@ class ErrorCounts:
             count = self._kinds[kind]["count"] if kind in self._kinds else 0
             self._kinds[kind] = {"count": count + 1, "text": text, "at": time.time()}
 
+    @property
+    def total(self) -> int:
+        return sum(errors["count"] for errors in self.kinds().values())
+
     def kinds(self) -> dict[str, dict[str, Any]]:
         with self._lock:
             return dict(self._kinds)

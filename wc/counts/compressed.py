@@ -53,6 +53,16 @@ def is_damaged(stored: bytes) -> bool:
     return not _is_valid_compressed(stored) and delta.is_damaged(stored)
 
 
+def is_readable(stored: bytes) -> bool:
+    """Return True if a delta passes its checksum, and has a format that this version can read."""
+    try:
+        if not _is_valid_compressed(stored):
+            delta.verified(stored)
+    except delta.DeltaError:
+        return False
+    return True
+
+
 def _is_valid_compressed(stored: bytes) -> bool:
     """Return True if the data is compressed and the compressed bytes match their checksum."""
     if not stored.startswith(MAGIC):

@@ -80,7 +80,7 @@ Reading order
 5. compaction.py, lua/compaction.lua, delta_archive.py, shared_compaction.py: bases.
 6. read_repair.py: making the replicas agree.
 7. merged_view.py: reading the value.
-8. state_file.py, state_export.py, state_merge.py: merging through a file.
+8. state_file.py, state_export.py, file_replica.py: a replica in a file.
 9. lua/removal.lua, damaged_counts.py: recovering from lost or corrupt counts.
 10. metadata_repair.py, lua/metadata.lua, status.py: knowing when the count is complete.
 

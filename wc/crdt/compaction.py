@@ -3,7 +3,8 @@
 Memory use then depends on the vocabulary rather than on the number of splits. There are four steps:
 
 1. Find the largest n such that every replica has applied dots 1 to n. If a replica is unreachable,
-   stop, because repairing it may require the separate deltas.
+   stop, because repairing it may require the separate deltas. Also stop if their digests for
+   these dots differ, because a disputed dot cannot be recounted once it is in a base.
 2. Archive the new deltas on disk, and add them to a copy of the current base (`NextBase`). Leave
    out the dots that every replica has retracted.
 3. Replace the base in one atomic step (`CounterStore.rebase`).
@@ -28,7 +29,7 @@ from wc.crdt import bitmap
 from wc.crdt.batching import LARGEST_VALUE, batches
 from wc.crdt.damaged_counts import remove_damaged
 from wc.crdt.delta_archive import Archive
-from wc.crdt.dot_sets import DotSets, dot_digest, foldable, xor
+from wc.crdt.dot_sets import DotSets, checksum_digest, dot_digest, foldable, mark_digest, xor
 from wc.crdt.replicated_counter import AnyCounter
 from wc.crdt.store import CounterStore
 from wc.errors import Rejected
@@ -44,6 +45,10 @@ class BaseChanged(Exception):
     """
 
 
+class Disputed(BaseChanged):
+    """The replicas seem to have different counts for the same dots. Repair can tell which ones."""
+
+
 class BaseTooLarge(Exception):
     """The base would not fit in one Redis value, so its deltas must stay separate."""
 
@@ -55,7 +60,7 @@ def compact(
 
     Set ``fills_gaps`` if dots are often retracted without ever being counted.
 
-    Raises Unavailable, BaseTooLarge, sqlite3.Error, OSError or DeltaError.
+    Raises Unavailable, Disputed, BaseTooLarge, sqlite3.Error, OSError or DeltaError.
     """
     folded = 0
     for origin in origins:
@@ -93,15 +98,20 @@ def _compact(counter: AnyCounter, own: str, origin: str) -> int | None:
         return None
     through, excluded = foldable(answers.values())
     dots = answers[own]
-    if through < dots.through or any(bitmap.difference(dots.excluded, excluded)):
+    longest = max(other.through for other in answers.values())
+    if through < longest or any(bitmap.difference(dots.excluded, excluded)):
         return 0  # a replica rolled back to a checkpoint and is being repaired
     store, archive = counter.stores[own], counter.archive
     stored = store.delta_seqs(origin)
     archive_covered(store, origin, dots.through, archive)
     if (through, excluded) != (dots.through, bitmap.truncated(dots.excluded, through)):
+        if (digest := agreed_digest(counter, origin, through)) is None:
+            return 0
         try:
             base = NextBase(store, origin, archive)
             base.advance(through, excluded)
+            if base.digest != digest:
+                raise BaseChanged
             hold_points.at("before-rebase")
             store.rebase(origin, base.pack(), through, excluded, base.digest)
         except (BaseChanged, Rejected):
@@ -110,6 +120,44 @@ def _compact(counter: AnyCounter, own: str, origin: str) -> int | None:
         hold_points.at("before-trim")
     store.trim(origin, [seq for seq in stored if seq <= through])
     return through - dots.through
+
+
+def agreed_digest(counter: AnyCounter, origin: str, through: int) -> str | None:
+    """Return the digest that every replica has for dots 1 to ``through``.
+
+    Returns None if a replica has lost some of them, or has compacted them together with later dots.
+    Raises Disputed if the replicas' digests differ.
+    """
+    partial_digests: dict[str, str | None] = {}  # by full digest, since most replicas are equal
+    for store in counter.stores.values():
+        dots, digest = store.digest(origin)
+        if partial_digests.get(digest) is None:
+            partial_digests[digest] = _digest_up_to(store, origin, dots, digest, through)
+
+    digests = set(partial_digests.values())
+    if None in digests:
+        return None
+    if len(digests) > 1:
+        raise Disputed
+    return digests.pop()
+
+
+def _digest_up_to(
+    store: CounterStore, origin: str, dots: DotSets, digest: str, through: int
+) -> str | None:
+    """XOR the dots after ``through``, and all retractions, out of a replica's full ``digest``."""
+    if not dots.through <= through <= bitmap.prefix(dots.applied):
+        return None
+
+    later = list(bitmap.members(bitmap.difference(dots.applied, bitmap.bits_up_to(through))))
+    for seq, checksum in zip(later, store.checksums(origin, later), strict=True):
+        if not checksum:
+            store.recheck(origin)  # the replica may have lost counts
+            return None
+        digest = xor(digest, checksum_digest(origin, seq, checksum))
+    for seq in bitmap.members(dots.retracted):
+        digest = xor(digest, mark_digest(origin, seq))
+    return digest
 
 
 class NextBase:

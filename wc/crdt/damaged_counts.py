@@ -15,13 +15,14 @@ from faultline_common.wording import plural
 from wc.counts.compressed import is_damaged
 from wc.crdt.batching import Fetch, batches
 from wc.crdt.dot_sets import DotSets
+from wc.crdt.replicated_counter import Source
 from wc.crdt.store import CounterStore
 
 log = logging.getLogger(__name__)
 
 
 def remove_damaged(store: CounterStore, origins: Sequence[str]) -> int:
-    """Verify a job's counts on one replica and remove any that are corrupt.
+    """Verify a job's counts on one replica and remove the dots with corrupt or lost counts.
 
     Return the number of splits removed. Raises Unavailable if the replica is down.
     """
@@ -33,34 +34,40 @@ def remove_damaged(store: CounterStore, origins: Sequence[str]) -> int:
         negatives = _damaged(inside, partial(store.negatives, origin))
         has_bad_base = base is not None and is_damaged(base)
         if deltas or negatives or has_bad_base:
-            store.discard(origin, deltas, negatives, base=has_bad_base)
-            lost += _drop_dots(store, origin)
+            lost += _discard(store, origin, deltas, negatives, base=has_bad_base)
+        else:
+            lost += store.recheck(origin)
     return lost
 
 
-def verified_deltas(store: CounterStore, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
+def verified_deltas(store: Source, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
     """Fetch deltas. A corrupt delta is deleted, and None is returned in its place."""
     deltas = store.stored_deltas(origin, seqs)
     found = zip(seqs, deltas, strict=True)
     if damaged := {seq for seq, packed in found if packed is not None and is_damaged(packed)}:
-        store.discard(origin, sorted(damaged))
-        _drop_dots(store, origin)
+        _discard(store, origin, sorted(damaged))
     return [None if seq in damaged else d for seq, d in zip(seqs, deltas, strict=True)]
 
 
-def verified_base(store: CounterStore, origin: str) -> tuple[DotSets, bytes | None]:
+def verified_base(store: Source, origin: str) -> tuple[DotSets, bytes | None]:
     """Fetch an origin's dots and base. A corrupt base is deleted, and returned as None."""
     dots, base = store.base(origin)
     if base is not None and is_damaged(base):
-        store.discard(origin, base=True)
-        _drop_dots(store, origin)
+        _discard(store, origin, base=True)
         return dots, None
     return dots, base
 
 
-def _drop_dots(store: CounterStore, origin: str) -> int:
-    """Remove the dots whose counts were just discarded, and return how many there were."""
-    lost = store.recheck(origin)
+def _discard(
+    store: Source,
+    origin: str,
+    deltas: Sequence[int] = (),
+    negatives: Sequence[int] = (),
+    *,
+    base: bool = False,
+) -> int:
+    """Remove corrupt counts and their dots, and return the number of dots."""
+    lost = store.discard(origin, deltas, negatives, base=base)
     splits = plural(lost, "split")
     log.error("%s: discarded corrupt counts for %s from %s", store.job, splits, origin)
     return lost

@@ -39,6 +39,12 @@ class DotSets:
         """A key for checking whether two replicas have the same compacted counts."""
         return self.through, self.excluded, self.base_digest
 
+    def missing_from(self, other: DotSets) -> int:
+        """Count the entries of P and N that ``other`` lacks."""
+        applied = bitmap.difference(self.applied, other.applied)
+        retracted = bitmap.difference(self.retracted, other.retracted)
+        return bitmap.count(applied) + bitmap.count(retracted)
+
     def available_deltas(self, seqs: Iterable[int]) -> set[int]:
         """Return the splits in ``seqs`` that have been applied but not yet compacted."""
         return {s for s in seqs if s > self.through and bitmap.contains(self.applied, s)}
@@ -62,9 +68,18 @@ def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
     Returns (n, bitmap), where splits 1 to n have been applied on every replica. The bitmap marks
     which of these splits have also been retracted everywhere, so that their counts can be
     discarded.
+
+    A base does not grow past a split that only some replicas have retracted. One of them may have
+    been exported before it had the split's counts, and that file could not be merged with the base.
     """
     through = bitmap.prefix(bitmap.intersection([dots.applied for dots in replicas]))
     retracted = bitmap.intersection([dots.retracted for dots in replicas])
+
+    compacted = bitmap.bits_up_to(max(dots.through for dots in replicas))
+    retracted_anywhere = bitmap.union([dots.retracted for dots in replicas])
+    undecided = bitmap.difference(retracted_anywhere, bitmap.union([retracted, compacted]))
+    if any(undecided):
+        through = min(through, next(bitmap.members(undecided)) - 1)
     return through, bitmap.truncated(retracted, through)
 
 

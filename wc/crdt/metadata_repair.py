@@ -28,7 +28,7 @@ def copy_metadata(
     counter: AnyCounter, origins: Sequence[str], replicas: set[str], targets: set[str]
 ) -> None:
     """Copy the newest metadata on any of the named ``replicas`` to the ``targets`` among them."""
-    if not (statuses := counter.ask_all(lambda store: store.status(origins), replicas)):
+    if not (statuses := counter.read_all(lambda source: source.status(origins), replicas)):
         return
     for origin in origins:
         by_replica = {name: status.origins[origin] for name, status in statuses.items()}
@@ -43,9 +43,7 @@ def copy_metadata(
 
 
 def _copy_seal(counter: AnyCounter, origin: str, statuses: Statuses, targets: set[str]) -> None:
-    newest, stale = _compare(
-        {n: -1 if s.total is None else s.revision for n, s in statuses.items()}
-    )
+    newest, stale = _compare({name: status.sealed_revision for name, status in statuses.items()})
     seal = statuses[newest].revision, statuses[newest].total or 0, statuses[newest].retracted_total
     counter.ask_all(lambda store: store.seal(origin, *seal), stale & targets)
 
@@ -53,7 +51,7 @@ def _copy_seal(counter: AnyCounter, origin: str, statuses: Statuses, targets: se
 def _copy_manifest(counter: AnyCounter, origin: str, statuses: Statuses, targets: set[str]) -> None:
     newest, stale = _compare({name: status.copied_revision for name, status in statuses.items()})
     with suppress(Unavailable):
-        if stale & targets and (copy := counter.stores[newest].manifest_copy(origin)):
+        if stale & targets and (copy := counter.source(newest).manifest_copy(origin)):
             counter.ask_all(lambda store: store.keep_manifest(origin, *copy), stale & targets)
 
 
@@ -66,7 +64,7 @@ def _compare(revisions: dict[str, int]) -> tuple[str, set[str]]:
 def _dead_splits(counter: AnyCounter, replicas: set[str]) -> dict[str, dict[int, Any]]:
     """Return each dead split's latest error, by origin and sequence number."""
     dead: dict[str, dict[int, Any]] = defaultdict(dict)
-    for errors in counter.ask_all(lambda store: store.dead(), replicas).values():
+    for errors in counter.read_all(lambda source: source.dead(), replicas).values():
         for dot, error in errors.items():
             origin, _, seq = dot.rpartition("/")
             if error.get("attempt", 0) >= dead[origin].get(int(seq), {}).get("attempt", 0):

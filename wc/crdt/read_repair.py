@@ -8,6 +8,9 @@ For each origin, repair reads every replica's bitmaps, and then copies up to thr
 
 The cost therefore depends on how much the replicas differ, not on the size of the job. Every write
 is an idempotent merge, so repair can be interrupted, or run alongside commits and other repairs.
+
+A source can also be a state file (file_replica.py), so this is how backups and saved results are
+restored too.
 """
 
 from __future__ import annotations
@@ -27,6 +30,7 @@ from wc.crdt.damaged_counts import verified_base, verified_deltas
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.metadata_repair import copy_metadata
 from wc.crdt.replicated_counter import AnyCounter
+from wc.crdt.store import CounterStore
 from wc.errors import Unavailable
 
 log = logging.getLogger(__name__)
@@ -73,6 +77,7 @@ class Repairer:
 
     ``sources`` and ``targets`` are replica names, and default to all replicas. ``bucket`` limits
     the rate of copying. If ``copies`` is False, missing dots are neither copied nor reported.
+    ``audits`` makes the search for lost counts exact, at the cost of listing the targets' deltas.
     """
 
     counter: AnyCounter
@@ -82,6 +87,7 @@ class Repairer:
     targets: Sequence[str] | None = None
     bucket: TokenBucket | None = None
     copies: bool = True
+    audits: bool = False
 
     def __post_init__(self) -> None:
         self._stores = self.counter.stores
@@ -145,23 +151,29 @@ class Repairer:
                 self._report.dropped += len(compacted)
             elif compacted:
                 source = max(sources, key=lambda name: held[name].through)
-                if through := self._copy_base(origin, source, target, held):
-                    self._report.add_copied({target: sum(seq <= through for seq in lacks)}, source)
-                    changed = True
+                changed |= self._copy_base(origin, source, target)
         return changed
 
-    def _copy_base(self, origin: str, source: str, target: str, held: Held) -> int:
-        """Copy a base, and return the last dot that it covers, or 0 if it was not copied."""
+    def _copy_base(self, origin: str, source: str, target: str) -> bool:
+        """Copy a base, and return True if the target accepted it."""
         with suppress(Unavailable):  # the next repair tries again
-            dots, base = verified_base(self._stores[source], origin)
-            if base is not None:
-                self._moved(len(base))
-                # The base may include dots that only the target has retracted.
-                retracted = held[target].retracted_in(dots.through, dots.excluded)
-                negatives = self._negatives(origin, retracted)
-                if self._stores[target].rebase(origin, base, *dots.base, negatives.items()):
-                    return dots.through
-        return 0
+            dots, base = verified_base(self.counter.source(source), origin)
+            if base is None:
+                return False
+            self._moved(len(base))
+
+            # The base may include dots that only the target has retracted.
+            before = self._stores[target].dot_sets(origin)
+            retracted = before.retracted_in(dots.through, dots.excluded)
+            negatives = self._negatives(origin, retracted)
+            if len(negatives) < len(retracted):
+                return False  # another host's archive may have the rest
+
+            if self._stores[target].rebase(origin, base, *dots.base, negatives.items()):
+                in_base = DotSets(applied=bitmap.bits_up_to(dots.through), retracted=dots.excluded)
+                self._report.add_copied({target: in_base.missing_from(before)}, source)
+                return True
+        return False
 
     # Step 2: dots whose deltas are still available.
 
@@ -172,20 +184,26 @@ class Repairer:
             seqs = sorted(held[source].available_deltas(missing))
             missing.difference_update(seqs)
             with suppress(Unavailable):  # the next repair copies the rest
-                self._copy(origin, source, seqs, lacks)
+                missing |= self._copy(origin, source, seqs, lacks)
         if missing and self._allowed():  # a target could not accept the base
             self._apply(origin, "", self.counter.archive.get(origin, sorted(missing)), lacks)
 
-    def _copy(self, origin: str, source: str, seqs: list[int], lacks: dict[str, set[int]]) -> None:
+    def _copy(
+        self, origin: str, source: str, seqs: list[int], lacks: dict[str, set[int]]
+    ) -> set[int]:
+        """Copy deltas from one source, and return the dots that it turned out not to have."""
         postponed = set(seqs)
+        not_copied = set(seqs)
 
         def fetch(batch: list[int]) -> list[bytes | None]:
             postponed.difference_update(batch)
-            return verified_deltas(self._stores[source], origin, batch)
+            return verified_deltas(self.counter.source(source), origin, batch)
 
         for deltas in batches(seqs, fetch, self._allowed):
             self._apply(origin, source, dict(deltas), lacks)
+            not_copied.difference_update(seq for seq, _ in deltas)
         self._report.dropped += sum(len(lacked & postponed) for lacked in lacks.values())
+        return not_copied - postponed
 
     def _apply(
         self, origin: str, source: str, deltas: dict[int, bytes], lacks: dict[str, set[int]]
@@ -206,10 +224,23 @@ class Repairer:
             self._report.dropped += sum(map(len, lacks.values()))
             return
         compacted = {name: {s for s in lacks[name] if s <= held[name].through} for name in lacks}
-        negatives = self._negatives(origin, sorted(set().union(*compacted.values())))
+        without_negative: set[int] = set().union(*compacted.values())
 
+        def fetch(batch: list[int]) -> list[bytes]:
+            negatives = self._negatives(origin, [seq for seq in batch if seq in without_negative])
+            without_negative.difference_update(negatives)
+            return [negatives.get(seq, b"") for seq in batch]
+
+        for retractions in batches(sorted(set().union(*lacks.values())), fetch):
+            self._retract(origin, dict(retractions), lacks, held)
+        for target, seqs in compacted.items():
+            self._copy_base_without(seqs & without_negative, origin, target, held)
+
+    def _retract(
+        self, origin: str, negatives: dict[int, bytes], lacks: dict[str, set[int]], held: Held
+    ) -> None:
         def write(target: str) -> list[int]:
-            pairs = [(seq, negatives.get(seq, b"")) for seq in sorted(lacks[target])]
+            pairs = [(seq, delta) for seq, delta in negatives.items() if seq in lacks[target]]
             results = self._stores[target].retract(origin, pairs) if pairs else []
             return [seq for (seq, _), result in zip(pairs, results, strict=True) if result == 1]
 
@@ -218,21 +249,18 @@ class Repairer:
             for seq in written:
                 source = next(s for s in sources if bitmap.contains(held[s].retracted, seq))
                 self._report.add_copied({target: 1}, source)
-        for target, seqs in compacted.items():
-            self._copy_base_without(seqs - negatives.keys(), origin, target, held)
 
     def _copy_base_without(self, seqs: set[int], origin: str, target: str, held: Held) -> None:
         """Retract dots whose deltas this host cannot find, by copying a base that excludes them."""
         for source in sorted(held.keys() & self._sources):
-            excluded = sum(bitmap.contains(held[source].excluded, seq) for seq in seqs)
+            excludes_some = any(bitmap.contains(held[source].excluded, seq) for seq in seqs)
             is_long_enough = held[source].through >= held[target].through
-            if excluded and is_long_enough and self._copy_base(origin, source, target, held):
-                self._report.add_copied({target: excluded}, source)
+            if excludes_some and is_long_enough and self._copy_base(origin, source, target):
                 return
 
     def _negatives(self, origin: str, seqs: list[int]) -> dict[int, bytes]:
         """Fetch the deltas that a target needs in order to subtract these dots from a base."""
-        deltas = self.counter.find_deltas(origin, seqs, self._everyone)
+        deltas = self.counter.find_deltas(origin, seqs)
         self._moved(sum(map(len, deltas.values())))
         return deltas
 
@@ -240,12 +268,17 @@ class Repairer:
 
     def _find_lost(self, check: bool) -> None:
         """Find dots that a target lists without having their counts, and treat them as missing."""
-        statuses = self.counter.ask_all(lambda store: store.status(self.origins), self._targets)
-        for name, status in statuses.items():
-            for origin in self.origins:
-                if lost := status.origins[origin].lost:
+        for name, lost_by_origin in self.counter.ask_all(self._count_lost, self._targets).items():
+            for origin, lost in lost_by_origin.items():
+                if lost:
                     self._report.lost += lost if check else self._recheck(origin, [name])
         self._report.missing += self._report.lost if check else 0
+
+    def _count_lost(self, store: CounterStore) -> dict[str, int]:
+        lost = {name: origin.lost for name, origin in store.status(self.origins).origins.items()}
+        if self.audits:
+            return {origin: max(lost[origin], store.lost_deltas(origin)) for origin in lost}
+        return lost
 
     def _recheck(self, origin: str, names: Iterable[str]) -> int:
         """Make these replicas drop the dots whose counts they have lost, and return how many."""
@@ -278,13 +311,13 @@ class Repairer:
         Mismatched digests reveal a dispute, and the deltas' checksums identify the dots involved.
         If they identify none, either a digest is wrong or the dot has already been compacted.
         """
-        statuses = self.counter.ask_all(lambda store: store.status([origin]), held).values()
+        statuses = self.counter.read_all(lambda store: store.status([origin]), held).values()
         if len({s.digest for s in statuses}) < 2 or any(s.lost for s in statuses):
             return [], False
         through = max(dots.through for dots in held.values())
         common = bitmap.intersection([dots.applied for dots in held.values()])
         seqs = [seq for seq in bitmap.members(common) if seq > through]
-        answers = self.counter.ask_all(lambda store: store.checksums(origin, seqs), held).values()
+        answers = self.counter.read_all(lambda store: store.checksums(origin, seqs), held).values()
         disputed = [
             seq
             for seq, *sums in zip(seqs, *answers, strict=True)

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Generic, TypeVar
 
+from wc.counts.compressed import is_damaged
 from wc.crdt import bitmap
 from wc.crdt.batching import slices
 from wc.crdt.delta_archive import Archive
 from wc.crdt.dot_sets import DotSets
+from wc.crdt.file_replica import FileReplica
 from wc.crdt.store import CounterStore
 from wc.errors import Unavailable
 
 T = TypeVar("T")
 Store_co = TypeVar("Store_co", bound=CounterStore, covariant=True)
+#: A replica that counts can be read from: a server or a state file.
+Source = CounterStore | FileReplica
 
 #: The maximum number of dots to retract per call.
 RETRACT_DOTS = 500
@@ -24,12 +28,14 @@ class ReplicatedCounter(Generic[Store_co]):
     """Writes to the replicas that it can reach, and leaves the others to read repair.
 
     ``stores`` has every replica by name, whether it is reachable or not. ``archive`` holds the
-    deltas that this host has kept after compaction.
+    deltas that this host has kept after compaction. State files that are added to ``files`` are
+    read like the other replicas, but never written.
     """
 
     def __init__(self, stores: Mapping[str, Store_co], archive: Archive) -> None:
         self.stores = stores
         self.archive = archive
+        self.files: dict[str, FileReplica] = {}
 
     def apply(self, origin: str, deltas: Mapping[int, bytes]) -> set[str]:
         """Commit deltas, given by sequence number. Return the replicas that acknowledged them."""
@@ -40,10 +46,10 @@ class ReplicatedCounter(Generic[Store_co]):
         refused, retracted = {}, bitmap.from_members(seqs)
         for name, held in self.dot_sets(origin).items():
             with suppress(Unavailable):
-                refused[name] = self.retract_on(name, origin, retracted, held).count(-1)
+                refused[name] = self._retract_on(name, origin, retracted, held).count(-1)
         return refused
 
-    def retract_on(self, name: str, origin: str, retracted: bytes, held: DotSets) -> list[int]:
+    def _retract_on(self, name: str, origin: str, retracted: bytes, held: DotSets) -> list[int]:
         """Add a bitmap of dots to N on one replica, whose current dots are ``held``.
 
         Returns the results of `CounterStore.retract` for the dots that were missing.
@@ -62,21 +68,31 @@ class ReplicatedCounter(Generic[Store_co]):
         deltas = self.find_deltas(origin, compacted)
         return [seq for seq in compacted if seq not in deltas]
 
-    def find_deltas(
-        self, origin: str, seqs: Sequence[int], among: Collection[str] | None = None
-    ) -> dict[int, bytes]:
-        """Look for deltas in the archive and then on the replicas, and return the ones found."""
-        deltas = self.archive.get(origin, seqs)
-        for name in self._chosen(among):
+    def find_deltas(self, origin: str, seqs: Sequence[int]) -> dict[int, bytes]:
+        """Look for intact deltas in the archive and on the replicas, and return the ones found."""
+        deltas = _intact(self.archive.get(origin, seqs).items())
+        for name in [*self.files, *self.available()]:
             if missing := [seq for seq in seqs if seq not in deltas]:
                 with suppress(Unavailable):
-                    found = zip(missing, self.stores[name].contents(origin, missing), strict=True)
-                    deltas |= {seq: delta for seq, delta in found if delta is not None}
+                    contents = self.source(name).contents(origin, missing)
+                    deltas |= _intact(zip(missing, contents, strict=True))
         return deltas
 
     def dot_sets(self, origin: str, among: Collection[str] | None = None) -> dict[str, DotSets]:
         """Return an origin's dots on each replica that responds."""
-        return self.ask_all(lambda store: store.dot_sets(origin), among)
+        return self.read_all(lambda source: source.dot_sets(origin), among)
+
+    def source(self, name: str) -> Source:
+        """Return the file or server with this name."""
+        return self.files[name] if name in self.files else self.stores[name]
+
+    def read_all(self, read: Callable[[Source], T], among: Collection[str] | None) -> dict[str, T]:
+        """Like ``ask_all``, but include the files."""
+        answers = self.ask_all(read, among)
+        for name, file in self.files.items():
+            if among is None or name in among:
+                answers[name] = read(file)
+        return answers
 
     def ask_all(
         self, work: Callable[[Store_co], T], among: Collection[str] | None = None
@@ -103,6 +119,10 @@ class ReplicatedCounter(Generic[Store_co]):
             with suppress(Unavailable):
                 answers[name] = work(name)
         return answers
+
+
+def _intact(deltas: Iterable[tuple[int, bytes | None]]) -> dict[int, bytes]:
+    return {seq: delta for seq, delta in deltas if delta is not None and not is_damaged(delta)}
 
 
 #: A counter with any kind of store.

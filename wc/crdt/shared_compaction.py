@@ -19,11 +19,16 @@ from wc.counts import compressed
 from wc.counts.delta import DeltaError
 from wc.crdt import bitmap
 from wc.crdt.batching import batches
-from wc.crdt.compaction import BaseChanged, NextBase, archive_covered, on_all_replicas
+from wc.crdt.compaction import (
+    BaseChanged,
+    NextBase,
+    agreed_digest,
+    archive_covered,
+    on_all_replicas,
+)
 from wc.crdt.damaged_counts import remove_damaged
-from wc.crdt.dot_sets import DotSets, dot_digest, foldable, mark_digest, xor
+from wc.crdt.dot_sets import dot_digest, foldable, xor
 from wc.crdt.replicated_counter import AnyCounter
-from wc.crdt.store import CounterStore
 from wc.errors import Rejected
 
 
@@ -58,7 +63,6 @@ class SharedCompaction:
                     digest, sound = xor(digest, dot_digest(origin, seq, stored)), sound + 1
         if sound < len(fresh):  # try again after they have been repaired
             remove_damaged(store, [origin])
-            store.recheck(origin)
         elif fresh:
             store.note_archived(origin, through, digest)
 
@@ -123,18 +127,14 @@ class SharedCompaction:
 
         If ``is_last`` is true, the sum is freed first, to leave memory for the replicas' copies.
 
-        Raises BaseChanged if any replica has different counts for the same splits.
+        Raises Disputed if any replica has different counts for the same splits.
         """
         stores = self._counter.stores
-        states = {name: store.digest(self._origin) for name, store in stores.items()}
-        known: dict[str, str] = {}  # full digest -> digest of the dots that the base covers
-        for name, (dots, digest) in states.items():
-            if digest not in known:
-                known[digest] = self._digest_up_to(stores[name], dots, digest, base.through)
-        if known[states[self._origin][1]] != base.digest:
+        digest = agreed_digest(self._counter, self._origin, base.through)
+        if digest is None:
+            raise BaseChanged
+        if digest != base.digest:
             self._restart()
-        if set(known.values()) != {base.digest}:
-            raise BaseChanged  # leave disputed dots uncompacted so they can be recounted
         packed = base.pack()
         if is_last:
             self.release()
@@ -145,19 +145,6 @@ class SharedCompaction:
                 stores[name].rebase(self._origin, packed, base.through, base.excluded, base.digest)
         except Rejected as error:
             raise BaseChanged from error
-
-    def _digest_up_to(self, store: CounterStore, dots: DotSets, digest: str, through: int) -> str:
-        """Derive the digest of splits 1 to ``through`` from a replica's full ``digest``.
-
-        This works by XORing out the later splits and all retractions.
-        """
-        later = list(bitmap.members(bitmap.difference(dots.applied, bitmap.bits_up_to(through))))
-        for deltas in batches(later, partial(store.stored_deltas, self._origin)):
-            for seq, stored in deltas:
-                digest = xor(digest, dot_digest(self._origin, seq, stored))
-        for seq in bitmap.members(dots.retracted):
-            digest = xor(digest, mark_digest(self._origin, seq))
-        return digest
 
     def _restart(self) -> NoReturn:
         """Abandon the current compaction, reset the keeper's progress and raise BaseChanged.

@@ -1,95 +1,115 @@
-"""Write a replica's counter to a state file (state_file.py).
+"""Write a replica's counter to a state file (state_file.py), for an export or a saved result.
+
+The file either gets intact counts for every dot that the replica lists, or the export fails.
 
 The replica can stay in use. Merging only adds dots, so at worst the file lacks the latest changes.
-If compaction runs during the export, the file may contain two bases, which are merged in order.
+If compaction runs during the export, the file may contain two bases, of which the later one counts.
 """
 
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field
+from functools import partial
 
-from wc.counts.compressed import is_damaged
+from faultline_common.wording import plural
+from wc.counts import compressed
 from wc.crdt import bitmap, state_file
-from wc.crdt.batching import batches
+from wc.crdt.batching import Fetch, batches
+from wc.crdt.damaged_counts import remove_damaged
 from wc.crdt.dot_sets import DotSets
+from wc.crdt.state_file import Delta, Negative, StateError
 from wc.crdt.store import CounterStore
 
 #: The maximum number of attempts to export an origin whose base keeps changing.
 TRIES = 10
 
 
-@dataclass
 class OriginExport:
-    """Exports one origin's dots and metadata.
+    """Exports one origin's dots and metadata."""
 
-    If ``as_stored`` is true, compressed counts stay compressed, and corrupt counts are left out.
-    """
-
-    writer: state_file.Writer
-    store: CounterStore
-    origin: str
-    as_stored: bool = False
-    _written: bytearray = field(default_factory=bytearray, init=False)  # dots that are in the file
+    def __init__(self, writer: state_file.Writer, store: CounterStore, origin: str) -> None:
+        self._writer = writer
+        self._store = store
+        self._job = store.job
+        self._origin = origin
+        self._has_delta = bytearray()  # the dots whose deltas are in the file
 
     def write(self) -> int:
-        """Write the origin's dots to the state file and return how many were exported."""
-        job, origin = self.store.job, self.origin
-        status = self.store.status([origin]).origins[origin]
+        """Write the origin to the state file, and return how many dots it has.
+
+        Raises StateError if counts are missing or corrupt. Their dots are removed from the replica,
+        so that repair restores them.
+        """
+        self._write_manifest()
+        dots = self._write_counts()
+        if any(dots.retracted):
+            self._writer.write(state_file.RetractedDots(self._job, self._origin, dots.retracted))
+        self._write_dead_splits()
+        return bitmap.count(dots.applied)
+
+    def _write_manifest(self) -> None:
+        status = self._store.status([self._origin]).origins[self._origin]
+        if status.lost:
+            raise self._lost(status.lost)
         if status.total is not None:
             seal = status.total, status.revision, status.retracted_total
-            self.writer.write(state_file.Seal(job, origin, *seal))
-        if copy := self.store.manifest_copy(origin):
-            self.writer.write(state_file.ManifestCopy(job, origin, copy[1]))
+            self._writer.write(state_file.Seal(self._job, self._origin, *seal))
+        if copy := self._store.manifest_copy(self._origin):
+            _, packed = copy
+            self._writer.write(state_file.ManifestCopy(self._job, self._origin, packed))
+
+    def _write_counts(self) -> DotSets:
+        """Write the counts of all the dots that the replica had at one moment, and return them."""
+        contents = partial(self._store.contents, self._origin)
+        stored_deltas = partial(self._store.stored_deltas, self._origin)
         for _ in range(TRIES):
-            dots = self.store.dot_sets(origin)
-            # Write the counts for retracted dots first. The base may include them, and a replica
-            # that has retracted one needs its counts before it can accept the base.
-            self._write_dots(bitmap.intersection([dots.applied, dots.retracted]), retracted=True)
-            if not self._write_base(dots):
-                continue
-            above = bitmap.difference(dots.applied, bitmap.bits_up_to(dots.through))
-            self._write_dots(bitmap.difference(above, dots.retracted), retracted=False)
-            if self.store.dot_sets(origin).through == dots.through:
-                break
-        else:
-            raise state_file.StateError(
-                f"Cannot export job {job} because the counts from {origin} "
-                "are being compacted. Try again."
-            )
-        if any(dots.retracted):
-            self.writer.write(state_file.RetractedDots(job, origin, dots.retracted))
-        for dot, error in self.store.dead().items():
-            if dot.startswith(f"{origin}/"):
-                seq = int(dot.removeprefix(f"{origin}/"))
-                self.writer.write(state_file.DeadSplit(job, origin, seq, json.dumps(error)))
-        return bitmap.count(self._written)
+            dots = self._write_base()
+            retracted = bitmap.intersection([dots.applied, dots.retracted])
+            negatives = bitmap.difference(retracted, dots.excluded)
+            uncompacted = bitmap.difference(dots.live, bitmap.bits_up_to(dots.through))
 
-    def _write_base(self, dots: DotSets) -> bool:
-        """Write the base. Return False if it changed after ``dots`` was read."""
-        if not dots.through:
-            return True
-        current, packed = self.store.base(self.origin)
-        if packed is None or current.base != dots.base:
-            return False
-        if self.as_stored and is_damaged(packed):
-            return True
-        self.writer.write(state_file.Base(self.store.job, self.origin, *dots.base, packed))
-        self._written = bytearray(bitmap.union([self._written, bitmap.bits_up_to(dots.through)]))
-        return True
+            missing = self._write_deltas(Negative, negatives, contents)
+            missing += self._write_deltas(Delta, uncompacted, stored_deltas)
+            if not missing:
+                return dots
+            if self._store.dot_sets(self._origin).base == dots.base:
+                raise self._lost(missing)
 
-    def _write_dots(self, bits: bytes, *, retracted: bool) -> None:
-        """Write the deltas of the dots in ``bits`` that are available and not yet written."""
-        seqs = list(bitmap.members(bitmap.difference(bits, self._written)))
-        keeps_compression = self.as_stored and not retracted
-        read = self.store.stored_deltas if keeps_compression else self.store.contents
+        raise StateError(
+            f"Cannot export job {self._job} because the counts from {self._origin} "
+            "are being compacted. Try again."
+        )
 
-        def fetch(batch: list[int]) -> list[bytes | None]:
-            found = read(self.origin, batch)
-            return [None if self.as_stored and one and is_damaged(one) else one for one in found]
+    def _write_base(self) -> DotSets:
+        """Write the base if there is one, and return the replica's dots as of the same moment."""
+        dots, packed = self._store.base(self._origin)
+        if dots.through:
+            if packed is None or not compressed.is_readable(packed):
+                raise self._lost(dots.through)
+            self._writer.write(state_file.Base(self._job, self._origin, *dots.base, packed))
+        return dots
 
+    def _write_deltas(self, kind: type[Delta | Negative], wanted: bytes, fetch: Fetch) -> int:
+        """Write the deltas of the dots in ``wanted``. Return how many were missing or corrupt."""
+        seqs = list(bitmap.members(bitmap.difference(wanted, self._has_delta)))
         for deltas in batches(seqs, fetch):
-            record = state_file.Dots(self.store.job, self.origin, retracted, tuple(deltas))
-            self.writer.write(record)
-            for seq, _ in deltas:
-                bitmap.add(self._written, seq)
+            for seq, stored in deltas:
+                if compressed.is_readable(stored):
+                    self._writer.write(kind(self._job, self._origin, seq, stored))
+                    bitmap.add(self._has_delta, seq)
+        return bitmap.count(bitmap.difference(wanted, self._has_delta))
+
+    def _write_dead_splits(self) -> None:
+        for dot, error in self._store.dead().items():
+            origin, _, seq = dot.rpartition("/")
+            if origin == self._origin:
+                record = state_file.DeadSplit(self._job, origin, int(seq), json.dumps(error))
+                self._writer.write(record)
+
+    def _lost(self, count: int) -> StateError:
+        remove_damaged(self._store, [self._origin])
+        return StateError(
+            f"The replica has lost the counts for {plural(count, 'split')} in job {self._job}, so "
+            f"nothing was written. Run `fab read-repair --job {self._job}` and try again, or "
+            "export another replica."
+        )

@@ -1,8 +1,7 @@
 """Read and write state files, which are SQLite databases with one table per record type.
 
-Each record can be merged independently, and records are ordered so that merging them never loses
-counts. A record corresponds to a table row, except for deltas, which are read in batches. This
-module does not use Redis.
+A record corresponds to a table row. This module only knows the format: state_export.py decides what
+to write, and file_replica.py makes the records available to read repair.
 
 The reader treats the file as untrusted. It requires an exact schema match and reads one row at a
 time. The ``sums`` table stores a row count and checksum for every other table. These are verified
@@ -17,9 +16,9 @@ from __future__ import annotations
 import json
 import re
 import sqlite3
-from collections.abc import Callable, Generator, Iterable, Iterator
-from contextlib import closing, suppress
-from itertools import groupby, zip_longest
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -27,7 +26,7 @@ import xxhash
 
 from wc.counts import compressed
 from wc.counts.tally import new_tally
-from wc.crdt.batching import BATCH_BYTES, BATCH_DOTS, LARGEST_VALUE
+from wc.crdt.batching import LARGEST_VALUE
 
 #: The application ID and format version stored in the database header. Format 1 was replaced before
 #: the first release, so it is only recognized in order to report it.
@@ -44,9 +43,6 @@ TAR_AT, TAR = 257, b"ustar"
 MAX_DOTS = 2**32 - 1
 
 Row = tuple[Any, ...]
-#: Validates what only the caller understands, such as a manifest. It receives a table's name and
-#: one of its rows, and raises ValueError if the row is invalid.
-Check = Callable[[str, Row], None]
 
 
 class StateError(ValueError):
@@ -93,13 +89,22 @@ class Base(NamedTuple):
     packed: bytes
 
 
-class Dots(NamedTuple):
-    """A batch of (seq, delta) pairs for dots in P. If ``retracted`` is true, they are also in N."""
+class Delta(NamedTuple):
+    """The counts of a dot in P."""
 
     job: str
     origin: str
-    retracted: bool
-    deltas: tuple[tuple[int, bytes], ...]
+    seq: int
+    packed: bytes
+
+
+class Negative(NamedTuple):
+    """The counts of a dot that is in both P and N."""
+
+    job: str
+    origin: str
+    seq: int
+    packed: bytes
 
 
 class RetractedDots(NamedTuple):
@@ -127,10 +132,20 @@ class Extra(NamedTuple):
     value: bytes
 
 
-Record = JobRecord | Seal | ManifestCopy | Base | Dots | RetractedDots | DeadSplit | Extra
+Record = (
+    JobRecord | Seal | ManifestCopy | Base | Delta | Negative | RetractedDots | DeadSplit | Extra
+)
+
+
+class Location(NamedTuple):
+    """Where a record is in its file."""
+
+    table: str
+    rowid: int
+
 
 _KEY = "job TEXT, origin TEXT"
-#: The columns of each table, in the order in which the tables are merged.
+#: The columns of each table, in the order in which the tables are read.
 TABLES = {
     "jobs": "job TEXT, spec TEXT",
     "seals": f"{_KEY}, total INTEGER, revision INTEGER, retracted INTEGER",
@@ -147,7 +162,9 @@ _KINDS: dict[str, Any] = {
     "jobs": JobRecord,
     "seals": Seal,
     "manifests": ManifestCopy,
+    "negatives": Negative,
     "bases": Base,
+    "deltas": Delta,
     "marks": RetractedDots,
     "dead": DeadSplit,
     "extras": Extra,
@@ -167,6 +184,7 @@ class Writer:
     """
 
     def __init__(self, path: Path, application: int = APPLICATION) -> None:
+        self._allows_compression = application == SAVED
         self._sums = {table: _Sum() for table in _TABLES_OF[application]}
         self._db = sqlite3.connect(path, isolation_level=None)
         # No journal is needed, because the caller deletes the file on error.
@@ -180,17 +198,12 @@ class Writer:
 
     def write(self, record: Record) -> None:
         """Write a record to its table."""
-        if isinstance(record, Dots):
-            table = "negatives" if record.retracted else "deltas"
-            for seq, packed in record.deltas:
-                self._add(table, (record.job, record.origin, seq, packed))
-        else:
-            self._add(_TABLE_OF[type(record)], record)
-
-    def _add(self, table: str, row: Row) -> None:
-        marks = ",".join("?" * len(row))
-        self._db.execute(f"INSERT INTO {table} VALUES ({marks})", row)  # noqa: S608 - our tables
-        self._sums[table].add(row)
+        if isinstance(record, Delta) and not self._allows_compression:
+            record = record._replace(packed=compressed.expand(record.packed))
+        table = _TABLE_OF[type(record)]
+        marks = ",".join("?" * len(record))
+        self._db.execute(f"INSERT INTO {table} VALUES ({marks})", record)  # noqa: S608 - our tables
+        self._sums[table].add(record)
 
     def finish(self) -> None:
         sums = ((table, *total.facts()) for table, total in self._sums.items())
@@ -201,20 +214,45 @@ class Writer:
         self._db.close()
 
 
-def read(path: Path, check: Check | None = None) -> Iterator[Record]:
-    """Yield the records in a state file, grouping deltas into batches of limited size.
+class Reader:
+    """Reads a state file, whose structure and checksums are verified when it is opened.
 
-    A corrupt file raises StateError before any record is yielded. An invalid record in an otherwise
-    intact file raises StateError when it is reached. Raises OSError if the file cannot be read.
+    Raises StateError if the file is corrupt or unsupported, and OSError if it cannot be opened.
     """
-    rows = (_checked(table, row, check) for table, row in _rows(path))
-    for (table, job, origin), group in groupby(rows, lambda item: (item[0], *item[1][:2])):
-        if table in _KINDS:
-            yield from (_KINDS[table](*row) for _, row in group)
-        else:
-            deltas = ((seq, packed) for _, (_, _, seq, packed) in group)
-            for batch in _batches(deltas):
-                yield Dots(job, origin, table == "negatives", batch)
+
+    def __init__(self, path: Path) -> None:
+        with path.open("rb") as file:
+            if file.read(TAR_AT + len(TAR)).endswith(TAR):
+                raise _other_format("1 (tar)")
+        with _reading():
+            self._db = _open(path)
+            try:
+                self._tables = _validate(self._db)
+            except BaseException:
+                self.close()
+                raise
+
+    def records(self) -> Iterator[tuple[Location, Record]]:
+        """Yield the records, table by table. Raises StateError on reaching an invalid record."""
+        with _reading():
+            for table in self._tables:
+                query = f"SELECT rowid, * FROM {table} ORDER BY rowid"  # noqa: S608 - our tables
+                for rowid, *values in self._db.execute(query):
+                    record = _KINDS[table](*values)
+                    try:
+                        _check(record)
+                    except ValueError as error:
+                        raise invalid_record(record, error) from None
+                    yield Location(table, rowid), record
+
+    def blob(self, location: Location) -> bytes:
+        """Return the packed counts or the manifest of the record at ``location``."""
+        query = f"SELECT * FROM {location.table} WHERE rowid = ?"  # noqa: S608 - our tables
+        with _reading():
+            return bytes(self._db.execute(query, [location.rowid]).fetchone()[-1])
+
+    def close(self) -> None:
+        self._db.close()
 
 
 def read_extra(path: Path, name: str) -> bytes:
@@ -227,77 +265,40 @@ def read_extra(path: Path, name: str) -> bytes:
     return bytes(row[0]) if row else b""
 
 
-def is_intact(path: Path) -> bool:
-    """Return True if a file can be read and matches its checksums."""
-    with suppress(StateError, OSError), closing(_rows(path)) as rows:
-        return bool(next(rows, None))
-    return False
-
-
 def _open(path: Path) -> sqlite3.Connection:
     return sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)
 
 
-def _batches(deltas: Iterator[tuple[int, bytes]]) -> Iterator[tuple[tuple[int, bytes], ...]]:
-    batch: list[tuple[int, bytes]] = []
-    size = 0
-    for seq, packed in deltas:
-        batch.append((seq, packed))
-        size += len(packed)
-        if len(batch) == BATCH_DOTS or size >= BATCH_BYTES:
-            yield tuple(batch)
-            batch, size = [], 0
-    if batch:
-        yield tuple(batch)
-
-
-def _checked(table: str, row: Row, check: Check | None) -> tuple[str, Row]:
-    """Validate a row and return it, or raise StateError."""
+@contextmanager
+def _reading() -> Iterator[None]:
     try:
-        if check:
-            check(table, row)
-        _check(table, row[2:])
-    except StateError:
-        raise
-    except ValueError as error:
-        values = ", ".join(repr(value)[:60] for value in row if not isinstance(value, bytes))
-        raise _damaged(f"Table {table} has an invalid row ({values}): {error}") from None
-    return table, row
+        yield
+    except (sqlite3.Error, UnicodeDecodeError) as error:  # SQLite's message may quote bad bytes
+        raise corrupt(f"SQLite cannot read it: {error}") from None
 
 
-def _check(table: str, values: Row) -> None:
-    minimum = 0 if table == "seals" else 1
-    for number in values:
+def _check(record: Record) -> None:
+    """Raise ValueError if a record is invalid."""
+    minimum = 0 if isinstance(record, Seal) else 1
+    for number in record:
         if isinstance(number, int) and not minimum <= number <= MAX_DOTS:
             raise ValueError(f"Expected a number between {minimum} and {MAX_DOTS}, got {number}.")
-    match table:
-        case "deltas" | "negatives" | "bases":
-            new_tally().add(compressed.expand(values[-1]))
-        case "dead":
-            json.loads(values[-1])
-    if table == "bases" and not re.fullmatch("[0-9a-f]{40}", values[2]):
-        raise ValueError(f"The digest must be 40 hex digits, got {values[2]!r}.")
+    if isinstance(record, Delta | Negative | Base):
+        new_tally().add(compressed.expand(record.packed))
+    if isinstance(record, Base) and not re.fullmatch("[0-9a-f]{40}", record.digest):
+        raise ValueError(f"The digest must be 40 hex digits, got {record.digest!r}.")
+    if isinstance(record, DeadSplit) and not isinstance(json.loads(record.error), dict):
+        raise ValueError("The error must be a JSON object.")
 
 
-def _rows(path: Path) -> Generator[tuple[str, Row], None, None]:
-    """Yield (table, row) pairs for each of the tables, with rows in insertion order.
-
-    Raises StateError before yielding anything if the file is corrupt, or OSError if it cannot be
-    read.
-    """
-    with path.open("rb") as file:
-        if file.read(TAR_AT + len(TAR)).endswith(TAR):
-            raise _other_format("1 (tar)")
-    try:
-        with closing(_open(path)) as db:
-            for table in _validate(db):
-                for row in _select(db, table):
-                    yield table, row
-    except sqlite3.Error as error:
-        raise _damaged(f"SQLite cannot read it: {error}") from None
+def invalid_record(record: Record, reason: Exception) -> CorruptFile:
+    """Build the error for an invalid record in a file whose checksums are correct."""
+    values = ", ".join(repr(value)[:60] for value in record if not isinstance(value, bytes))
+    return corrupt(f"Table {_TABLE_OF[type(record)]} has an invalid row ({values}): {reason}")
 
 
-def _damaged(reason: str) -> StateError:
+def corrupt(reason: str) -> CorruptFile:
+    """Build the error for a corrupt file."""
     return CorruptFile(
         f"The state file is corrupt. {reason.rstrip('.')}. Use another copy, or export it again."
     )
@@ -322,14 +323,14 @@ def _validate(db: sqlite3.Connection) -> Iterable[str]:
         raise _other_format(version)
     for (finding,) in db.execute("PRAGMA integrity_check(1)"):
         if finding != "ok":
-            raise _damaged(f"SQLite's integrity check failed: {finding}")
+            raise corrupt(f"SQLite's integrity check failed: {finding}")
     schema = [sql for (sql,) in db.execute("SELECT sql FROM sqlite_schema ORDER BY rowid")]
     if schema != _schema(tables):
-        raise _damaged("The tables in the file do not match the expected schema.")
+        raise corrupt("The tables in the file do not match the expected schema.")
     totals = ((table, *_Sum(_select(db, table)).facts()) for table in tables)
     for written, actual in zip_longest(_select(db, "sums"), totals):
         if written != actual:
-            raise _damaged(
+            raise corrupt(
                 "A table failed verification. Its name, row count and checksum "
                 f"should be {written}, but are {actual}."
             )

@@ -44,6 +44,11 @@ class OriginStatus:
     lost: int = 0
 
     @property
+    def sealed_revision(self) -> int:
+        """The sealed manifest's revision, or -1 if none has been sealed."""
+        return -1 if self.total is None else self.revision
+
+    @property
     def live_total(self) -> int | None:
         """The number of splits that are not retracted, or None if the total is not yet known."""
         return None if self.total is None else self.total - self.retracted_total

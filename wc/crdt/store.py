@@ -15,7 +15,7 @@ from typing import Any
 import redis
 
 from wc.counts import compressed
-from wc.crdt import status
+from wc.crdt import bitmap, status
 from wc.crdt.batching import slices
 from wc.crdt.counter_keys import CounterKeys
 from wc.crdt.dot_sets import DotSets
@@ -86,7 +86,7 @@ class CounterStore:
         replies = iter(pipe.execute())
         return status.parse(next(replies)), {o: self._take_dots(replies) for o in origins}, replies
 
-    def _read_dots(self, origin: str, *more: tuple[str, ...]) -> tuple[DotSets, list[bytes | None]]:
+    def _read_dots(self, origin: str, *more: tuple[str, ...]) -> tuple[DotSets, list[Any]]:
         pipe = self._redis.pipeline(transaction=True)
         self._queue_dots(pipe, origin)
         for command in more:
@@ -203,6 +203,16 @@ class CounterStore:
             checksums += self._redis.fcall_ro("wc_checksums", 1, key, *batch)
         return checksums
 
+    def lost_deltas(self, origin: str) -> int:
+        """Count the dots in P that are neither compacted nor stored as deltas.
+
+        This lists every delta. ``status`` is cheaper because it only compares their number, but a
+        delta that is left over from an interrupted compaction can then hide a lost one.
+        """
+        dots, (stored,) = self._read_dots(origin, ("HKEYS", self.keys.deltas(origin)))
+        uncompacted = bitmap.difference(dots.applied, bitmap.bits_up_to(dots.through))
+        return bitmap.count(bitmap.difference(uncompacted, bitmap.from_members(map(int, stored))))
+
     def unapply(self, origin: str, seqs: Sequence[int]) -> int:
         """Remove dots from P unless they are compacted, and return how many were removed."""
         names = [*self.keys.results(origin), self.keys.stats]
@@ -219,8 +229,8 @@ class CounterStore:
         negatives: Sequence[int] = (),
         *,
         base: bool = False,
-    ) -> None:
-        """Delete corrupt deltas, negatives or the base. Call ``recheck`` afterwards."""
+    ) -> int:
+        """Delete corrupt deltas, negatives or the base, and return the result of ``recheck``."""
         pipe = self._redis.pipeline(transaction=True)
         if deltas:
             pipe.hdel(self.keys.deltas(origin), *deltas)
@@ -229,6 +239,7 @@ class CounterStore:
         if base:
             pipe.unlink(self.keys.base(origin))
         pipe.execute()
+        return self.recheck(origin)
 
     # Metadata (lua/metadata.lua).
 

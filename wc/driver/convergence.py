@@ -53,8 +53,7 @@ class Convergence:
         if any(o.copied_revision < outbox.manifest.revision for o in own_origin):
             outbox.share()
         if len({o.digest for o in own_origin}) > 1 or not all(o.settled for o in own_origin):
-            if disputed := self.repair([self._job.host]).disputed:
-                self._recount(disputed)
+            self.repair_own_splits()
             return False
         if self._is_stale(own, statuses):
             self.repair(self._job.origins)
@@ -76,6 +75,11 @@ class Convergence:
             repair_logs.note_losses(job.folder.path, "driver", copied=report.copied)
             repair_logs.note_repair(job.folder.path, "driver", report.copies)
         return report
+
+    def repair_own_splits(self) -> None:
+        """Copy this host's splits to every replica, and recount any that they disagree on."""
+        if disputed := self.repair([self._job.host]).disputed:
+            self._recount(disputed)
 
     def _is_stale(self, own: JobStatus, statuses: dict[str, JobStatus]) -> bool:
         """Return True if the local replica is out of sync and is not catching up.

@@ -19,7 +19,8 @@ import logging
 import sqlite3
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -34,6 +35,7 @@ from wc.crdt.shared_compaction import SharedCompaction
 from wc.driver.job_context import JobContext
 from wc.driver.job_loop import JobRun
 from wc.driver.publisher import publish_earlier_jobs
+from wc.driver.resumed_jobs import ResumedJobs
 from wc.errors import Unavailable
 from wc.host.config import Config
 from wc.jobs import tombstones, wakeup_pipe
@@ -64,6 +66,7 @@ class EndedJob:
 
     spec: JobSpec
     state: str  # the published digest
+    revision: int
     written: int  # the manifest's mtime in nanoseconds
     since: float  # the monotonic time at which the job became idle
     seen: tuple[Any, ...] | None = None  # the replica's change marker at the last successful audit
@@ -81,6 +84,7 @@ class Driver:
         self._own = self.replicas.by_name[config.host]
         self._deletion = JobDeletion(self.replicas)
         self._running: dict[str, tuple[threading.Thread, JobRun]] = {}
+        self._resumed = ResumedJobs()
         self._saver = Saver(config, self.replicas, self._running)
         self._ended: dict[str, EndedJob] = {}
         self._refused: dict[str, str] = {}  # job -> reason, as logged
@@ -102,7 +106,7 @@ class Driver:
         notified = False
         while not self.stop.is_set():
             begun = time.thread_time()
-            if notified or time.monotonic() >= search_at:
+            if notified or self._resumed.has_backlog or time.monotonic() >= search_at:
                 self._start_jobs()
                 search_at = _next_time(begun, POLL_SECONDS)
             if time.monotonic() >= audit_at:
@@ -119,31 +123,52 @@ class Driver:
         self.replicas.close()
 
     def _start_jobs(self) -> None:
+        resumed: dict[str, JobSpec] = {}
         for folder in folders(self.config.jobs):
-            name = folder.name
-            if name in self._running:
-                continue
-            written = folder.ended_mtime_ns()
-            if name in self._ended and self._ended[name].written == written:
-                continue
-            self._ended.pop(name, None)
-            try:
-                if (spec := folder.spec()) is None:
+            with self._reporting_errors(folder):
+                if (spec := self._unfinished_job(folder)) is None:
                     continue
-                if (outcome := folder.outcome()) is not None:
-                    self._ended[name] = EndedJob(spec, outcome["state"], written, time.monotonic())
+                if folder.is_resumed():
+                    resumed[folder.name] = spec
                 else:
                     self._start(folder, spec)
-            except (SpecError, ManifestError, OSError, ValueError, KeyError) as error:
-                # Retry on the next scan, because the cause may be temporary (such as a full disk).
-                if self._refused.get(name) != str(error):
-                    self._refused[name] = str(error)
-                    log.error("%s: %s", folder.path, error)
-                with suppress(OSError):
-                    troubles = {f"{self.config.host}/driver": str(error)}
-                    folder.write_progress(
-                        {"origin": self.config.host, "phase": "enqueueing", "troubles": troubles}
-                    )
+
+        for name in self._resumed.admit(resumed, self._running):
+            folder = JobFolder(self.config.jobs / name)
+            with self._reporting_errors(folder):
+                self._start(folder, resumed[name])
+
+    def _unfinished_job(self, folder: JobFolder) -> JobSpec | None:
+        """Return a directory's job if it needs to start. If it has finished, remember that."""
+        name = folder.name
+        if name in self._running:
+            return None
+        written = folder.ended_mtime_ns()
+        if name in self._ended and self._ended[name].written == written:
+            return None
+
+        self._ended.pop(name, None)
+        spec = folder.spec()
+        if spec is None or (outcome := folder.outcome()) is None:
+            return spec
+        now = time.monotonic()
+        self._ended[name] = EndedJob(spec, outcome["state"], outcome["revision"], written, now)
+        return None
+
+    @contextmanager
+    def _reporting_errors(self, folder: JobFolder) -> Iterator[None]:
+        """Report why a job cannot start. The next scan tries again, as the cause may be gone."""
+        try:
+            yield
+        except (SpecError, ManifestError, OSError, ValueError, KeyError) as error:
+            if self._refused.get(folder.name) != str(error):
+                self._refused[folder.name] = str(error)
+                log.error("%s: %s", folder.path, error)
+            with suppress(OSError):
+                troubles = {f"{self.config.host}/driver": str(error)}
+                folder.write_progress(
+                    {"origin": self.config.host, "phase": "enqueueing", "troubles": troubles}
+                )
 
     def _start(self, folder: JobFolder, spec: JobSpec) -> None:
         foreign = sorted(set(spec.origins) - self.replicas.by_name.keys())
@@ -172,7 +197,7 @@ class Driver:
 
     def _run(self, run: JobRun) -> None:
         try:
-            run.run(self.stop.is_set)
+            run.run(lambda: self.stop.is_set() or self._resumed.must_yield(run.job.name))
         except Exception:
             # Log the unexpected error and let the next scan restart the job.
             log.exception("%s: interrupted", run.job.name)
@@ -279,6 +304,8 @@ class Driver:
 
     def _is_published(self, ended: EndedJob) -> bool:
         status = self._own.job(ended.spec.name).status(ended.spec.origins)
+        if status.origins[self.config.host].copied_revision > ended.revision:
+            return False  # a later backup was imported
         return status.published == status.digest == ended.state and status.settled
 
     def _is_idle(self, ended: EndedJob) -> bool:

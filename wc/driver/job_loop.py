@@ -31,6 +31,7 @@ from faultline_common.files import atomic_file
 from wc import hold_points
 from wc.backends.redis.replica import Replica
 from wc.counts.delta import DeltaError
+from wc.crdt.compaction import Disputed
 from wc.crdt.damaged_counts import remove_damaged
 from wc.crdt.status import JobStatus
 from wc.driver.convergence import STALE_SECONDS, Convergence, LostSplitCounter
@@ -156,6 +157,10 @@ class JobRun:
         status = self._status()
         if self._saved.restore(status):  # before anything is recounted, as the input may be gone
             status = self._status()
+        if status.origins[self.job.host].copied_revision > self.outbox.manifest.revision:
+            self._restore_manifest()
+            return False
+        self._replaced.note_progress(status.origins[self.job.host])
         away = self._adoption.away()
         self._losses.update(status.origins[self.job.host], away)
         if is_round := time.monotonic() >= self._round_at:
@@ -212,6 +217,14 @@ class JobRun:
             self._replaced = ReplacedFiles(self.job, manifest)
             self._manifest_written = written
             self._informed.clear()
+
+    def _restore_manifest(self) -> None:
+        """Switch to the replica's manifest, which is newer after a later backup was imported."""
+        copy = self.job.store.manifest_copy(self.job.host)
+        if copy and copy[0] > manifest_file.revision(self.job.folder.manifest_path):
+            revision, packed = copy
+            self.job.folder.write_restored(revision)
+            self.job.folder.replace_manifest(manifest_file.unpack(packed))
 
     def _outbox(self, origin: str, manifest: Manifest) -> Outbox:
         return Outbox(self.job, origin, manifest)
@@ -288,7 +301,10 @@ class JobRun:
     def _compact_and_sum(self, status: JobStatus) -> float:
         """Process the splits counted so far. Return how many seconds the summing took."""
         work_started = time.monotonic()
-        self._compaction.run_if_due(status, self.publisher.leadership.is_growing)
+        try:
+            self._compaction.run_if_due(status, self.publisher.leadership.is_growing)
+        except Disputed:  # a stream cannot leave this until the end, which may never come
+            self._convergence.repair_own_splits()
         fold_started = time.monotonic()
         if self.publisher.leadership.is_leader() and not self._compaction.has_bases_ahead:
             self.publisher.update_sum()  # incrementally, so that little is left at the end

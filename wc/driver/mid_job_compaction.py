@@ -13,7 +13,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from faultline_common.wording import plural
-from wc.crdt.compaction import BaseChanged, BaseTooLarge
+from wc.crdt.compaction import BaseChanged, BaseTooLarge, Disputed
 from wc.crdt.shared_compaction import SharedCompaction
 from wc.crdt.status import JobStatus, OriginStatus
 from wc.driver.job_context import JobContext
@@ -63,7 +63,8 @@ class MidJobCompaction:
         """Run the next compaction step if it is due.
 
         ``is_growing`` returns the sum leader's latest conclusion (see ``note_vocabulary``).
-        Raises Unavailable if a replica does not respond, or DeltaError if a delta is corrupt.
+        Raises Unavailable if a replica does not respond, DeltaError if a delta is corrupt, or
+        Disputed if some splits may have to be recounted first.
         """
         if time.monotonic() < self._step_at:
             return
@@ -74,6 +75,9 @@ class MidJobCompaction:
                 log.info("%s: compacted %s", self._job.name, plural(folded, "split"))
             elif folded is not None:
                 pause = self.idle_seconds
+        except Disputed:
+            self._step_at = time.monotonic() + RETRY_SECONDS
+            raise
         except BaseChanged:
             pause = RETRY_SECONDS
         except (OSError, sqlite3.Error, BaseTooLarge) as error:

@@ -104,6 +104,10 @@ class JobFolder:
         """Return True if the job has ever finished on this host, even if it was later resumed."""
         return (self.path / _OUTCOME).exists() or (self.path / _EARLIER).exists()
 
+    def is_resumed(self) -> bool:
+        """Return True if the current revision was reopened, or restored from a replica."""
+        return self.earlier_outcome(manifest_file.revision(self.manifest_path)) is not None
+
     def ended_mtime_ns(self) -> int:
         """Return the manifest's mtime in nanoseconds, or 0 if the job has not finished.
 

@@ -72,6 +72,8 @@ class _Repaired:
     before: dict[str, Side]
     after: dict[str, Side]
     earlier: Readings
+    #: True if a check found lost counts, which the readings do not always show.
+    has_lost_counts: bool = False
 
     @property
     def left(self) -> int:
@@ -86,7 +88,7 @@ class _Repaired:
     def agree(self, names: Collection[str]) -> bool:
         """Return True if all the named replicas responded with identical, intact counts."""
         found = [r.status for name, r in self.comparison.readings.items() if name in names]
-        if len(found) < len(names) or any(status.lost for status in found):
+        if len(found) < len(names) or self.has_lost_counts or any(status.lost for status in found):
             return False
         # Digests do not cover the published totals, which a non-atomic commit can get wrong.
         counts = {row["count"] for name, row in self.after.items() if name in names} - {None}
@@ -116,7 +118,7 @@ def repair_jobs(
     done = {}
     for spec in specs:
         counter, folder = replicas.counter(spec.name), replicas.jobs / spec.name
-        repair = Repairer(counter, spec.origins, sources=sources, targets=targets)
+        repair = Repairer(counter, spec.origins, sources=sources, targets=targets, audits=True)
         sides = _SideBySide(replicas, spec, is_shown=spec in shown)
         done[spec.name] = _check(repair, sides) if check else _repair(repair, sides, folder)
     rounds = [report for one in done.values() for report in one.rounds]
@@ -179,7 +181,15 @@ def _check(repair: Repairer, sides: _SideBySide) -> _Repaired:
     rows, started = sides.rows(comparison.readings), time.monotonic()
     report = repair.run(check=True, dots={name: r.dots for name, r in comparison.readings.items()})
     seconds = time.monotonic() - started
-    return _Repaired([report], seconds, comparison, rows, rows, comparison.readings)
+    return _Repaired(
+        [report],
+        seconds,
+        comparison,
+        rows,
+        rows,
+        comparison.readings,
+        has_lost_counts=bool(report.lost),
+    )
 
 
 def _shown(replicas: ReplicaSet, specs: list[JobSpec]) -> list[JobSpec]:

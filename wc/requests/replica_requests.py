@@ -91,11 +91,8 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
     def run(self, host: "LocalHost") -> Holdings:
         from wc.errors import Unavailable
         from wc.transfer import catch_up
-        from wc.transfer.saved_result import set_aside_corrupt
         from wc.transfer.saver import Saver
 
-        if self.force:
-            set_aside_corrupt(host.config.jobs)
         if self.offline or not host.config.replicas:
             return catch_up.report(host.config, None)
         errors = []

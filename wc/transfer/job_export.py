@@ -8,10 +8,12 @@ from contextlib import closing
 from pathlib import Path
 
 from faultline_common.files import atomic_file
-from faultline_common.wording import plural
 from wc.backends.redis.replica import Replica
 from wc.crdt.state_export import OriginExport
 from wc.crdt.state_file import JobRecord, StateError, Writer
+from wc.crdt.store import CounterStore
+from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import ExportReply
 
@@ -32,13 +34,6 @@ def export(replica: Replica, job: str, out: Path) -> ExportReply:
             f"Cannot export job {job} because it was started with --commit {matching[0].commit}. "
             "That mode only stores totals, which cannot be merged. Nothing was written."
         )
-    for spec in specs:
-        if lost := replica.job(spec.name).status(spec.origins).lost:
-            raise StateError(
-                f"Replica {replica.name} has lost the counts for {plural(lost, 'split')} in job "
-                f"{spec.name}, so nothing was exported. "
-                f"Run `fab read-repair --job {spec.name}` and try again."
-            )
     try:
         if out.is_symlink() or (out.exists() and not out.is_file()):
             raise StateError(f"Cannot write {out} because it is a symlink or not a regular file.")
@@ -72,8 +67,26 @@ def _specs(replica: Replica, job: str) -> list[JobSpec]:
     return matching
 
 
-def write_job(writer: Writer, replica: Replica, spec: JobSpec, *, as_stored: bool = False) -> int:
-    """Write one job to a state file, and return the number of splits that were written."""
+def write_job(writer: Writer, replica: Replica, spec: JobSpec) -> int:
+    """Write one job to a state file, and return the number of splits that were written.
+
+    Raises StateError if any part of the job is corrupt, because the file could not be imported.
+    """
     writer.write(JobRecord(spec.name, spec.to_json()))
     store = replica.job(spec.name)
-    return sum(OriginExport(writer, store, origin, as_stored).write() for origin in spec.origins)
+    splits = 0
+    for origin in spec.origins:
+        _check_manifest(store, origin)
+        splits += OriginExport(writer, store, origin).write()
+    return splits
+
+
+def _check_manifest(store: CounterStore, origin: str) -> None:
+    if copy := store.manifest_copy(origin):
+        try:
+            manifest_file.unpack(copy[1])
+        except ManifestError:
+            raise StateError(
+                f"The replica's list of {origin}'s files in job {store.job} is corrupt, so nothing "
+                "was written. Export another replica."
+            ) from None

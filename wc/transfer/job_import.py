@@ -1,158 +1,252 @@
-"""Import the jobs in a state file. Their counts are merged by wc/crdt/state_merge.py."""
+"""Merge the jobs in a state file into replicas, whether it is an export or a saved result.
+
+The whole file is checked first. Read repair then copies from it, as it would from a server.
+"""
 
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
 
+from faultline_common.reporting.formats import format_list
+from faultline_common.wording import plural
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.tally import tally_of
-from wc.crdt import state_file
-from wc.crdt.state_file import StateError
-from wc.crdt.state_merge import StateMerge
+from wc.crdt import bitmap, state_file
+from wc.crdt.file_replica import FileReplica
+from wc.crdt.read_repair import Repairer
+from wc.crdt.state_file import Location, Record, StateError
+from wc.errors import Rejected
 from wc.jobs import repair_logs
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
-from wc.protocol.replies import ImportedSplits, ImportReply
+from wc.protocol.replies import ImportReply
+
+#: The file's name among the replicas. The space keeps it apart from the names of hosts.
+FILE = "state file"
+#: The maximum number of refused jobs to explain in an error.
+SHOWN = 10
 
 
-def merge_file(replicas: ReplicaSet, targets: Sequence[str], path: Path, job: str) -> ImportReply:
+@dataclass(frozen=True)
+class StoredJob:
+    """A job in an open state file. Only a saved result has ``extras``."""
+
+    spec: JobSpec
+    replica: FileReplica
+    extras: dict[str, bytes] = field(default_factory=dict)
+
+
+def merge_file(
+    replicas: ReplicaSet, targets: Sequence[str], path: Path, job: str, process: str = "import"
+) -> ImportReply:
     """Merge one job from a state file into the target replicas, or all jobs if ``job`` is empty.
 
-    Raises StateError if a target is unknown or the file cannot be merged, and Unavailable if a
-    replica fails. If the file is corrupt, nothing is merged.
+    ``process`` says who copied the splits, for the jobs' repair logs.
+
+    Raises Unavailable if a replica fails, and StateError if the file or one of its jobs is refused.
+    Nothing is stored for a refused job, and the other jobs are still merged.
     """
-    unknown = [name for name in targets if name not in replicas.by_name]
-    if unknown:
+    if unknown := [name for name in targets if name not in replicas.by_name]:
         allowed = ", ".join(sorted(replicas.by_name))
         raise StateError(f"Unknown target replica {unknown[0]!r}. Choose from {allowed}.")
-    merges = {name: _Merge(replicas, replicas.by_name[name]) for name in targets}
-    seen: list[str] = []
-    for record in read_jobs(path):
-        if isinstance(record, state_file.JobRecord):
-            seen.append(record.job)
-        if job in ("", record.job):
-            for merge in merges.values():
-                merge.take(record)
-    if not seen:
-        raise StateError("The state file contains no jobs.")
-    if job and job not in seen:
-        raise StateError(f"The state file has no job named {job!r}. It contains {', '.join(seen)}.")
-    copied = {target: merge.copied for target, merge in merges.items()}
-    for name in seen:
-        received = {target: by_job[name] for target, by_job in copied.items()}
-        repair_logs.note_copied(replicas.jobs / name, "import", received)
-    return {
-        "jobs": [name for name in seen if job in ("", name)],
-        "targets": {name: merge.report() for name, merge in merges.items()},
+
+    reply: ImportReply = {
+        "jobs": [],
+        "targets": {target: {"copied": 0, "left": 0, "digests": {}} for target in targets},
     }
+    refusals = []
+    with open_jobs(path) as jobs:
+        for name in _select(list(jobs), job):
+            merges = [_Merge(replicas, replicas.by_name[target], jobs[name]) for target in targets]
+            if reasons := [reason for merge in merges if (reason := merge.refusal())]:
+                refusals.append(f"Cannot merge job {name} because {reasons[0]}")
+                continue
+
+            for target, merge in zip(targets, merges, strict=True):
+                copied = merge.run()
+                repair_logs.note_copied(replicas.jobs / name, process, {target: copied})
+                totals = reply["targets"][target]
+                totals["copied"] += copied
+                totals["left"] += merge.left()
+                totals["digests"][name] = merge.digest()
+            reply["jobs"].append(name)
+
+    if refusals:
+        raise StateError(_describe_refusals(refusals, merged=len(reply["jobs"])))
+    return reply
 
 
-def restore(replicas: ReplicaSet, path: Path) -> int:
-    """Merge a saved result into this host's replica, and return how many splits it gained.
+def _select(names: list[str], job: str) -> list[str]:
+    if not names:
+        raise StateError("The state file contains no jobs.")
+    if job and job not in names:
+        raise StateError(
+            f"The state file has no job named {job!r}. It contains {', '.join(names)}."
+        )
+    return [job] if job else names
 
-    The job may have been counted by hosts that no longer have a replica. This raises the same
-    errors as ``merge_file``.
+
+def _describe_refusals(refusals: list[str], merged: int) -> str:
+    sentences = refusals[:SHOWN]
+    if len(refusals) > SHOWN:
+        sentences.append(f"In all, {len(refusals):,} jobs were refused.")
+    if merged:
+        sentences.append(f"Merged {plural(merged, 'other job')} from the file.")
+    return " ".join(sentences)
+
+
+@contextmanager
+def open_jobs(path: Path) -> Iterator[dict[str, StoredJob]]:
+    """Check every record in a state file, and yield its jobs by name.
+
+    Raises StateError if the file is corrupt or unsupported, and OSError if it cannot be read.
     """
-    merge = _Merge(replicas, replicas.all[0], is_import=False)
-    for record in read_jobs(path):
-        merge.take(record)
-    return merge.copied.total()
-
-
-def read_jobs(path: Path) -> Iterator[state_file.Record]:
-    """Read a state file, and also validate its job specifications and manifests."""
-    origins: dict[str, tuple[str, ...]] = {}  # by job
-
-    def check(table: str, row: state_file.Row) -> None:
-        job = row[0]
-        if table == "jobs":
+    jobs: dict[str, StoredJob] = {}
+    with closing(state_file.Reader(path)) as reader:
+        for location, record in reader.records():
             try:
-                spec = JobSpec.from_json(row[1])
+                _add_record(jobs, reader, location, record)
             except SpecError as error:
-                raise StateError(f"Cannot read job {job} from the state file: {error}") from None
-            if spec.name != job:
-                raise ValueError(f"The specification belongs to another job, {spec.name}.")
-            origins[job] = spec.origins
-        elif job not in origins or (table != "extras" and row[1] not in origins[job]):
-            raise ValueError("The row refers to an unknown job or host.")
-        elif table == "manifests":
-            try:
-                manifest_file.unpack(row[2])
-            except ManifestError as error:
-                raise ValueError(error) from None
+                message = f"Cannot read job {record.job} from the state file: {error}"
+                raise StateError(message) from None
+            except (ValueError, ManifestError) as error:
+                raise state_file.invalid_record(record, error) from None
+        yield jobs
 
-    return state_file.read(path, check)
+
+def _add_record(
+    jobs: dict[str, StoredJob], reader: state_file.Reader, location: Location, record: Record
+) -> None:
+    job = jobs.get(record.job)
+    if isinstance(record, state_file.JobRecord):
+        spec = JobSpec.from_json(record.spec)
+        if spec.name != record.job:
+            raise ValueError(f"The specification belongs to another job, {spec.name}.")
+        replica = FileReplica(reader, spec.name, spec.origins, _revision_of)
+        jobs[spec.name] = StoredJob(spec, replica)
+    elif job is None:
+        raise ValueError("The row refers to an unknown job.")
+    elif isinstance(record, state_file.Extra):
+        job.extras[record.name] = record.value
+    elif record.origin in job.spec.origins:
+        job.replica.add(location, record.origin, record)
+    else:
+        raise ValueError("The row refers to an unknown host.")
+
+
+def _revision_of(manifest: bytes) -> int:
+    return manifest_file.unpack(manifest).revision
 
 
 class _Merge:
-    """The state of a merge into one replica."""
+    """The merge of one job into one replica."""
 
-    def __init__(self, replicas: ReplicaSet, target: Replica, *, is_import: bool = True) -> None:
-        self._is_import = is_import
+    def __init__(self, replicas: ReplicaSet, target: Replica, job: StoredJob) -> None:
         self._replicas = replicas
         self._target = target
-        self._merges: dict[str, StateMerge] = {}  # by job
+        self._job = job
+        self._origins = job.spec.origins
+        self._store = target.job(job.spec.name)
+        self._in_file = job.replica.status(self._origins).origins
 
-    @property
-    def copied(self) -> Counter[str]:
-        """The number of dots that the replica has gained, by job."""
-        return Counter({job: merge.copied for job, merge in self._merges.items()})
+        counter = replicas.counter(job.spec.name)
+        counter.files[FILE] = job.replica
+        self._repair = Repairer(
+            counter, self._origins, sources=[FILE], targets=[target.name], audits=True
+        )
 
-    def take(self, record: state_file.Record) -> None:
-        match record:
-            case state_file.JobRecord(spec=spec):
-                self._job(JobSpec.from_json(spec))
-            case state_file.ManifestCopy(job, origin, packed):
-                revision = manifest_file.unpack(packed).revision
-                self._target.job(job).keep_manifest(origin, revision, packed)
-            case state_file.Extra():
-                self._extra(record)
-            case _:
-                self._merges[record.job].take(record)
-
-    def report(self) -> ImportedSplits:
-        left = sum(merge.left() for merge in self._merges.values())
-        digests = {job: self._digest(job) for job in self._merges}
-        return {"copied": self.copied.total(), "left": left, "digests": digests}
-
-    def _job(self, spec: JobSpec) -> None:
-        # A different job with the same name would have different counts for the same dots.
-        registered = self._target.registry.jobs()
-        if any(other.name == spec.name and other != spec for other in registered):
-            raise StateError(
-                f"Cannot merge job {spec.name} because replica {self._target.name} already has a "
-                "different job with the same name."
-            )
+    def refusal(self) -> str:
+        """Explain why the job must not be merged, or return "" if it can be."""
+        spec = self._job.spec
+        elsewhere = "Import it into another cluster."
         if spec.name in self._target.registry.deleted():
-            raise StateError(
-                f"Cannot merge job {spec.name} because it was deleted from this cluster with "
-                "`fab delete-job`."
-            )
-        foreign = set(spec.origins) - self._replicas.by_name.keys()
-        if foreign and self._is_import:
-            raise StateError(
-                f"Cannot merge job {spec.name} because it contains splits from outside this "
-                f"cluster ({', '.join(sorted(foreign))}). "
-                f"Known replicas: {', '.join(sorted(self._replicas.by_name))}."
-            )
-        self._target.registry.register([spec])
-        counter = self._replicas.counter(spec.name)
-        self._merges[spec.name] = StateMerge(counter, self._target.name, spec.origins)
+            return f"it was deleted from this cluster, or replaced. {elsewhere}"
 
-    def _extra(self, record: state_file.Extra) -> None:
-        store = self._target.job(record.job)
-        if record.name == "windows":
-            for number, window in json.loads(record.value).items():
-                store.keep_window(int(number), json.dumps(window))
-        elif record.name == "notes" and (notes := json.loads(record.value)):
-            store.keep_notes(notes)
-        elif record.name == "totals":  # the job has no counts per split, so these are the result
-            store.publish(self._target.name, tally_of(record.value), self._digest(record.job))
+        registered = self._target.registry.job(spec.name)
+        if registered is None and (absent := self._absent_hosts()):
+            return (
+                f"it had not finished, and needs a replica on {format_list(absent)} to continue. "
+                "Import it into a cluster with its original hosts and replication mode."
+            )
 
-    def _digest(self, job: str) -> str:
-        return self._target.job(job).status(self._merges[job].origins).digest
+        # In both of these cases, the same dots would stand for different text.
+        replica = f"replica {self._target.name}"
+        if registered not in (None, spec):
+            return f"{replica} already has a different job with the same name. {elsewhere}"
+        if registered and self._has_diverged():
+            return f"{replica} has different counts for the same revision. {elsewhere}"
+        return ""
+
+    def _absent_hosts(self) -> list[str]:
+        """Return the hosts that have work left in the job, but no replica in this cluster."""
+        revision = max(status.revision for status in self._in_file.values())
+        return [
+            origin
+            for origin, status in self._in_file.items()
+            if origin not in self._replicas.by_name
+            and not (status.settled and status.revision == revision)
+        ]
+
+    def _has_diverged(self) -> bool:
+        """Return True if the job was updated in one way here, and in another way in the file."""
+        for origin, ours in self._store.status(self._origins).origins.items():
+            theirs = self._in_file[origin]
+            are_sealed = ours.total is not None and theirs.total is not None
+            if not are_sealed or ours.revision != theirs.revision:
+                continue
+            if ours.total != theirs.total:
+                return True
+            if ours.settled and theirs.settled and self._retractions_differ(origin):
+                return True
+
+        report = self._repair.run(check=True)
+        if report.disputed_bases:  # the replica may only have lost its digests
+            for origin in report.disputed_bases:
+                self._store.recheck(origin)
+            report = self._repair.run(check=True)
+        return bool(report.disputed or report.disputed_bases)
+
+    def _retractions_differ(self, origin: str) -> bool:
+        ours = self._store.dot_sets(origin).retracted
+        theirs = self._job.replica.dot_sets(origin).retracted
+        return any(bitmap.difference(ours, theirs)) and any(bitmap.difference(theirs, ours))
+
+    def run(self) -> int:
+        """Copy what the replica lacks, and return the number of splits and retractions copied."""
+        # Register first, so that an interrupted merge leaves no counts that belong to no job.
+        self._target.registry.register([self._job.spec])
+        errors_before = self._target.errors.total
+        copied = self._repair.run().copied
+
+        # Repair leaves a failed write for the next repair, but the file will be gone by then.
+        if self._target.errors.total > errors_before:
+            reason = self._target.failure_reason() or "The merge was interrupted. Try again."
+            raise Rejected(self._target.name, reason)
+
+        self._copy_extras()
+        return copied
+
+    def _copy_extras(self) -> None:
+        extras = self._job.extras
+        for number, window in json.loads(extras.get("windows", b"{}")).items():
+            self._store.keep_window(int(number), json.dumps(window))
+        if notes := json.loads(extras.get("notes", b"{}")):
+            self._store.keep_notes(notes)
+        if "totals" in extras:  # the job has no counts per split, so these are the result
+            self._store.publish(self._target.name, tally_of(extras["totals"]), self.digest())
+
+    def left(self) -> int:
+        """Return how many of the file's splits and retractions the replica still lacks."""
+        return sum(
+            self._job.replica.dot_sets(origin).missing_from(self._store.dot_sets(origin))
+            for origin in self._origins
+        )
+
+    def digest(self) -> str:
+        return self._store.status(self._origins).digest

@@ -4,7 +4,9 @@ Redis can lose a result in many ways: it rolls back after a crash, copies an out
 a failover, or starts empty after a change of mode. One mechanism covers them all. The result is
 kept in a state file (state_file.py), which the ordinary merge can apply to any replica at any time.
 
-A file is only ever replaced by one that contains all of its splits and retractions.
+A file is only ever replaced by one that contains all of its splits and retractions. It only
+counts as a copy after its checksums have been verified. A corrupt file is set aside and
+saved again.
 """
 
 from __future__ import annotations
@@ -27,11 +29,9 @@ from wc import hold_points
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.delta import pack
 from wc.crdt import bitmap, state_file
-from wc.crdt.damaged_counts import remove_damaged
 from wc.crdt.state_file import Extra, StateError
 from wc.crdt.status import JobStatus
 from wc.errors import Rejected, Unavailable
-from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
 from wc.protocol import holdings
 from wc.protocol.decoding import decodable
@@ -68,14 +68,39 @@ def version_of(spec: JobSpec, status: JobStatus) -> Version | None:
     return [*revisions, -sum(origin.dead for origin in status.origins.values())]
 
 
-def saved_jobs(jobs: Path) -> dict[str, Summary]:
-    """Return the results that are saved on this host, by job name."""
-    paths = sorted((jobs / holdings.FOLDER).glob(f"*{holdings.SUFFIX}"))
-    return {path.stem: found for path in paths if (found := summary_of(jobs, path.stem))}
+def saved_jobs(jobs: Path, only: str = "") -> dict[str, Summary]:
+    """Return the intact results on this host by job name, or just that of the job ``only``."""
+    paths = sorted((jobs / holdings.FOLDER).glob(f"{only or '*'}{holdings.SUFFIX}"))
+    return {path.stem: saved for path in paths if (saved := verified_summary(jobs, path.stem))}
+
+
+def verified_summary(jobs: Path, job: str) -> Summary | None:
+    """Like `summary_of`, but verify the whole file, and set it aside if it is corrupt.
+
+    A process reads each version of a file only once.
+    """
+    path = holdings.saved_path(jobs, job)
+    try:
+        file = path.stat()
+        _verify(path, file.st_ino, file.st_ctime_ns)
+    except OSError:
+        return None
+    except StateError as error:
+        log.error("%s: %s", path, error)
+        with suppress(OSError):
+            if path.stat().st_ino == file.st_ino:  # otherwise, it has just been saved again
+                _set_aside(path)
+        return None
+    return summary_of(jobs, job)
+
+
+@lru_cache(16384)
+def _verify(path: Path, *_identity: int) -> None:
+    state_file.Reader(path).close()
 
 
 def summary_of(jobs: Path, job: str) -> Summary | None:
-    """Describe a job's saved result, or return None if there is no usable one."""
+    """Describe a job's saved result without reading its counts. Returns None if there is none."""
     path = holdings.saved_path(jobs, job)
     with suppress(OSError, sqlite3.Error, msgspec.DecodeError):
         file = path.stat()
@@ -92,13 +117,6 @@ def is_saved(jobs: Path, spec: JobSpec, status: JobStatus) -> bool:
     """Return True if this host has saved exactly the result that ``status`` describes."""
     saved = summary_of(jobs, spec.name)
     return bool(saved and (saved.state, saved.version) == (status.digest, version_of(spec, status)))
-
-
-def set_aside_corrupt(jobs: Path) -> None:
-    """Read every saved result in full, and rename the files that are corrupt."""
-    for path in (jobs / holdings.FOLDER).glob(f"*{holdings.SUFFIX}"):
-        if not state_file.is_intact(path):
-            _set_aside(path)
 
 
 def _set_aside(path: Path) -> None:
@@ -134,23 +152,25 @@ class SavedResult:
         if status.stats.get("recounted", 0) > saved.recounted:
             return False
         with self._attempt("restore"):
+            job = self._spec.name
+            target = self._own.name
             try:
-                copied = job_import.restore(self._replicas, self._path)
+                reply = job_import.merge_file(self._replicas, [target], self._path, job, "restore")
             except state_file.CorruptFile:
                 _set_aside(self._path)
                 raise
-            job = self._spec.name
+            copied = reply["targets"][target]["copied"]
             log.warning("%s: restored %s from disk", job, plural(copied, "split"))
-            repair_logs.note_copied(self._jobs / job, "restore", {self._own.name: copied})
             if self._is_behind(saved, self._store.status(self._spec.origins)):
                 raise StateError("The replica did not accept all of the saved splits.")
         return True
 
     def save(self, status: JobStatus) -> None:
         """Save the result that ``status`` describes, unless it is unfinished or already saved."""
-        version, saved = version_of(self._spec, status), summary_of(self._jobs, self._spec.name)
+        version = version_of(self._spec, status)
         if version is None or time.monotonic() < self._retry_at:
             return
+        saved = verified_summary(self._jobs, self._spec.name)
         if saved and (self._is_current(saved, status) or self._is_behind(saved, status)):
             return
         hold_points.at("before-save")
@@ -196,7 +216,7 @@ class SavedResult:
         return len(self._store.window_numbers()) if stream and stream.window else 0
 
     def _write(self, path: Path, status: JobStatus, version: Version) -> bool:
-        """Write the result to ``path``. Return False if the replica has lost some of the counts."""
+        """Write the result to ``path``. Return False if the replica has changed in the meantime."""
         spec, store = self._spec, self._store
         dots = {origin: store.dot_sets(origin) for origin in spec.origins}
         windows = store.windows()
@@ -218,12 +238,10 @@ class SavedResult:
             totals = ((word, int(count)) for word, count in store.published())
             extras["totals"] = pack(dict(totals))
         with closing(state_file.Writer(path, state_file.SAVED)) as writer:
-            written = job_export.write_job(writer, self._own, spec, as_stored=True)
+            written = job_export.write_job(writer, self._own, spec)
             for name, value in extras.items():
                 writer.write(Extra(spec.name, name, value))
             writer.finish()
-        if written < status.applied:
-            remove_damaged(store, spec.origins)
         return written == status.applied
 
     @contextmanager

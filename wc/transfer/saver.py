@@ -78,7 +78,7 @@ class Saver:
         ``job`` limits the round to one job. Raises Unavailable if the replica does not respond.
         """
         begun, worked = time.thread_time(), 0.0
-        specs = [spec for spec in self._specs() if job in ("", spec.name)]
+        specs = [spec for spec in self._specs(job) if job in ("", spec.name)]
         self._results = {
             spec.name: self._results.get(spec.name) or SavedResult(self._replicas, spec)
             for spec in specs
@@ -99,12 +99,12 @@ class Saver:
             worked += time.thread_time()
         self._compared_seconds = time.thread_time() - begun - worked
 
-    def _specs(self) -> list[JobSpec]:
+    def _specs(self, job: str) -> list[JobSpec]:
         """Return the jobs that are registered or saved, and remove the files of any others."""
         jobs, registry = self._config.jobs, self._own.registry
         deleted = tombstones.read(jobs).keys() | registry.deleted().keys()
         specs = {spec.name: spec for spec in registry.jobs()}
-        for name, saved in saved_jobs(jobs).items():
+        for name, saved in saved_jobs(jobs, only=job).items():
             if name in deleted:  # it was being saved while it was deleted
                 holdings.saved_path(jobs, name).unlink(missing_ok=True)
             elif name not in specs:

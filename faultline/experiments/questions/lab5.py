@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from functools import cache, lru_cache, partial
 from itertools import count as numbers
 from typing import Any
@@ -18,7 +18,7 @@ from faultline_common.reporting.formats import format_size
 from faultline_common.wording import plural
 from wc.counts import delta
 from wc.crdt.pn_counter import Dot, PNCounter
-from wc.crdt.state_file import Dots, read
+from wc.crdt.state_file import Delta, Reader
 
 #: Disable background repair, so that only `fab read-repair` repairs the replicas.
 MANUAL_REPAIR: dict[str, Any] = {"interval_seconds": 0}
@@ -47,8 +47,9 @@ def state(lab: LabCluster, host: str, job: str) -> PNCounter:
     """
     file = lab.folder / "state.sqlite"
     lab.fab("merge-counters", "--export", host, "--job", job, "--file", str(file))
-    records = [record for record in read(file) if isinstance(record, Dots)]
-    packed = {Dot(record.origin, seq): data for record in records for seq, data in record.deltas}
+    with closing(Reader(file)) as reader:
+        records = [record for _, record in reader.records() if isinstance(record, Delta)]
+    packed = {Dot(record.origin, record.seq): record.packed for record in records}
     return PNCounter({dot: delta.unpack(data) for dot, data in packed.items()})
 
 

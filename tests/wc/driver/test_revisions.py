@@ -103,6 +103,32 @@ def test_a_file_is_recounted_if_it_is_replaced_during_the_job(make_stepped):
     cluster.wait_until(lambda: cluster.counts(job.name) == expected, "h2 has the new counts too")
 
 
+@pytest.mark.parametrize("loss", ["totals", "everything", "compacted totals"])
+def test_chmod_on_an_input_does_not_discard_the_splits_of_a_reopened_job(make_stepped, loss):
+    delay = 0.0 if loss == "compacted totals" else 3600.0
+    cluster = make_stepped(nodes=1, saves_results=True, compact_after_seconds=delay)
+    job = submit_job(cluster, files={"tree.txt": b"old tree\n" * 30}, split_bytes=100)
+    job.start()
+    job.wait()
+    if not delay:
+        job.wait_until_compacted()
+    (file,) = job.paths
+    before = file.stat().st_ctime_ns
+
+    def chmod():
+        file.chmod(0o444)
+        return file.stat().st_ctime_ns > before
+
+    with cluster.hold("h1", "before-turn") as held:
+        cluster.client("h1").delete(job.keys.counts, job.keys.published)
+        held.wait()
+        if loss == "everything":
+            cluster.client("h1").flushall()
+        eventually(chmod, "the file system's clock has ticked")
+    (outcome,) = job.wait_and_verify()
+    assert "recounted" not in outcome["stats"]
+
+
 def test_an_unknown_file_or_revision_is_refused(make_stepped):
     job = submit_job(make_stepped(nodes=1))
     with pytest.raises(AssertionError, match="not part of the job: /no/such"):

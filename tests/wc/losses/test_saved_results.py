@@ -110,12 +110,38 @@ def test_a_failed_save_is_reported_and_retried(host):
     job.wait_until(saved_file(job).exists, "the result is saved")
 
 
-def test_a_corrupt_file_is_set_aside_and_saved_again(host):
+DAMAGE = {
+    "truncated": lambda content: content[: len(content) // 2],
+    "a byte of the counts": lambda content: content.replace(b"FLD", b"XLD", 1),
+    "a byte of the header": lambda content: content.replace(b"FLSR", b"XLSR", 1),
+}
+
+
+def damage(job, kind="a byte of the counts"):
+    copy = saved_file(job).with_suffix(".copy")
+    copy.write_bytes(DAMAGE[kind](saved_file(job).read_bytes()))
+    copy.replace(saved_file(job))
+
+
+@pytest.mark.parametrize("kind", DAMAGE)
+def test_a_corrupt_file_is_set_aside_and_saved_again(host, kind):
     job = finished_job(host)
-    content = saved_file(job).read_bytes()
-    saved_file(job).write_bytes(content[: len(content) // 2])
-    assert results(host, "--save", "--force")["saved"] == {"job": [0, 0]}
+    damage(job, kind)
+    assert results(host, "--save", "--job", job.name)["saved"] == {"job": [0, 0]}
     assert saved_file(job).with_suffix(".sqlite.damaged").exists()
+    crash_without_input(job)
+
+
+def test_a_corrupt_file_does_not_count_as_a_copy(host):
+    damage(finished_job(host))
+    assert results(host, "--offline")["copies"] == {}
+
+
+def test_the_driver_replaces_a_corrupt_file_without_being_asked(host):
+    job = finished_job(host)
+    damage(job)
+    job.wait_until(saved_file(job).with_suffix(".sqlite.damaged").exists, "the file is set aside")
+    job.wait_until(saved_file(job).exists, "the result is saved")
     crash_without_input(job)
 
 

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 from faultline.replicas.repair_report import repair_lines
-from tests.wc.support.replicated_job import HOSTS, JOB, packed
+from tests.wc.support.replicated_job import HOSTS, JOB, packed, total
 from tests.wc.support.texts import write_files
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import delta
@@ -117,6 +117,29 @@ def test_missing_counts_are_restored_if_only_one_replica_has_lost_them(job, delt
     report, text = repair(job)
     assert report["converged"]
     assert "10 missing, copied 10" in text
+
+
+@pytest.mark.parametrize("leftover", [1, 11], ids=["not trimmed", "never applied"])
+def test_a_leftover_delta_does_not_hide_a_lost_one(job, leftover):
+    job.apply([1])
+    job.compact()
+    job.apply([2, 3])
+    key = job.store("h1").keys.deltas("h1")
+    job.cluster.client("h1").hset(key, leftover, packed(leftover))
+    job.cluster.client("h1").hdel(key, 3)
+
+    report, text = repair(job, check=True)
+    assert not report["converged"]
+    assert "lost the counts for 1 split" in text
+    assert repair(job)[0]["converged"]
+    assert job.counts("h1") == total([1, 2, 3, leftover])
+
+
+def test_repair_tries_another_source_if_the_first_has_lost_a_delta(job):
+    job.apply([1, 2], "h1", "h2")
+    job.cluster.client("h1").hdel(job.store("h1").keys.deltas("h1"), 2)
+    Repairer(job.replicas.counter(JOB), ["h1"], targets=["h3"]).run()
+    assert job.counts("h3") == total([1, 2])
 
 
 def test_missing_counts_are_reported_if_every_replica_has_lost_them(job, deltas_key):

@@ -15,6 +15,8 @@ from watchdog.events import FileClosedEvent
 
 from faultline_common.files import json_lines
 from wc.backends.redis.keys import JobKeys
+from wc.backends.redis.result_store import ResultStore
+from wc.counts.delta import pack, unpack
 from wc.crdt.compaction import compact
 from wc.crdt.delta_archive import Archive
 from wc.driver import recorder
@@ -91,6 +93,21 @@ def windows(cluster, node, job=JOB):
 def window_totals(cluster, field, job=JOB):
     """Add up a field over all windows, separately for each replica."""
     return [sum(window[field] for window in windows(cluster, node, job)) for node in cluster.nodes]
+
+
+def test_a_disputed_split_is_recounted_before_it_is_compacted(make_stepped, files):
+    cluster = make_stepped(compact_bytes=1)
+    for host, word in {"h1": "w0", "h2": "w0", "h3": "wrong"}.items():
+        store = ResultStore(cluster.client(host), JOB)
+        store.apply("h1", [(1, pack({"all": 1, word: 1}))])
+    cluster.drivers()
+    cluster.workers()
+    start_stream(cluster, files, seconds=600, rate=3)
+
+    cluster.wait_until(lambda: store.dot_sets("h1").through, "the split is compacted", tick=0.5)
+    assert "wrong" not in unpack(store.base("h1")[1])
+    end_stream(cluster)
+    assert "wrong" not in final_counts(cluster)
 
 
 def test_every_input_is_counted_once_despite_crashes(stepped, files):

@@ -307,9 +307,13 @@ class Lockstep:
         common = set.intersection(*(set(s.positive) for s in states))
         through = next(n for n in itertools.count() if Dot(origin, n + 1) not in common)
         both = frozenset.intersection(*(s.negative for s in states))
+        longest = max(m.through[origin] for m in self.models())
+        for dot in frozenset.union(*(s.negative for s in states)) - both:
+            if dot.origin == origin and dot.seq > longest:
+                through = min(through, dot.seq - 1)
         gone = {d for d in both if d.origin == origin and d.seq <= through}
         mine = {d for d in model.taken if d.origin == origin}
-        if through < model.through[origin] or mine - gone:
+        if through < longest or mine - gone:
             return 0
         twin.model = replace(
             model,

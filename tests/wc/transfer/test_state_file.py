@@ -15,13 +15,18 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from wc.counts import delta
+from wc.counts.compressed import compress
 from wc.crdt import bitmap
 from wc.crdt.state_file import (
+    APPLICATION,
+    SAVED,
     Base,
     DeadSplit,
-    Dots,
+    Delta,
     JobRecord,
     ManifestCopy,
+    Negative,
+    Reader,
     Record,
     RetractedDots,
     Seal,
@@ -31,7 +36,7 @@ from wc.crdt.state_file import (
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
-from wc.transfer.job_import import read_jobs
+from wc.transfer.job_import import open_jobs
 
 SPEC = JobSpec("books", "/x/\udcff*.txt", "whitespace", "strict", 1, 1, ("h1", "h2"), True, 1.5)
 JOB = JobRecord("books", SPEC.to_json())
@@ -46,17 +51,10 @@ def write(path: Path, records: Iterable[Record]) -> None:
         writer.finish()
 
 
-def unbatched(records: Iterable[Record]) -> list[Record]:
-    """Split batches of deltas into one record per delta, so that records can be compared."""
-    return [
-        one
-        for record in records
-        for one in (
-            [record._replace(deltas=(pair,)) for pair in record.deltas]
-            if isinstance(record, Dots)
-            else [record]
-        )
-    ]
+def read_jobs(path: Path) -> list[Record]:
+    """Check a file as an import does, and return its records."""
+    with open_jobs(path), closing(Reader(path)) as reader:
+        return [record for _, record in reader.records()]
 
 
 def packed(seq: int) -> bytes:
@@ -68,36 +66,35 @@ def sample() -> list[Record]:
         JOB,
         Seal("books", "h1", 9, 2, 3),
         ManifestCopy("books", "h1", PACKED),
-        Dots("books", "h1", True, ((2, packed(2)),)),
+        Negative("books", "h1", 2, packed(2)),
         Base("books", "h1", 5, bitmap.bits_up_to(1), "ab" * 20, packed(14)),
-        Dots("books", "h1", False, ((6, packed(6)), (7, packed(7)))),
+        Delta("books", "h1", 6, packed(6)),
+        Delta("books", "h1", 7, packed(7)),
         RetractedDots("books", "h1", bitmap.bits_up_to(2)),
         DeadSplit("books", "h1", 8, json.dumps({"error": "no UTF-8: \udcff"})),
     ]
 
 
-KINDS = (JobRecord, Seal, ManifestCopy, Dots, Base, Dots, RetractedDots, DeadSplit)
+KINDS = (JobRecord, Seal, ManifestCopy, Negative, Base, Delta, RetractedDots, DeadSplit)
 
 
 def rank(record: Record) -> int:
-    """Return a sort key that puts records in the order required for merging."""
-    if isinstance(record, Dots):
-        return 3 if record.retracted else 5
+    """Return a sort key that puts records in the order of their tables."""
     return KINDS.index(type(record))
 
 
-seqs = st.integers(1, 2**32 - 1)
+seqs = st.integers(1, 2**20)
 origins = st.sampled_from(SPEC.origins)
 bitmaps = st.binary(max_size=40)
 few_words = st.sampled_from(["", "a", "the", "é"])
 packed_counts = st.dictionaries(few_words, st.integers(1, 2**40), max_size=3).map(delta.pack)
 digests = st.text("0123456789abcdef", min_size=40, max_size=40)
-pairs = st.lists(st.tuples(seqs, packed_counts), min_size=1, max_size=5).map(tuple)
-errors = (st.text(max_size=20) | st.integers()).map(json.dumps)
+errors = st.text(max_size=20).map(lambda error: json.dumps({"error": error}))
 rows = st.one_of(
     st.builds(Seal, st.just("books"), origins, *[st.integers(0, 10**6)] * 3),
     st.just(ManifestCopy("books", "h2", PACKED)),
-    st.builds(Dots, st.just("books"), origins, st.booleans(), pairs),
+    st.builds(Delta, st.just("books"), origins, seqs, packed_counts),
+    st.builds(Negative, st.just("books"), origins, seqs, packed_counts),
     st.builds(Base, st.just("books"), origins, seqs, bitmaps, digests, packed_counts),
     st.builds(RetractedDots, st.just("books"), origins, bitmaps),
     st.builds(DeadSplit, st.just("books"), origins, seqs, errors),
@@ -110,7 +107,7 @@ def test_records_are_read_in_merge_order_regardless_of_write_order(
 ) -> None:
     path = tmp_path_factory.getbasetemp() / "any.sqlite"
     write(path, [*found, JOB])
-    assert unbatched(read_jobs(path)) == sorted(unbatched([*found, JOB]), key=rank)
+    assert read_jobs(path) == sorted([*found, JOB], key=rank)
 
 
 def test_the_same_records_produce_identical_files(tmp_path: Path) -> None:
@@ -119,21 +116,20 @@ def test_the_same_records_produce_identical_files(tmp_path: Path) -> None:
     assert (tmp_path / "a").read_bytes() == (tmp_path / "b").read_bytes()
 
 
-def test_deltas_are_read_in_batches_of_limited_size(tmp_path: Path) -> None:
-    few = delta.pack({"a": 1})
-    deltas = tuple((seq, few) for seq in range(1, 601))
-    write(tmp_path / "state", [JOB, Dots("books", "h1", False, deltas)])
-    found = [r for r in read_jobs(tmp_path / "state") if isinstance(r, Dots)]
-    assert [len(r.deltas) for r in found] == [256, 256, 88]
-    assert sum((r.deltas for r in found), ()) == deltas
+@pytest.mark.parametrize("application", [APPLICATION, SAVED])
+def test_only_a_saved_result_keeps_deltas_compressed(tmp_path: Path, application: int) -> None:
+    plain = delta.pack({f"word-{number}": 1 for number in range(2000)})
+    with closing(Writer(tmp_path / "state", application)) as writer:
+        writer.write(JOB)
+        writer.write(Delta("books", "h1", 1, compress(plain)))
+        writer.finish()
+    _, record = read_jobs(tmp_path / "state")
+    assert (record.packed == plain) == (application == APPLICATION)
 
 
 def assert_rejected(path: Path, message: str = "state file") -> None:
-    """Check that reading the file fails before it yields any record."""
-    found = []
     with pytest.raises(StateError, match=message):
-        found.extend(read_jobs(path))
-    assert found == []
+        Reader(path)
 
 
 def test_a_truncated_file_is_rejected(tmp_path: Path) -> None:
@@ -156,14 +152,12 @@ def test_a_corrupt_byte_never_changes_the_records_that_are_read(tmp_path: Path) 
     rejected = 0
     for at in used:
         path.write_bytes(whole[:at] + bytes([whole[at] ^ 0x11]) + whole[at + 1 :])
-        found = []
         try:
-            found.extend(read_jobs(path))
+            found = read_jobs(path)
         except StateError:
             rejected += 1
-            assert not found
         else:
-            assert unbatched(found) == unbatched(sample())
+            assert found == sample()
     assert rejected > 0.9 * len(used)
 
 
@@ -217,15 +211,15 @@ def test_a_file_is_rejected_if_it_was_edited_with_sqlite(tmp_path: Path, case: s
 VALID_DELTA = packed(1)
 INVALID_RECORDS: dict[str, tuple[Record, str]] = {
     "malformed delta": (
-        Dots("books", "h1", False, ((1, b"FLD\1 and no more"),)),
+        Delta("books", "h1", 1, b"FLD\1 and no more"),
         "Table deltas .*'books', 'h1', 1.: ",
     ),
     "split number 0": (
-        Dots("books", "h1", True, ((0, VALID_DELTA),)),
+        Negative("books", "h1", 0, VALID_DELTA),
         "negatives .*'books', 'h1', 0.* got 0",
     ),
-    "split number too large": (Dots("books", "h1", True, ((2**32, VALID_DELTA),)), "between 1 and"),
-    "unknown host": (Dots("books", "h9", False, ((1, VALID_DELTA),)), "unknown job or host"),
+    "split number too large": (Negative("books", "h1", 2**32, VALID_DELTA), "between 1 and"),
+    "unknown host": (Delta("books", "h9", 1, VALID_DELTA), "unknown host"),
     "unknown job": (Seal("other", "h1", 1, 1, 0), "Table seals .*'other', 'h1'"),
     "negative total": (Seal("books", "h1", -1, 1, 0), "between 0 and .* got -1"),
     "malformed base": (
@@ -248,7 +242,7 @@ def test_an_invalid_record_is_rejected(tmp_path: Path, case: str) -> None:
     record, message = INVALID_RECORDS[case]
     write(tmp_path / "state", [JOB, record])
     with pytest.raises(StateError, match=f"(?=.*state file).*{message}"):
-        list(read_jobs(tmp_path / "state"))
+        read_jobs(tmp_path / "state")
 
 
 def test_a_value_is_rejected_if_it_is_too_large_for_redis(
@@ -275,4 +269,4 @@ def test_a_text_file_is_rejected(tmp_path: Path) -> None:
 
 def test_a_missing_file_raises_file_not_found(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError):
-        list(read_jobs(tmp_path / "missing"))
+        read_jobs(tmp_path / "missing")

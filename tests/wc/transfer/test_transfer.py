@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
+from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
 from typing import Any
@@ -10,13 +11,13 @@ from unittest.mock import patch
 
 import pytest
 
-from tests.wc.support.replicated_job import HOSTS, JOB, ORIGINS, ReplicatedJob, packed, total
+from tests.wc.support.replicated_job import HOSTS, JOB, ORIGINS, SPEC, ReplicatedJob, packed, total
 from tests.wc.support.texts import write_files
 from wc.backends.redis.job_registry import JobRegistry
 from wc.cli.main import main
-from wc.crdt.state_export import OriginExport
-from wc.crdt.state_file import StateError, read
-from wc.errors import Unavailable
+from wc.crdt.state_file import Base, Delta, JobRecord, StateError, Writer
+from wc.crdt.store import CounterStore
+from wc.errors import Rejected, Unavailable
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
@@ -191,7 +192,8 @@ def test_an_imported_retraction_applies_even_if_the_target_has_compacted_the_spl
     assert job.counts("h3") == total(range(1, 11), [4])
 
 
-def test_the_archive_is_needed_to_import_retractions_that_have_no_counts(job):
+@pytest.mark.parametrize("archive", [False, True])
+def test_a_newer_base_brings_its_retractions_to_a_replica_with_an_older_one(job, archive):
     job.apply(range(1, 11))
     job.compact()
     dots, base = job.store("h3").base("h1")
@@ -202,11 +204,7 @@ def test_the_archive_is_needed_to_import_retractions_that_have_no_counts(job):
     # h3 rolls back to the earlier base, which includes the two retracted splits.
     job.wipe("h3")
     job.store("h3").rebase("h1", base, *dots.base)
-    report = job.merge(path, "h3", archive=False)
-    assert (report["h3"]["copied"], report["h3"]["left"]) == (0, 2)
-    assert job.counts("h3") == total(range(1, 11))
-
-    report = job.merge(path, "h3")
+    report = job.merge(path, "h3", archive=archive)
     assert (report["h3"]["copied"], report["h3"]["left"]) == (2, 0)
     assert job.counts("h3") == total(range(1, 11), [4, 6])
     assert job.store("h3").dot_sets("h1").retracted == job.store("h1").dot_sets("h1").retracted
@@ -233,16 +231,15 @@ def test_an_export_is_complete_even_if_the_replica_is_compacted_halfway_through(
     job.compact()
     job.apply(range(11, 21))
     expected = job.state("h1")
-    write_base = OriginExport._write_base
+    write = Writer.write
     compacted: list[int | None] = []
 
-    def write_and_compact(self: OriginExport, held: Any) -> bool:
-        done = write_base(self, held)
-        if not compacted:
+    def write_and_compact(writer, record):
+        write(writer, record)
+        if isinstance(record, Base) and not compacted:
             compacted.extend(job.compact("h1"))
-        return done
 
-    monkeypatch.setattr(OriginExport, "_write_base", write_and_compact)
+    monkeypatch.setattr(Writer, "write", write_and_compact)
     path = job.export("h1")
     assert compacted == [10]
     job.wipe()
@@ -275,21 +272,113 @@ def test_nothing_is_merged_from_a_truncated_file(job):
     assert job.dump("h1") == {}
 
 
-def test_an_import_can_be_retried_after_an_interruption_at_any_record(
-    job, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize(
+    "step", ["rebase", "apply", "retract", "seal", "keep_manifest", "mark_dead"]
+)
+def test_an_import_reports_a_rejected_write_and_can_be_retried(job, step) -> None:
     fill(job, "bases and retractions")
     job.store("h1").mark_dead("h1", {31: {"error": "gone"}})
     before = job.state("h1")
     path = job.export("h1")
-    records = list(read(path))
-    for count in range(1, len(records)):
-        job.wipe()
-        with monkeypatch.context() as killed:
-            killed.setattr("wc.crdt.state_file.read", lambda *_, n=count: iter(records[:n]))
-            job.merge(path, "h2")
-        assert job.merge(path, "h2")["h2"]["left"] == 0
-        assert job.state("h2") == before
+    job.wipe()
+
+    def forbidden(*_):
+        job.replicas.by_name["h2"].client.fcall("wc_apply", 0, "h1")
+
+    with patch.object(CounterStore, step, forbidden), pytest.raises(Rejected, match="wc_apply"):
+        job.merge(path, "h2")
+    assert job.merge(path, "h2")["h2"]["left"] == 0
+    assert job.state("h2") == before
+
+
+def flip(data: bytes, position: int) -> bytes:
+    changed = bytearray(data)
+    changed[position] ^= 1
+    return bytes(changed)
+
+
+@pytest.mark.parametrize(
+    ("kind", "seq"), [("deltas", 20), ("deltas", 15), ("negatives", 4), ("base", 0)]
+)
+def test_corrupt_counts_are_only_exported_after_they_have_been_repaired(job, kind, seq):
+    fill(job, "bases and retractions")
+    expected = job.state("h1")
+    client = job.cluster.client("h1")
+    key = getattr(job.store("h1").keys, kind)("h1")
+    if kind == "base":
+        client.set(key, flip(client.get(key), -1))
+    else:
+        client.hset(key, seq, flip(client.hget(key, seq), -1))
+
+    with pytest.raises(StateError, match="fab read-repair --job books"):
+        job.export("h1")
+    assert not list(job.folder.glob("*from-*"))
+
+    job.repair()
+    path = job.export("h1")
+    job.wipe()
+    job.merge(path, "h2", archive=False)
+    assert job.state("h2") == expected
+
+
+def test_a_replica_is_not_exported_with_an_unreadable_delta_or_manifest(job):
+    fill(job, "deltas")
+    keys = job.store("h1").keys
+    job.cluster.client("h1").hset(keys.deltas("h1"), 1, flip(packed(1), 3))  # the format version
+    job.cluster.client("h2").hset(keys.files, "h1", flip(MANIFEST, -1))
+    for host in ("h1", "h2"):
+        with pytest.raises(StateError, match="another replica"):
+            job.export(host)
+
+
+def test_nothing_is_stored_if_a_file_with_correct_checksums_has_an_invalid_record(job):
+    with closing(Writer(job.folder / "state")) as writer:
+        writer.write(JobRecord(JOB, SPEC.to_json()))
+        writer.write(Delta(JOB, "h1", 1, packed(1)))
+        writer.write(Delta(JOB, "h2", 1, flip(packed(1), -1)))
+        writer.finish()
+    job.wipe()
+    with pytest.raises(StateError, match="corrupt"):
+        job.merge(job.folder / "state", "h1")
+    assert job.dump("h1") == {}
+
+
+def test_a_refused_job_does_not_hold_back_the_other_jobs_in_the_file(job):
+    job.apply([1, 2])
+    unfinished = replace(SPEC, name="unfinished", origins=("h1", "h9"), created=0.1)
+    deleted = replace(SPEC, name="deleted", created=0.2)
+    JobRegistry(job.cluster.client("h1")).register([unfinished, deleted])
+    path = job.export("h1")
+    job.wipe()
+    registry = JobRegistry(job.cluster.client("h2"))
+    registry.delete({"deleted": ORIGINS})
+
+    with pytest.raises(StateError, match=r"job unfinished .* h9.* job deleted .* 1 other job"):
+        job.merge(path, "h2")
+    assert registry.jobs() == [SPEC]
+    assert job.counts("h2") == total([1, 2])
+
+
+@pytest.mark.parametrize(
+    ("added", "retracted"),
+    [({3: packed(3), 4: packed(4)}, 1), ({3: packed(9)}, 1), ({3: packed(3)}, 2)],
+    ids=["more splits", "other counts", "another retraction"],
+)
+def test_a_file_is_refused_if_the_job_was_updated_differently_after_a_restore(
+    job, added, retracted
+):
+    job.apply([1, 2, 3], "h1")
+    job.retract([1], "h1")
+    job.store("h1").seal("h1", 1, 3, 1)
+    job.apply([1, 2], "h2")
+    job.store("h2").apply("h1", added.items())
+    job.retract([retracted], "h2")
+    job.store("h2").seal("h1", 1, 2 + len(added), 1)
+    before = job.dump("h2")
+
+    with pytest.raises(StateError, match="different counts for the same revision"):
+        job.merge(job.export("h1"), "h2")
+    assert job.dump("h2") == before
 
 
 def test_a_file_is_not_merged_into_a_different_job_with_the_same_name(job):

@@ -78,6 +78,12 @@ class JobRegistry:
         """Return all jobs that this version of faultline can read, oldest first."""
         return _read(self._texts())
 
+    def job(self, name: str) -> JobSpec | None:
+        """Return a registered job, or None if there is none that this version can read."""
+        text = self._redis.hget(keys.REGISTRY, name)
+        specs = _read({name.encode(): text}) if text else []
+        return specs[0] if specs else None
+
     def unreadable(self) -> dict[str, str]:
         """Return an error message for each job that this version of faultline cannot read."""
         return _parse(self._texts())[1]

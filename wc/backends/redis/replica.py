@@ -52,6 +52,9 @@ Pools = Callable[[float], redis.ConnectionPool]
 
 CONNECT_SECONDS = 1.0
 ANSWER_SECONDS = 4.0
+#: The size of a pool, which matches Redis's limit on clients. redis-py's default of 100 would make
+#: a healthy replica look unreachable to a driver that runs many jobs.
+MAX_CONNECTIONS = 10_000
 #: Idle seconds before TCP keepalives start, so that routers do not drop the connection.
 IDLE_SECONDS = 30
 #: The response timeout for the periodic ``check``.
@@ -85,6 +88,7 @@ def options(user: str, password: str, seconds: float) -> dict[str, Any]:
         "socket_timeout": host_speed.timeout(seconds),
         "socket_keepalive": True,
         "retry": Retry(NoBackoff(), 0),
+        "max_connections": MAX_CONNECTIONS,
     }
 
 
