@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import secrets
+import shutil
 import sys
 import time
 from collections import Counter
@@ -27,9 +28,10 @@ from tests.end_to_end.old_versions import old_version
 from tests.netns import TestCluster, netns_cluster
 from tests.soak.options import options
 from tests.wc.support.raft_cluster import raft_files, raft_settings
+from wc.protocol import holdings
 
 #: The number of random actions in a sequence.
-ACTIONS = 12
+ACTIONS = 16
 #: How long a job may take to become valid, or to be readable again, in seconds.
 SECONDS = 90.0
 #: The exit code of a command that was refused before it changed anything.
@@ -46,6 +48,8 @@ class Operator:
         #: The output of each command that failed after it had started.
         self.failures: list[str] = []
         self._stopped: set[str] = set()
+        self._backups: list[Path] = []
+        self._versions = count(1)
         self._jobs, self._numbers = count(1), count(len(self.hosts) + 1)
 
     @property
@@ -73,27 +77,93 @@ class Operator:
 
     def count(self, repair: str = "auto") -> None:
         """Count and verify a job, and then delete its input."""
-        job, counts = f"job{next(self._jobs)}", Counter[str]()
-        files = [self.inputs / f"{job}-{number}.txt" for number in range(6)]
-        for number, file in enumerate(files):
-            counts.update(words := [f"{job}-{n % (300 + number)}" for n in range(2000)])
-            file.write_text(" ".join(words))
-        source = ("--input", f"{self.inputs}/{job}-*.txt", "--repair", repair)
-        if not self.fab("start-job", "--name", job, *source, "--no-wait"):
+        job = f"job{next(self._jobs)}"
+        self._run_job(job, "--input", f"{self.inputs}/{job}/*.txt", "--repair", repair)
+
+    def recount(self, job: str) -> None:
+        """Replace a job with one that has other input."""
+        self._run_job(job, "--replace", "--input", f"{self._input_folder(job)}/*.txt")
+
+    def update(self, job: str) -> None:
+        """Update a job after all of its files have changed."""
+        self._run_job(job, "--update")
+
+    def unmounted(self, option: str, job: str) -> None:
+        """Update or replace a job while its input is missing, which must not change its counts."""
+        source = ["--input", f"{self._input_folder(job)}/*.txt"] if option == "--replace" else []
+        self.fab("start-job", "--name", job, option, *source, "--no-wait")
+
+    def _input_folder(self, job: str) -> Path:
+        return self.inputs / job.partition(".")[0]
+
+    def _write_input(self, folder: Path) -> Counter[str]:
+        folder.mkdir(mode=0o755, exist_ok=True)
+        version = next(self._versions)
+        counts = Counter[str]()
+        for number in range(6):
+            words = [f"v{version}-{n % (300 + number)}" for n in range(2000)]
+            counts.update(words)
+            (folder / f"{number}.txt").write_text(" ".join(words))
+        return counts
+
+    def _run_job(self, job: str, *options: str) -> None:
+        folder = self._input_folder(job)
+        counts = self._write_input(folder)
+        if not self.fab("start-job", "--name", job, *options, "--no-wait"):
+            shutil.rmtree(folder)
             return
+        self.verified.pop(job, None)
 
         def is_valid() -> bool:
-            if repair == "manual":
+            if "manual" in options or "--update" in options:
                 self.cluster.fab("read-repair", "--job", job, code=ANY_CODE)
-            return not self.cluster.fab("verify", "--job", job, code=ANY_CODE).returncode
+            done = self.cluster.fab("verify", "--job", job, "--json", code=ANY_CODE)
+            if not done.returncode:  # a replacement is stored under a new name
+                self.verified[json.loads(done.stdout)["job"]] = counts
+            return not done.returncode
 
         # If servers are down, the job may be unable to finish.
         if wait_until(is_valid, SECONDS / 9 if self._stopped else SECONDS, 0.2):
-            self.verified[job] = counts
-            for file in files:
-                file.unlink()
+            shutil.rmtree(folder)
         elif not self._stopped:
             self.failures.append(self.cluster.fab("status", "--job", job, code=ANY_CODE).stdout)
+
+    def backup(self) -> bool:
+        """Export the first replica, in whatever state it is. Return False if that is refused."""
+        file = self.inputs / f"backup-{len(self._backups)}.sqlite"
+        replica = self.cluster.inventory.replicas[0].name
+        if is_written := self.fab("merge-counters", "--export", replica, "--file", str(file)):
+            self._backups.append(file)
+        return is_written
+
+    def merge(self, number: str) -> None:
+        """Import one of the backups into every replica."""
+        replicas = ",".join(host.name for host in self.cluster.inventory.replicas)
+        self.fab("merge-counters", "--import", str(self._backups[int(number)]), "--to", replicas)
+
+    def restore(self, mode: str, *order: str) -> None:
+        """Take a backup, replace the whole cluster, and import the backups in the given order."""
+        if self.lost_jobs():
+            return  # which the final check reports
+        self.cluster.fab("read-repair", code=ANY_CODE)
+        if not self.backup():
+            self.failures.append("A healthy cluster could not be backed up.")
+            return
+        self.fab("destroy", "--yes")
+        self.mode(mode)
+        for number in order:
+            self.merge(number)
+        if not self.lost_jobs():
+            self.provision()  # waits until the results are saved
+
+    def damage(self, host: str, job: str) -> None:
+        """Change one byte of a saved result, at a time when Redis has a good copy."""
+        file = holdings.saved_path(self.cluster.folder(host) / "jobs", job)
+        if self._counts(job) != self.verified[job]:
+            return
+        with suppress(FileNotFoundError), file.open("r+b") as saved:
+            saved.seek(saved.read().index(b"FLD"))
+            saved.write(b"X")
 
     def mode(self, name: str, durability: str = "") -> None:
         redis = {"replication": name} | ({"durability": durability} if durability else {})
@@ -162,7 +232,24 @@ class Operator:
                 actions += [("stop", "redis", server)] * 3
         if mode == "wait" and f"sentinel {host}" not in self._stopped:
             actions.append(("stop", "sentinel", host))
-        return rng.choice(actions)
+        return rng.choice([*actions, *self._actions_on_results(rng, server, rng.choice(modes))])
+
+    def _actions_on_results(self, rng: Random, server: str, mode: str) -> list[tuple[str, ...]]:
+        if not self.verified:
+            return []
+        job = rng.choice(sorted(self.verified))
+        backups = [str(number) for number in range(len(self._backups) + 1)]
+        actions = [
+            ("recount", job),
+            *[("update", job)] * 2,
+            ("unmounted", rng.choice(["--update", "--replace"]), job),
+            *[("damage", server, job)] * 2,
+            *[("backup",)] * 2,
+            ("restore", mode, *rng.sample(backups, len(backups))),
+        ]
+        if self._backups:
+            actions.append(("merge", rng.choice(backups[:-1])))
+        return actions
 
     def perform(self, action: str, *arguments: str) -> None:
         print(f"  {action} {' '.join(arguments)}", flush=True)
@@ -171,6 +258,7 @@ class Operator:
     def lost_jobs(self) -> list[str]:
         """Start every server, and return the verified jobs whose counts do not come back."""
         self.fab("start")
+        self._stopped.clear()
         if self.cluster.inventory.redis.replication == "raft":
             self.provision()  # Raft cannot recover from the loss of a majority of its logs
         lost = list(self.verified)
