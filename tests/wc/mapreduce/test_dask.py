@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import subprocess
@@ -15,11 +16,13 @@ from itertools import count
 from pathlib import Path
 
 import pytest
+from distributed import Scheduler
 from moto.core.models import DEFAULT_ACCOUNT_ID
 from moto.moto_server.werkzeug_app import create_backend_app
 from moto.s3.models import s3_backends
 from werkzeug.serving import make_server
 
+from tests.large import large
 from tests.netns import poll
 from tests.wc.mapreduce import project, word_counts, workers
 from tests.wc.mapreduce.word_counts import write_books
@@ -281,3 +284,37 @@ def test_the_job_and_its_tasks_stop_if_the_scheduler_is_killed(
 def test_an_invalid_address_is_reported(tmp_path: Path) -> None:
     options = ("--engine", "dask", "--address", "nonsense://127.0.0.1:1")
     assert "tcp://HOST:PORT" in run_app(tmp_path, "word", "a\n", *options, code=2)
+
+
+@large
+def test_a_slow_reply_is_fetched_only_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    gather = Scheduler.gather
+    fetched = []
+
+    async def delay_first_reply(scheduler, keys):
+        fetched.extend(keys)
+        if len(fetched) == 1:
+            await asyncio.sleep(12)
+        return await gather(scheduler, keys)
+
+    monkeypatch.setattr(Scheduler, "gather", delay_first_reply)
+    (tmp_path / "in").write_text("a")
+    assert word_counts.count(tmp_path / "in", tmp_path / "out", engine="dask")["tokens"] == 1
+    assert set(Counter(fetched).values()) == {1}
+
+
+def test_a_job_gives_up_if_a_reply_is_lost_with_the_last_worker(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gather = Scheduler.gather
+
+    async def lose_workers(scheduler, keys):
+        for address in list(scheduler.workers):
+            await scheduler.remove_worker(address, stimulus_id="test")
+        return await gather(scheduler, keys)
+
+    monkeypatch.setattr(Scheduler, "gather", lose_workers)
+    monkeypatch.setenv("FAULTLINE_WORKER_TIMEOUT", "0")
+    (tmp_path / "in").write_text("a")
+    message = word_counts.count(tmp_path / "in", tmp_path / "out", engine="dask", code=2)
+    assert "has no workers" in message

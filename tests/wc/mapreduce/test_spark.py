@@ -111,8 +111,31 @@ def is_listening(port: int) -> bool:
 
 
 @pytest.mark.usefixtures("java")
-def test_local_spark_writes_the_same_output_as_other_engines(tmp_path: Path) -> None:
+def test_local_spark_writes_the_usual_output_and_returns_each_reply_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rdd_class = importlib.import_module("pyspark").RDD
+    collect = rdd_class.collect
+    collected = []
+
+    def record(rdd: Any) -> Any:
+        values = collect(rdd)
+        collected.extend(values)
+        return values
+
+    monkeypatch.setattr(rdd_class, "collect", record)
     assert shipped_app.run(tmp_path, "spark") == shipped_app.expected_output()
+    assert not any(collected), "the accumulator has already delivered the replies"
+
+
+def test_local_spark_has_no_web_ui(java: Java) -> None:
+    system = java.gateway.jvm.System
+    system.clearProperty("spark.ui.enabled")  # Undo the setting in VARIABLES.
+    try:
+        with spark.connect("local[1]") as context:
+            assert context.uiWebUrl is None
+    finally:
+        system.setProperty("spark.ui.enabled", "false")
 
 
 @pytest.mark.usefixtures("java")

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import secrets
 from collections.abc import Iterator
-from concurrent.futures import CancelledError
+from concurrent.futures import CancelledError, wait
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from importlib import import_module
@@ -26,6 +27,8 @@ PLUGINS = "dask_plugins.py"
 TASK = "__import__('distributed').get_worker().plugins[name].pool.call(request)"
 #: How many times to retry a call that failed because its worker was shutting down.
 RETRIES = 3
+#: How often to check that the cluster has workers while waiting for a reply.
+POLL_SECONDS = 0.5
 #: Tasks run in child processes, so a local cluster only needs one worker with a thread per core.
 LOCAL = {
     "processes": False, "n_workers": 1, "memory_limit": None, "dashboard_address": None,
@@ -96,20 +99,30 @@ class Dask(PoolEngine):
                 future.add_done_callback(finished.put)
             while indexes:
                 try:
-                    future = finished.get(timeout=0.5)
+                    future = finished.get(timeout=POLL_SECONDS)
                 except Empty:
                     self._watch.update(len(self._client.nthreads()))
                     continue
-                try:
-                    value = self._client.sync(self._fetch, future, callback_timeout=10)
-                except TimeoutError:  # The result was lost with its worker, so Dask will redo it.
-                    future.add_done_callback(finished.put)
-                    continue
+                value = self._fetch(future)
                 self._watch.update(1)
                 future.release()
                 yield indexes.pop(future.key), value
 
-    async def _fetch(self, future: Any) -> Any:
+    def _fetch(self, future: Any) -> Any:
+        """Return a finished task's value, however long the transfer takes.
+
+        If the value is lost with its worker, Dask runs the task again, which needs another worker.
+        """
+        loop = self._client.loop.asyncio_loop
+        transfer = asyncio.run_coroutine_threadsafe(self._gather(future), loop)
+        try:
+            while not wait([transfer], timeout=POLL_SECONDS).done:
+                self._watch.update(len(self._client.nthreads()))
+            return transfer.result()
+        finally:
+            transfer.cancel()
+
+    async def _gather(self, future: Any) -> Any:
         return await self._client.gather(future, asynchronous=True)
 
     @contextmanager

@@ -94,15 +94,17 @@ class Spark(PoolEngine):
             arrived = self._context.accumulator([], adding)
             tasks = self._context.parallelize(list(enumerate(requests)), len(requests))
             thread = ThreadPoolExecutor(1)
-            collected = thread.submit(tasks.map(_task(self._shared, arrived)).collect)
+            running = thread.submit(tasks.foreach, _task(self._shared, arrived))
             thread.shutdown(wait=False)
             pending = set(range(len(requests)))
             while pending:
-                is_done = wait([collected], timeout=0.2).done
-                for index, reply in collected.result() if is_done else list(arrived.value):
+                is_done = wait([running], timeout=0.2).done
+                for index, reply in list(arrived.value):
                     if index in pending:
                         pending.remove(index)
                         yield index, reply
+                if is_done and pending:  # Spark updates accumulators before it ends a job.
+                    raise running.exception() or RuntimeError("Some replies did not arrive.")
                 self._watch.update(self._executors())
 
     def _executors(self) -> int:
@@ -131,10 +133,10 @@ class Spark(PoolEngine):
             ) from None
 
 
-def _task(shared: Any, arrived: Any) -> Callable[[tuple[int, Request]], tuple[int, Reply]]:
+def _task(shared: Any, arrived: Any) -> Callable[[tuple[int, Request]], None]:
     """Return the function that executors run. It is pickled by value, and must not use `wc`."""
 
-    def task(numbered: tuple[int, Request]) -> tuple[int, Reply]:
+    def task(numbered: tuple[int, Request]) -> None:
         state = shared.value  # Each of Spark's Python processes keeps this between tasks.
         if "pool" not in state:
             scratch = os.environ["SPARK_LOCAL_DIRS"].split(",")[0]  # Spark removes it afterwards.
@@ -142,7 +144,6 @@ def _task(shared: Any, arrived: Any) -> Callable[[tuple[int, Request]], tuple[in
             state["pool"] = state["class"](state["code"], f"{scratch}/faultline", name)
         reply = numbered[0], state["pool"].call(numbered[1])
         arrived.add([reply])
-        return reply
 
     return task
 
@@ -191,6 +192,8 @@ def connect(master: str) -> Iterator[Any]:
     pyspark = import_module("pyspark")
     _require_reachable(master)
     conf = pyspark.SparkConf().setAll(list(SETTINGS.items())).setMaster(master)
+    if _is_local(master):  # The UI would listen on every interface, without authentication.
+        conf.set("spark.ui.enabled", "false")
     with ExitStack() as stack:
         gateway, output = _launch(conf)
         stack.callback(output.join, 5)
