@@ -34,7 +34,7 @@ from faultline.imports import InstalledFirst
 from faultline.tasks.option_types import flag, kind_of
 from faultline_common.reporting import output
 from faultline_common.reporting.exit_codes import UsageError, exit_code
-from faultline_common.reporting.output import exit_on_broken_pipe, with_program_name
+from faultline_common.reporting.output import handle_output_errors, with_program_name
 from provision.build.cache import DATA, IN_CHECKOUT, version
 
 FIRST_COMMANDS = """\
@@ -228,7 +228,7 @@ def commands() -> Collection:
 
 
 def _prepare() -> None:
-    exit_on_broken_pipe()
+    handle_output_errors()
     # If our caller ignored SIGCHLD, every subprocess would seem to exit with code 0.
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGALRM, signal.SIGCHLD, signal.SIGTERM})

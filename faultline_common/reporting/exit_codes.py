@@ -2,7 +2,7 @@
 
 - 0: success.
 - 1: a check failed, or the work is incomplete.
-- 2: a usage error, or the result could not be determined.
+- 2: a usage error, or the result could not be determined or written.
 - 130: interrupted.
 - 141: standard output was closed early (the code that a shell reports for SIGPIPE).
 """

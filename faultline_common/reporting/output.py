@@ -1,13 +1,14 @@
-"""Write text and JSON to standard output, and exit quietly on a broken pipe (`fab ... | head`).
+"""Write text and JSON to standard output, and exit cleanly on a broken pipe or a full disk.
 
-We cannot simply restore SIGPIPE's default action. A broken pipe to a child process or a host would
-then kill the command before it could clean up.
+For `fab ... | head`, we cannot simply restore SIGPIPE's default action. A broken pipe to a child
+process or a host would then kill the command before it could clean up.
 """
 
 from __future__ import annotations
 
 import atexit
 import codecs
+import errno
 import io
 import json
 import os
@@ -23,6 +24,8 @@ from typing import Any, TextIO
 
 #: The exit code that a shell reports for a program killed by SIGPIPE.
 BROKEN_PIPE = 141
+#: The exit code if writing fails for another reason, which leaves the result unknown to the caller.
+WRITE_FAILED = 2
 CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 INLINE_CODE = re.compile(r"`[^`]+`")
 
@@ -127,23 +130,46 @@ def folded(line: str, width: int) -> str:
 
 
 class _Stdout(io.FileIO):
-    """A standard output stream that exits quietly when its pipe is closed.
+    """A standard output stream that ends the program when a write fails.
 
-    It raises SystemExit(BROKEN_PIPE) instead of BrokenPipeError, and sends later writes to
-    /dev/null.
+    It raises SystemExit instead of OSError, and sends later writes to /dev/null.
     """
 
-    unread = False
+    exit_code = 0
 
     def write(self, data: bytes) -> int:  # type: ignore[override]
         try:
             return super().write(data)
         except BrokenPipeError:
-            self.unread = True
-            null = os.open(os.devnull, os.O_WRONLY)
-            os.dup2(null, self.fileno())
-            os.close(null)
-            raise SystemExit(BROKEN_PIPE) from None
+            self.exit_code = BROKEN_PIPE
+        except OSError as error:
+            self.exit_code = WRITE_FAILED
+            _report_failed_write(error)
+        null = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(null, self.fileno())
+        os.close(null)
+        raise SystemExit(self.exit_code)
+
+
+def _report_failed_write(error: OSError) -> None:
+    message = (
+        f"Cannot write to standard output: {error.strerror}. Fix the problem, or redirect the "
+        "output to another location.\n"
+    )
+    with suppress(OSError):
+        os.write(2, message.encode())  # A spinner replaces sys.stderr.
+
+
+class _Stderr(io.FileIO):
+    """A standard error stream that drops messages while its disk is full."""
+
+    def write(self, data: bytes) -> int:  # type: ignore[override]
+        try:
+            return super().write(data)
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
+                raise
+            return len(data)
 
 
 def _escape(error: UnicodeError) -> tuple[str | bytes, int]:
@@ -158,31 +184,36 @@ def _escape(error: UnicodeError) -> tuple[str | bytes, int]:
     return character.encode("ascii", errors), error.start + 1
 
 
-def exit_on_broken_pipe() -> None:
-    """Make the program exit with BROKEN_PIPE if standard output is closed by its reader.
+def handle_output_errors() -> None:
+    """Make the program exit with BROKEN_PIPE or WRITE_FAILED if it cannot write its output.
 
     This also makes standard output escape any characters that it cannot encode.
     """
-    old = sys.stdout
-    if not isinstance(old, io.TextIOWrapper):  # standard output is closed (`>&-`)
-        return
+    if isinstance(sys.stdout, io.TextIOWrapper):  # unless it is closed (`>&-`)
+        codecs.register_error("faultline", _escape)
+        stdout = _Stdout(sys.stdout.fileno(), "w", closefd=False)
+        sys.stdout = _reopen(sys.stdout, stdout, errors="faultline")
+        atexit.register(_leave, stdout)
+    if isinstance(sys.stderr, io.TextIOWrapper):
+        stderr = _Stderr(sys.stderr.fileno(), "w", closefd=False)
+        sys.stderr = _reopen(sys.stderr, stderr, errors="backslashreplace")
+
+
+def _reopen(old: io.TextIOWrapper, raw: io.FileIO, errors: str) -> TextIO:
+    """Return a stream like ``old`` that writes to ``raw``."""
     old.flush()
-    codecs.register_error("faultline", _escape)
-    raw = _Stdout(old.fileno(), "w", closefd=False)
-    unbuffered = old.write_through  # python -u
-    sys.stdout = io.TextIOWrapper(
-        raw if unbuffered else io.BufferedWriter(raw),
+    # Without a buffer, a partial write would go unnoticed, so `python -u` gets line buffering.
+    return io.TextIOWrapper(
+        io.BufferedWriter(raw),
         encoding=old.encoding,
-        errors="faultline",
-        line_buffering=old.line_buffering,
-        write_through=unbuffered,
+        errors=errors,
+        line_buffering=old.line_buffering or old.write_through,
     )
-    atexit.register(_leave, raw)
 
 
 def _leave(raw: _Stdout) -> None:
     """Flush standard output at exit, because the interpreter's final flush ignores errors."""
     with suppress(SystemExit):
         sys.stdout.flush()
-    if raw.unread:
-        os._exit(BROKEN_PIPE)
+    if raw.exit_code:
+        os._exit(raw.exit_code)

@@ -12,7 +12,9 @@ if __name__ == "__main__" and (os.environ.get("PYTHONHASHSEED") != "0" or not sy
         os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
     os.execv(sys.executable, [sys.executable, "-P", *sys.orig_argv[1:]])  # noqa: S606
 
+from faultline_common.reporting.output import handle_output_errors
 from wc.mapreduce.standalone.standalone_command import main
 
 if __name__ == "__main__":
+    handle_output_errors()
     sys.exit(main())

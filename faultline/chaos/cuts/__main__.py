@@ -26,7 +26,7 @@ from faultline.faults.network.topology import Cut, Cuts, representative
 from faultline.history.operation import grouped
 from faultline.history.verdict import INVALID, VALID
 from faultline_common.reporting.exit_codes import CommandError, UsageError
-from faultline_common.reporting.output import exit_on_broken_pipe
+from faultline_common.reporting.output import handle_output_errors
 from faultline_common.reporting.printer import AnyResult, Printer
 from faultline_common.reporting.result import Listener, Result
 from provision.connect.factory import capabilities
@@ -319,5 +319,5 @@ def page(coverage: Coverage) -> str:
 
 if __name__ == "__main__":
     typed = _parser().parse_args()
-    exit_on_broken_pipe()
+    handle_output_errors()
     sys.exit(Printer(as_json=typed.json).run(lambda listener: _run(typed, listener)))

@@ -72,8 +72,8 @@ WORDS = """
 from faultline.jobs.progress.top_words import word_table
 from faultline_common.reporting.printer import Printer
 from faultline_common.reporting.result import Result
-from faultline_common.reporting.output import exit_on_broken_pipe, print_text
-exit_on_broken_pipe()
+from faultline_common.reporting.output import handle_output_errors, print_text
+handle_output_errors()
 Printer().show(Result({}, [word_table([("caf\\xe9\\u738b", 2)])]))
 print_text("/in/\\udcff\\u738b")
 """
