@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from faultline.counts.words import Counts, heading, host_states, with_job_state
+from faultline.jobs.input_guard import require_not_input
 from faultline.jobs.progress.job_state import facts_of, job_state
 from faultline.jobs.progress.top_words import WordStream, tsv_stream, word_stream
 from faultline.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
@@ -72,6 +73,8 @@ def export(
                 f"Job {name} is a map-reduce job, so its results are in its output directory. Use "
                 "--job to choose a word count."
             )
+        if output != STDOUT:
+            require_not_input(cluster, hosts, [name], Path(output))
 
         def open_rows(host: Host) -> WordStream[bytes]:
             if file_format is TSV:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, TypedDict, cast
 
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
-from faultline.jobs import job_lookup
+from faultline.jobs import input_guard, job_lookup
 from faultline.replicas.read_repair_command import repair_replicas
 from faultline.replicas.repair_report import Repair, unreachable_lines
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts, host_file
@@ -72,6 +72,9 @@ def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Tr
     host = inventory.host(source)
     with _with_file(inventory, path) as cluster, host_file(cluster, host, "state") as remote:
         answer = cluster.call(host, ExportState(job=_stored_name(cluster, job), out=remote.path))
+        input_guard.require_not_input(
+            cluster, [host], answer["jobs"] + answer["without_deltas"], path
+        )
         if len(content := remote.get()) != answer["bytes"]:
             reason = (
                 f"Expected a state file of {answer['bytes']} bytes, but received {len(content)}."

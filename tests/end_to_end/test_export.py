@@ -118,3 +118,57 @@ def test_exporting_an_unfinished_or_incomplete_job_exits_with_code_1(one_host, f
     wait_for_job(one_host, "half")
     assert "is incomplete" in one_host.fab(*export, code=1).stderr
     assert json.loads((tmp_path / "words.jsonl").read_text()) == {"word": "good", "count": 1}
+
+
+@pytest.fixture(scope="module")
+def reviews(one_host, public):
+    """A directory whose files a job has counted, one of them through a symbolic link."""
+    directory = public / "reviews"
+    (directory / "in").mkdir(parents=True)
+    for name in ("in/a[1].csv", "in/b.csv", "target.csv"):
+        (directory / name).write_text("good tea")
+    (directory / "in/counted.tsv").write_text("word\tcount\ntea\t1\n")
+    (directory / "in/link.csv").symlink_to("../target.csv")
+    (directory / "symbolic.csv").symlink_to("in/a[1].csv")
+    (directory / "hard.csv").hardlink_to(directory / "in/b.csv")
+    (directory / "alias").symlink_to("in")
+    one_host.call("start-job", "--input", f"{directory}/in/*", "--name", "reviews")
+    return directory
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["in/a[1].csv", "alias/a[1].csv", "symbolic.csv", "hard.csv", "target.csv", "in/counted.tsv"],
+)
+def test_an_export_does_not_overwrite_the_input(one_host, reviews, name, monkeypatch):
+    monkeypatch.chdir(reviews)
+    content = (reviews / name).read_bytes()
+    assert "input of job reviews" in one_host.error("top", "--job", "reviews", "--output", name)
+    assert (reviews / name).read_bytes() == content
+
+
+def test_a_state_file_does_not_overwrite_the_input_of_any_job(one_host, reviews, public):
+    for job, path in (("reviews", reviews / "in/b.csv"), ("exported", public / "exported.txt")):
+        content = path.read_bytes()
+        message = one_host.error("merge-counters", "--export", "h1", "--file", str(path))
+        assert f"input of job {job}" in message
+        assert path.read_bytes() == content
+
+
+def test_an_earlier_output_is_overwritten_even_if_it_matches_the_input_glob(one_host, reviews):
+    for _ in range(2):
+        one_host.call("top", "--job", "reviews", "--output", f"{reviews}/in/counts.csv")
+        one_host.call(
+            "merge-counters", "--job", "reviews", "--export", "h1", "--file", f"{reviews}/in/state"
+        )
+
+
+def test_only_exports_are_overwritten_if_the_hosts_cannot_list_the_input(one_host, folder):
+    """The hosts do not list the files of a stream that may have dropped some."""
+    (folder / "a.csv").write_text("good tea")
+    options = ("--name", "unlisted", "--rate", "10", "--policy", "shed")
+    one_host.call("stream", "--input", f"{folder}/*", *options)
+    export = ("top", "--job", "unlisted", "--output")
+    assert "input of job unlisted" in one_host.error(*export, f"{folder}/a.csv")
+    for name in ("top.tsv", "top.csv", "top.jsonl") * 2:
+        one_host.call(*export, f"{folder}/{name}")
