@@ -10,7 +10,14 @@ from pathlib import Path
 
 from faultline.grader.sandbox.sandbox_messages import MIN_FILES
 from faultline.solution.miscounts import SERIAL, Expected, list_files, markers
-from faultline_common.files.user_paths import FILE, escape, is_literal, patterns, unescape
+from faultline_common.files.user_paths import (
+    FILE,
+    descriptor_problem,
+    escape,
+    is_literal,
+    patterns,
+    unescape,
+)
 from faultline_common.reporting.exit_codes import UsageError
 
 
@@ -71,6 +78,8 @@ class Data:
 
 def _files(glob: str) -> list[Path]:
     """Expand a glob the way a submission would. Raises UsageError if no files match."""
+    if problem := descriptor_problem(glob):
+        raise UsageError(problem)
     if not (paths := SERIAL["files"]([glob])):
         raise UsageError(f"No files match --data {glob}.")
     return [Path(path) for path in paths]

@@ -12,11 +12,11 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener
 from faultline_common.wording import plural
-from wc.jobs.findings import Findings, RecordNotes, SkippedRows
+from wc.jobs.findings import MAX_LISTED, Findings, RecordNotes, SkippedRows
 from wc.jobs.job_options import Reading
 
-#: How many files and fields to list by name.
-MAX_LISTED, MAX_FIELDS = 5, 50
+#: How many fields to list by name.
+MAX_FIELDS = 50
 #: The warning about an odd quote, by the --quoting that would probably suit the file.
 ODD_QUOTES = {
     "none": "seems to have a stray quote, which can merge fields or rows. If the file's "
@@ -50,6 +50,11 @@ class InputNotes(TypedDict, total=False):
     #: For each file whose header is unclear, the number of the line that was used as the header,
     #: and of another line that could be it.
     unclear_headers: dict[str, tuple[int, int]]
+    #: For each CSV file in which several columns have the chosen name, that name. Only one of the
+    #: columns is counted.
+    repeated_columns: dict[str, str]
+    #: The files that are Git LFS pointers, whose real content was not counted.
+    lfs_pointers: list[str]
     #: A suggestion to use `--column`, or to check its value.
     hint: str
     #: The number of records, or None if it is unknown. Only present with `column`, unless the
@@ -89,10 +94,36 @@ def report(findings: Findings, listener: Listener) -> InputNotes:
         )
     if more := len(unclear[MAX_LISTED:]):
         listener.warn(f"warning: The header is also unclear in {plural(more, 'other file')}.")
+    notes |= _report_repeated_columns(findings, listener)
+    notes |= _report_lfs_pointers(findings, listener)
     if hint := _hint(findings):
         notes["hint"] = hint
         listener.say(hint)
     return notes
+
+
+def _report_repeated_columns(findings: Findings, listener: Listener) -> InputNotes:
+    repeated = sorted(findings.repeated_columns.items())
+    if not repeated:
+        return {}
+
+    for path, name in repeated[:MAX_LISTED]:
+        listener.warn(
+            f"warning: {printable(path)} has several columns named {name!r}, and only one of them "
+            "is counted. Give the columns different names, and count each one with --column."
+        )
+    if more := len(repeated[MAX_LISTED:]):
+        listener.warn(f"warning: The column is also repeated in {plural(more, 'other file')}.")
+    return {"repeated_columns": {without_secret(path): name for path, name in repeated}}
+
+
+def _report_lfs_pointers(findings: Findings, listener: Listener) -> InputNotes:
+    if not findings.lfs_pointers:
+        return {}
+
+    for warning in findings.lfs_warnings():
+        listener.warn(f"warning: {warning}")
+    return {"lfs_pointers": [without_secret(path) for path in sorted(findings.lfs_pointers)]}
 
 
 def report_records(reading: Reading, found: RecordNotes | None, listener: Listener) -> InputNotes:

@@ -54,6 +54,9 @@ def _input_files(drivers: Drivers, inputs: Sequence[str]) -> tuple[str, list[str
         globs = [glob.removeprefix(user_paths.FILE) for glob in user_paths.patterns(inputs)]
     except ValueError as error:
         raise UsageError(f"--input: {error}") from None
+    for glob in globs:
+        if problem := user_paths.descriptor_problem(glob):
+            raise UsageError(problem)
     if empty := [glob for glob in globs if not SERIAL["files"]([glob])]:
         raise UsageError(f"No files match --input {empty[0]}.")
     paths = [*dict.fromkeys(SERIAL["files"](globs))]

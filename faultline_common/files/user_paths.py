@@ -26,6 +26,8 @@ SEQUENCE = re.compile(r"(?<!\[)\{\w+\.\.\w+\}")
 ESCAPED = re.compile(r"\[([*?[{])\]")
 #: The URL scheme for local paths.
 FILE = "file://"
+#: Linux follows at most this many symlinks in a path.
+MAX_LINKS = 40
 
 
 def absolute(typed: str, folder: str = "") -> str:
@@ -85,6 +87,30 @@ def unescape(text: str) -> str:
 def is_literal(text: str) -> bool:
     """Return True if a glob has no wildcards, and so can match only one path."""
     return all(map(ESCAPED.fullmatch, MAGIC.findall(text)))
+
+
+def descriptor_problem(path: str) -> str:
+    """Explain why workers cannot read a path such as /dev/stdin, or return "" for other paths."""
+    if not _is_descriptor(path.removeprefix(FILE)):
+        return ""
+    return (
+        f"{path} refers to this command's standard input or another of its file descriptors. The "
+        "workers are separate processes, so they cannot read it. Save the data to a file if "
+        "necessary, and pass that file's path instead."
+    )
+
+
+def _is_descriptor(path: str) -> bool:
+    """Return True if a path leads to one of the file descriptors of the process that opens it."""
+    for _ in range(MAX_LINKS):
+        directory = os.path.dirname(path)
+        if os.path.normpath(directory) in ("/dev/fd", "/proc/self/fd", "/proc/thread-self/fd"):
+            return True
+        try:
+            path = os.path.join(directory, os.readlink(path))
+        except OSError:  # The path is not a symlink.
+            break
+    return False
 
 
 def _start(typed: str, folder: str) -> tuple[str, str]:

@@ -15,7 +15,7 @@ from wc.inputs import csv_check, encodings, json_check
 from wc.inputs.csv_reader import holds_json
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.encodings import HEAD_BYTES, codec_of, compression
-from wc.jobs.findings import Findings
+from wc.jobs.findings import LFS_POINTER, Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
 from wc.text import tokenizers
@@ -23,6 +23,12 @@ from wc.text.charset import WIDE, extends_ascii, is_wide
 
 #: How much to decompress when checking a compressed file that is smaller than HEAD_BYTES.
 SMALL_BYTES = 1 << 20
+#: The possible sizes of a Git LFS pointer, in bytes.
+POINTER_SIZES = range(120, 1024)
+_POINTER = re.compile(
+    rb"version https://git-lfs\.github\.com/spec/v1\r?\n"
+    rb"(ext-.*\n)*oid sha256:[0-9a-f]{64}\r?\nsize \d+\s*"
+)
 
 _SAVE_AS_TEXT = "Open it and save it as plain text in UTF-8."
 _EXPORT = "Export its text as plain text or CSV."
@@ -115,6 +121,11 @@ def examine(
     """
     tokenizer = tokenizers.tokenizer(reading.tokenizer)
     kind: Compression = "none"
+    if _POINTER.fullmatch(head):
+        if reading.has_records:  # The pointer does not have the column.
+            return kind, True, LFS_POINTER
+        if findings:
+            findings.lfs_pointers.add(path)
     content, codec, reason = head, "", ""
     try:
         if reading.encoding or not _is_ascii_text(head) or path.endswith(".snappy"):

@@ -65,6 +65,8 @@ def refusal(
         begin, is_whole = begin[:HEAD_BYTES], False  # leave the other records to the workers
     if reason := _parsing_problem(begin, None if is_whole else end, reading):
         return reason
+    if findings and header and header.repeats_column:
+        findings.repeated_columns[path] = header.names[header.column]
     if findings and header and skips_rows:
         findings.has_column = True
         if rival := csv_titles.find_rival(text, header, reading.column):

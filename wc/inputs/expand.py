@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from faultline_common.files.redaction import is_link, printable, without_secret
-from faultline_common.files.user_paths import FILE, escape, is_literal, unescape
+from faultline_common.files.user_paths import FILE, descriptor_problem, escape, is_literal, unescape
 from faultline_common.wording import plural, sentence
 from wc.errors import WordCountError
 from wc.inputs import beginning, globs, listing, s3, storage
@@ -162,11 +162,13 @@ def expand_all(
     findings: Findings | None = None,
     *,
     none_ok: bool = False,
+    in_process: bool = False,
     progress: Callable[[int], None] = lambda _: None,
 ) -> list[InputFile]:
     """Return the files that match any of the patterns, deduplicated and sorted by path.
 
     Raises the same errors as ``expand``. Unless ``none_ok`` is set, every pattern must match.
+    Set ``in_process`` if this process will read the files, which allows a redirected /dev/stdin.
     """
     files: list[InputFile] = []
 
@@ -174,6 +176,9 @@ def expand_all(
         progress(len(files) + seen)
 
     for pattern in patterns:
+        is_readable = in_process and os.path.exists(pattern.removeprefix(FILE))
+        if not is_readable and (problem := descriptor_problem(pattern)):
+            raise InputError(problem)
         if len(files) % PROGRESS_FILES == 0:
             progress(len(files))
         files += expand(pattern, reading, findings, none_ok=none_ok, progress=report)
@@ -226,6 +231,11 @@ def inspect(
 
 
 def _require_regular(path: str, mode: int) -> None:
+    if stat.S_ISFIFO(mode):
+        raise InputError(
+            f"{printable(path)} is not a regular file. A pipe can only be read once, but a job "
+            "reads its input several times. Save the data to a file, and count that instead."
+        )
     if not stat.S_ISREG(mode):
         raise InputError(f"{printable(path)} is not a regular file.")
 

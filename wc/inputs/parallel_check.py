@@ -36,7 +36,7 @@ Check = Callable[[Batch, Findings | None], Result]
 #: before estimating the remaining work. The first few files take much longer than the rest.
 HELPER_SECONDS, SAMPLE_SECONDS = 1.0, 0.1
 #: The findings that describe individual files, and do not affect how other files are checked.
-PER_FILE = ("skipped", "unclear", "unchecked")
+PER_FILE = ("skipped", "unclear", "unchecked", "repeated_columns", "lfs_pointers")
 #: Imports this copy of our code, in preference to any version that is installed.
 BOOTSTRAP = (
     "import sys; sys.path.insert(0, sys.argv.pop()); import faultline_common, wc; del sys.path[0]; "

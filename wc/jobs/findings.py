@@ -7,8 +7,17 @@ from typing import TypedDict
 import msgspec
 
 from faultline_common.files.redaction import printable
+from faultline_common.files.user_paths import FILE
 from faultline_common.wording import plural
 from wc.protocol.decoding import decodable
+
+#: How many files a warning lists by name.
+MAX_LISTED = 5
+#: What to say about a Git LFS pointer, after its path.
+LFS_POINTER = (
+    "is a Git LFS pointer, not the real file. Run `git lfs pull` in its repository to download "
+    "the content, and try again."
+)
 
 
 class SkippedRows(TypedDict):
@@ -40,6 +49,8 @@ class Findings(msgspec.Struct):
     - ``has_column``: whether any file is CSV, and therefore has the chosen column.
     - ``uncommitted``: the directories of Spark or Hadoop whose files were left out.
     - ``listed``: when the hosts started to list the files, as a Unix time, or 0 if it is unknown.
+    - ``repeated_columns``: for each CSV file that has the chosen column more than once, its name.
+    - ``lfs_pointers``: the files that are only Git LFS pointers.
     """
 
     skipped: dict[str, SkippedRows] = msgspec.field(default_factory=dict)
@@ -58,11 +69,15 @@ class Findings(msgspec.Struct):
     has_column: bool = False
     uncommitted: set[str] = msgspec.field(default_factory=set)
     listed: float = 0
+    repeated_columns: dict[str, str] = msgspec.field(default_factory=dict)
+    lfs_pointers: set[str] = msgspec.field(default_factory=set)
 
     def about(self, paths: set[str]) -> Findings:
         """Return the findings that concern the given files."""
+        paths = {path.removeprefix(FILE) for path in paths}  # These URLs are checked by path.
         skipped = {path: rows for path, rows in self.skipped.items() if path in paths}
         unclear = {path: lines for path, lines in self.unclear.items() if path in paths}
+        repeated = {path: name for path, name in self.repeated_columns.items() if path in paths}
         return Findings(
             skipped,
             table=self.table if self.table in paths else "",
@@ -71,6 +86,8 @@ class Findings(msgspec.Struct):
             json=self.json if self.json in paths else "",
             other_table=self.other_table if self.other_table in paths else "",
             uncommitted=self.uncommitted,
+            repeated_columns=repeated,
+            lfs_pointers=self.lfs_pointers & paths,
         )
 
     def uncommitted_notes(self) -> list[str]:
@@ -83,6 +100,14 @@ class Findings(msgspec.Struct):
             f"Skipped the working files of Spark or Hadoop in {first}{others}. To count them, name "
             "the directory in --input."
         ]
+
+    def lfs_warnings(self) -> list[str]:
+        """Return the warnings about the ``lfs_pointers``, if there are any."""
+        paths = sorted(self.lfs_pointers)
+        warnings = [f"{printable(path)} {LFS_POINTER}" for path in paths[:MAX_LISTED]]
+        if more := len(paths[MAX_LISTED:]):
+            warnings.append(f"There are also Git LFS pointers in {plural(more, 'other file')}.")
+        return warnings
 
     def merge(self, sent: object) -> None:
         """Add a host's findings, which are given as JSON data."""
@@ -101,6 +126,8 @@ class Findings(msgspec.Struct):
         self.may_have_field |= other.may_have_field or bool(other.keys and not other.json_bytes)
         self.has_column |= other.has_column
         self.uncommitted |= other.uncommitted
+        self.repeated_columns |= other.repeated_columns
+        self.lfs_pointers |= other.lfs_pointers
         self.listed = min(self.listed, other.listed) or self.listed or other.listed
 
 

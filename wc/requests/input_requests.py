@@ -109,7 +109,7 @@ class CountScannedFiles(WordCountRequest[ScannedReply], command="planning"):
 
 
 class ExamineFiles(WordCountRequest[FindingsReply], command="findings"):
-    """Report which rows were skipped in the files that a stream found in a watched directory."""
+    """Report the findings about the files that a stream found in a watched directory."""
 
     job: Job
 
@@ -117,6 +117,7 @@ class ExamineFiles(WordCountRequest[FindingsReply], command="findings"):
         import msgspec
 
         from wc.inputs import expand
+        from wc.inputs.beginning import POINTER_SIZES
         from wc.inputs.csv_check import SEARCHED_FILES
         from wc.jobs.findings import Findings
         from wc.stream import ended
@@ -124,7 +125,10 @@ class ExamineFiles(WordCountRequest[FindingsReply], command="findings"):
         folder, findings = host.folder(self.job), Findings()
         if spec := folder.spec():
             files = ended.revisable(folder).live
-            for file in files if spec.reading.has_records else files[:SEARCHED_FILES]:
+            if not spec.reading.has_records:
+                small = [file for file in files[SEARCHED_FILES:] if file.size in POINTER_SIZES]
+                files = files[:SEARCHED_FILES] + small
+            for file in files:
                 with suppress(OSError, expand.InputError):  # it may have been removed or replaced
                     expand.inspect(file.path, spec.reading, findings=findings)
         return {"findings": msgspec.to_builtins(findings)}

@@ -115,6 +115,12 @@ class Header(NamedTuple):
     size: int
     titles: int = 0
 
+    @property
+    def repeats_column(self) -> bool:
+        """Whether another column has the chosen column's name, ignoring surrounding spaces."""
+        names = [name.strip() for name in self.names]
+        return names.count(names[self.column]) > 1
+
     def line(self, text: str) -> int:
         """Return the number of the line on which the header ends in the file's ``text``."""
         return len(_lines(text[: self.size].rstrip("\r\n")))
@@ -180,9 +186,12 @@ def only_reading(text: str, found: list[Header], column: str) -> Header:
     """Return the only header in ``found``. Raises BadRecord if there are several."""
     if len(found) > 1:
         names = " and ".join(repr(header.names[header.column]) for header in found)
+        remedy = "Pass the exact name to --column."
+        if any(header.repeats_column for header in found):
+            remedy = "Give the columns different names, and choose one with --column."
         raise BadRecord(
             f"Line {found[0].line(text)} has several columns that could be {column!r}: {names}. "
-            "Pass the exact name to --column."
+            f"{remedy}"
         )
     return found[0]
 

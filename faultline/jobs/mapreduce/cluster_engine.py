@@ -138,6 +138,7 @@ class _Runner:
             wanted_maps = request.options["maps"]
             warnings += job_summary.maps_warning(wanted_maps, files)
             warnings += self.findings.uncommitted_notes()
+            warnings += self.findings.lfs_warnings()
             if tasks.version >= 3 and app["combines"]:
                 warnings += self._check_combiner(next(iter(hosts)), tasks, files)
 

@@ -43,6 +43,7 @@ def write(folder, contents=(b"word",) * 20):
         (Reading(), [b"word"] * csv_check.SEARCHED_FILES + [b'{"too": "late"}\n'] * 4),
         (Reading(), [b"word"] * 9 + [b"id,text\n1,a\n", b'{"a": 1}\n', "é".encode("utf-16")]),
         (Reading(), [gzip.compress(b"word"), b"%PDF-", b"caf\xe9 "] * 30),
+        (FIELD, [b"body,body\na,b\n"] * 8),
         (FIELD, [b"id,body\n1,a\n", b"Title\nid,body\n1,a\n,\n"] * 6),
         (FIELD, [b'{"other": "a"}\n'] * 9 + [b'{"body": "a"}\n', b'{"other": "a"}\n'] * 4),
     ],

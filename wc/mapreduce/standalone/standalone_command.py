@@ -223,7 +223,9 @@ def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Pla
     cleanup.enter_context(app_environment.restored())  # The sequential engine loads the app again.
     errors = "replace" if job.most_bad else job.errors  # The tasks can skip invalid lines.
     findings = Findings()
-    files = expand_all(chaining.resolve(globs), Reading(errors=errors, encoding=encoding), findings)
+    reading = Reading(errors=errors, encoding=encoding)
+    in_process = options.engine == "sequential"
+    files = expand_all(chaining.resolve(globs), reading, findings, in_process=in_process)
     if reader not in SPLITTABLE:
         files = [file._replace(whole=True) for file in files]
     per_task = max(FILES_PER_TASK, -(-len(files) // MAX_MAPS))
@@ -233,6 +235,7 @@ def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Pla
     warnings = source.warnings(arguments)
     warnings += job_summary.maps_warning(options.maps, files)
     warnings += findings.uncommitted_notes()
+    warnings += findings.lfs_warnings()
     return _Plan(replace(job, reader=reader, splits=splits), sample, escapes, warnings)
 
 
