@@ -21,6 +21,9 @@ from provision import user_files
 from provision.inventory.schema import Host, Inventory
 from wc.requests.replica_requests import ExportState, ImportState
 
+#: The maximum number of jobs to list by name.
+SHOWN_JOBS = 10
+
 
 class Transfer(TypedDict, total=False):
     """The result of exporting or importing a state file.
@@ -41,6 +44,8 @@ class Transfer(TypedDict, total=False):
     bytes: int
     #: The jobs that were skipped because they keep no counts per split.
     without_deltas: list[str]
+    #: The exported jobs that were still running, or that the replica had not caught up on.
+    partial: list[str]
     #: True if every target merged the whole file and the targets now have the same counts.
     agreed: bool
     #: For each target replica, the file's `jobs`, how many splits were `copied`, how many are
@@ -81,12 +86,17 @@ def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[Tr
             )
             raise HostError(source, reason)
         user_files.write(path, content)
-    jobs = ", ".join(answer["jobs"])
+    jobs = _job_list(answer["jobs"])
     lines = [f"{jobs}: exported {plural(answer['dots'], 'split')} from {source} to {path}"]
     if without := answer["without_deltas"]:
         lines.append(
             f"Skipped {format_list(without)}, because jobs without per-split counts cannot be"
             " merged."
+        )
+    if answer["partial"]:
+        lines.append(
+            f"The file has only part of the counts for {_job_list(answer['partial'])}. For a full"
+            " backup, let any running jobs finish, run `fab read-repair` and export again."
         )
     return Result(cast(Transfer, {**answer, "file": str(path)}), lines)
 
@@ -110,6 +120,10 @@ def merge_file(
     return Result(answer, lines, "" if agreed else "\n".join(lines), reasons(errors))
 
 
+def _job_list(jobs: Sequence[str]) -> str:
+    return ", ".join(jobs) if len(jobs) <= SHOWN_JOBS else plural(len(jobs), "job")
+
+
 def _stored_name(cluster: JobHosts, job: str) -> str:
     """Return the name under which a job is stored.
 
@@ -131,7 +145,7 @@ def _with_file(inventory: Inventory, path: Path) -> Iterator[JobHosts]:
 def _merge_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str]) -> list[str]:
     """Format the result of a merge between replicas."""
     from_, to = format_list(sources), format_list(targets)
-    jobs = ", ".join(answer["jobs"]) or "no job yet"
+    jobs = _job_list(answer["jobs"]) or "no job yet"
     copied = plural(answer["copied"], "split")
     lines = [f"{jobs}: copied {copied} from {from_} to {to} ({format_size(answer['bytes'])})"]
     if answer["unreachable"]:
@@ -177,7 +191,7 @@ def _file_lines(path: Path, answers: dict[str, Answer]) -> list[str]:
     """Format the result of importing a state file."""
     lines = []
     for name, answer in answers.items():
-        jobs, copied = ", ".join(answer["jobs"]), plural(answer["copied"], "split")
+        jobs, copied = _job_list(answer["jobs"]), plural(answer["copied"], "split")
         left = f"{answer['left']:,} could not be merged" if answer["left"] else "none left to merge"
         lines.append(f"{name}: copied {copied} of {jobs} from {path} ({left})")
     if not _agree(answers) and len(answers) > 1:

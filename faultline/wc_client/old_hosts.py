@@ -24,7 +24,7 @@ ADDED_KEYS: dict[str, dict[str, Any]] = {
     "end-stream": {"had_ended": False},
     "platform": {"tasks": 2},
     "check-app": {"combines": False, "escapes": True},
-    "export": {"without_deltas": []},
+    "export": {"without_deltas": [], "partial": []},
     "repair": {
         **{"newer": 0, "lost": 0, "uncounted": 0, "refused": {}, "copies": []},
         **{"disputed": [], "disputed_bases": []},

@@ -92,6 +92,11 @@ class JobStatus:
         return all(origin.settled for origin in self.origins.values())
 
     @property
+    def is_final(self) -> bool:
+        """True if every origin is settled at the same revision."""
+        return self.settled and len({origin.revision for origin in self.origins.values()}) == 1
+
+    @property
     def unsettled(self) -> int:
         return sum(origin.unsettled for origin in self.origins.values())
 

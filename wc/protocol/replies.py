@@ -331,13 +331,18 @@ class TopWords(Words):
 
 
 class ExportReply(TypedDict):
-    """A state file's contents. ``without_deltas`` lists the jobs that could not be exported."""
+    """A state file's contents.
+
+    ``without_deltas`` lists the jobs that could not be exported, and ``partial`` lists the jobs for
+    which the replica did not have all the counts yet.
+    """
 
     replica: str
     jobs: list[str]
     dots: int
     bytes: int
     without_deltas: list[str]
+    partial: list[str]
 
 
 class ImportedSplits(TypedDict):

@@ -34,6 +34,7 @@ def export(replica: Replica, job: str, out: Path) -> ExportReply:
             f"Cannot export job {job} because it was started with --commit {matching[0].commit}. "
             "That mode only stores totals, which cannot be merged. Nothing was written."
         )
+    partial = [name for name, status in replica.statuses(specs).items() if not status.is_final]
     try:
         if out.is_symlink() or (out.exists() and not out.is_file()):
             raise StateError(f"Cannot write {out} because it is a symlink or not a regular file.")
@@ -51,6 +52,7 @@ def export(replica: Replica, job: str, out: Path) -> ExportReply:
         "dots": dots,
         "bytes": size,
         "without_deltas": without,
+        "partial": partial,
     }
 
 

@@ -63,7 +63,7 @@ def version_of(spec: JobSpec, status: JobStatus) -> Version | None:
     """Return the version of the result on a replica, or None if it only has part of one."""
     revisions = {origin.revision for origin in status.origins.values()}
     has_counts = spec.has_deltas or status.published == status.digest
-    if not (status.settled and has_counts and len(revisions) == 1):
+    if not (status.is_final and has_counts):
         return None
     return [*revisions, -sum(origin.dead for origin in status.origins.values())]
 

@@ -452,7 +452,7 @@ def test_the_export_and_import_commands_report_what_they_copied(job) -> None:
     path = job.folder / "state.sqlite"
     saved = job.cluster.ask(h1, "export", "--out", str(path))
     size = path.stat().st_size
-    written = {"jobs": [JOB], "dots": 3, "bytes": size, "without_deltas": []}
+    written = {"jobs": [JOB], "dots": 3, "bytes": size, "without_deltas": [], "partial": [JOB]}
     assert saved == {"replica": "h1"} | written
     assert path.stat().st_mode & 0o777 == 0o600
     report = job.cluster.ask(h2, "import", "--file", str(path), "--target", "h2")
