@@ -22,7 +22,7 @@ def test_a_call_stalls_until_it_times_out_or_the_partition_heals(
     port = one_host.nodes[0].port
     options = replica.options("admin", one_host.passwords["admin"], 60) | {"port": port}
     direct = redis.Redis.from_pool(redis.ConnectionPool(host="127.0.0.1", **options))
-    connection = StallingConnection(cuts=tmp_path, host="127.0.0.1", **options)
+    connection = StallingConnection(cuts=tmp_path, **direct.get_connection_kwargs())
     cut = tmp_path / f"127.0.0.1:{port}_{direction}_partition-1"
 
     def call() -> object:

@@ -1,6 +1,7 @@
 """A new cluster picks up the jobs that are imported from a backup, without their input."""
 
 import shutil
+from contextlib import closing
 
 import pytest
 
@@ -87,3 +88,11 @@ def test_restored_jobs_take_turns_even_if_one_cannot_finish(make_stepped, tmp_pa
 
     stuck.ask("h1", "repair")
     stuck.wait_and_verify()
+
+
+def test_hundreds_of_jobs_can_use_one_replica_at_the_same_time(make_stepped):
+    with closing(make_stepped(nodes=1).replicas()) as replicas:
+        client = replicas.all[0].client
+        for _ in range(200):
+            client.connection_pool.get_connection()
+        assert client.ping()

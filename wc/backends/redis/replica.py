@@ -73,7 +73,7 @@ _NOT_ALLOWED = re.compile(r"can't run this command|has no permissions|WRONGPASS|
 
 
 def options(user: str, password: str, seconds: float) -> dict[str, Any]:
-    """Return connection options that disable retries and time out after ``seconds``.
+    """Return options for a pool, which disable retries and time out after ``seconds``.
 
     Each caller decides for itself whether to retry. The timeout is longer on very slow hosts.
     """

@@ -30,7 +30,7 @@ class Login:
     tls: TLSFiles | None
 
     def options(self, seconds: float) -> dict[str, Any]:
-        """Return the options for a connection that times out after ``seconds``."""
+        """Return the options for a pool whose connections time out after ``seconds``."""
         return options(self.user, self.password, seconds) | {"tls": self.tls}
 
     def client(self, address: ReplicaAddress) -> redis.Redis:
