@@ -11,12 +11,13 @@ Unless the whole cluster is being removed, the remaining hosts must have a copy 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from shlex import join, quote
 
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
-from provision import other_clusters, stored_results
+from provision import other_clusters
 from provision.agent.dedicated_disk import ManageDisk
 from provision.agent.faults.engine import EndFaults
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
@@ -35,6 +36,7 @@ from provision.host.operations import locked
 from provision.host.server_commands import python
 from provision.inventory.schema import Host, Inventory
 from provision.step_reporter import Recap, Reporter, StepCounts
+from provision.stored_results.guard import COPY, EXPORT, guarding, last_copies
 
 #: Removing a host with thousands of jobs can take minutes on a busy machine.
 STEP_SECONDS = 600
@@ -147,6 +149,18 @@ class NotRemoved(CommandError):
     kind = "destroy"
 
 
+@dataclass(frozen=True)
+class Scope:
+    """The hosts to remove, and the hosts whose copies of the results will remain.
+
+    `is_everything` means that the user asked to delete the whole cluster, results included.
+    """
+
+    doomed: list[Host]
+    remaining: list[Host]
+    is_everything: bool = False
+
+
 def run(
     inventory: Inventory,
     hosts: Sequence[Host],
@@ -155,6 +169,7 @@ def run(
     yes: bool,
     force: bool = False,
     forget: bool = False,
+    is_limited: bool = False,
 ) -> Result[Recap]:
     """Ask for confirmation unless `yes` is set, call `destroy` and return the recap."""
     names = [host.name for host in hosts]
@@ -162,34 +177,54 @@ def run(
         targets = ", ".join(names) or "the orphaned hosts"
         listener.confirm("destroy", f"Destroy {targets} in cluster {inventory.cluster.name}?")
     with Reporter(names, listener.out) as reporter:
-        destroy(inventory, list(hosts), reporter, force=force, forget=forget)
+        destroy(inventory, list(hosts), reporter, force=force, forget=forget, is_limited=is_limited)
     return reporter.recap()
 
 
 def destroy(
-    inventory: Inventory, hosts: list[Host], reporter: Reporter, *, force: bool, forget: bool
+    inventory: Inventory,
+    hosts: list[Host],
+    reporter: Reporter,
+    *,
+    force: bool,
+    forget: bool,
+    is_limited: bool = False,
 ) -> None:
     """Remove `hosts`, or the orphaned hosts if it is empty, and report the changes and failures.
 
     A failure on one host does not stop the others. If `hosts` covers the whole inventory, the
-    orphans are removed too, because there would be no way to find them afterward. `forget` drops
-    unreachable orphans from the list of members, instead of failing.
+    orphans are removed too, because there would be no way to find them afterward. Set `is_limited`
+    if the user named the hosts, so that no others are removed. `forget` drops unreachable orphans
+    from the list of members, instead of failing.
 
     Raises ProvisionError if another `fab provision` or `fab destroy` is running. Unless `force` is
     true, raises LastCopy if a result would be lost. Raises NotRemoved if the cluster only exists
     under another name or user.
     """
     with cluster_lock(inventory.cluster.name), Hosts(inventory, may_differ=True) as cluster:
-        is_limited = 0 < len(hosts) < len(inventory.hosts)
-        orphans = [] if is_limited else rosters.orphans(inventory, cluster.read_rosters())
-        if not (hosts or orphans):
+        scope = _scope(cluster, hosts, is_limited=is_limited)
+        if not scope.doomed:
             reporter.note(f"Cluster {inventory.cluster.name} has no orphaned hosts.")
-        _destroy(inventory, [*hosts, *orphans], reporter, force=force, forget=forget)
+        _destroy(inventory, scope, reporter, force=force, forget=forget)
         if hosts:
             _report_other_clusters(cluster, reporter)
         else:
-            removed = [host.name for host in orphans if not reporter.counts[host.name].failed]
+            removed = [host.name for host in scope.doomed if not reporter.counts[host.name].failed]
             _remove_from_rosters(cluster, removed)
+
+
+def _scope(cluster: Hosts, hosts: list[Host], *, is_limited: bool) -> Scope:
+    inventory = cluster.inventory
+    remaining = [host for host in inventory.hosts if host not in hosts]
+    if hosts and remaining:
+        return Scope(hosts, remaining)
+    unlisted = rosters.orphans(inventory, cluster.read_rosters())
+    if not hosts:
+        return Scope(unlisted, remaining)
+    if not is_limited:
+        return Scope([*hosts, *unlisted], [], is_everything=True)
+    # Someone who names a cluster's only host may just want to rebuild it.
+    return Scope(hosts, unlisted, is_everything=len(hosts) > 1 and not unlisted)
 
 
 def _report_other_clusters(cluster: Hosts, reporter: Reporter) -> None:
@@ -220,18 +255,18 @@ def _remove_from_rosters(cluster: Hosts, names: list[str]) -> None:
 
 
 def _destroy(
-    inventory: Inventory, hosts: list[Host], reporter: Reporter, *, force: bool, forget: bool
+    inventory: Inventory, scope: Scope, reporter: Reporter, *, force: bool, forget: bool
 ) -> None:
+    hosts = scope.doomed
     reporter.counts = {host.name: StepCounts() for host in hosts}  # including the orphans
-    listed = {host.name for host in inventory.hosts}
     orphans = rosters.unlisted(inventory, hosts)
-    extended = inventory.with_hosts(orphans)
+    extended = inventory.with_hosts(rosters.unlisted(inventory, [*hosts, *scope.remaining]))
     with Hosts(extended, may_differ=True) as cluster, exclusive_hosts(cluster, hosts):
-        results: dict[str, Exception | None] = {}
-        if hosts and not force:
-            results |= _require_other_copies(cluster, inventory, hosts)
-        checked = [host for host in hosts if host.name not in results]
-        results |= cluster.each(lambda host: _remove_host(cluster, host, reporter), checked)
+        if scope.is_everything or not hosts:
+            results = _remove_hosts(cluster, hosts, reporter)
+        else:
+            remedy = _remedy(inventory, scope)
+            results = _remove_guarded(cluster, scope, reporter, remedy, force=force)
         for host in orphans:
             if isinstance(error := results[host.name], ConnectionFailed):
                 results[host.name] = None if forget else ConnectionFailed(f"{error} {GONE}")
@@ -243,7 +278,8 @@ def _destroy(
         return
     done = [host for host in hosts if host.name in succeeded]
     # With all hosts removed, also remove the cluster's namespaces that no roster lists.
-    removed = namespaces.remove(inventory, None if listed <= succeeded.keys() else done)
+    is_gone = not scope.remaining and set(inventory.hosts) <= set(done)
+    removed = namespaces.remove(inventory, None if is_gone else done)
     for host in done:
         if inventory.namespace(host) in removed:
             reporter.event(host.name, "changed", "remove the namespace")
@@ -251,20 +287,28 @@ def _destroy(
             reporter.counts[host.name].ok += 1
 
 
-def _require_other_copies(
-    cluster: Hosts, inventory: Inventory, hosts: list[Host]
-) -> dict[str, Exception]:
-    """Raise LastCopy if only `hosts` have a result. Return the errors of unreachable ones."""
-    others = [host for host in inventory.hosts if host not in hosts]
-    loss, unreachable = stored_results.last_copies(cluster, hosts, others, save=True)
-    if loss:
-        is_replaced = any(host in inventory.hosts for host in hosts)
-        receivers = [host for host in others if host in inventory.redis_hosts or not is_replaced]
-        raise stored_results.LastCopy(
-            f"{loss} Nothing was removed. {stored_results.advice(inventory, receivers)} To go ahead"
-            " anyway, add --force."
-        )
-    return unreachable
+def _remedy(inventory: Inventory, scope: Scope) -> str:
+    """Tell the user how to keep a result that only the doomed hosts have."""
+    has_receiver = any(host in inventory.redis_hosts for host in scope.remaining)
+    return COPY if has_receiver and inventory.cluster.counting else EXPORT
+
+
+def _remove_guarded(
+    cluster: Hosts, scope: Scope, reporter: Reporter, remedy: str, *, force: bool
+) -> dict[str, Exception | None]:
+    with guarding(cluster, force=force, warn=reporter.note) as guard:
+        if force:  # a broken host may never answer
+            return _remove_hosts(cluster, scope.doomed, reporter)
+        removal = last_copies(cluster, scope.doomed, scope.remaining, remedy=remedy)
+        guard.check(removal.risks, "Nothing was removed.")
+        checked = [host for host in scope.doomed if host.name not in removal.unreachable]
+        return {**removal.unreachable, **_remove_hosts(cluster, checked, reporter)}
+
+
+def _remove_hosts(
+    cluster: Hosts, hosts: list[Host], reporter: Reporter
+) -> dict[str, Exception | None]:
+    return cluster.each(lambda host: _remove_host(cluster, host, reporter), hosts)
 
 
 def _remove_host(cluster: Hosts, host: Host, reporter: Reporter) -> None:

@@ -1,6 +1,9 @@
-"""Locks that prevent concurrent runs of `fab provision` and `fab destroy`.
+"""Locks that keep two commands from changing a cluster at the same time.
 
-The controller holds one lock per cluster. Each SSH host is locked as well, to keep out controllers
+A second `fab provision` or `fab destroy` fails at once. Commands that delete results have a lock of
+their own, for which they wait, because scenarios and tests run them alongside other commands.
+
+The controller locks the cluster locally. Each SSH host is locked as well, to keep out controllers
 on other machines. A lock is released when its process exits, even after a crash. A lock on a host
 also expires if its owner falls silent (see provision/connect/leases.py).
 """
@@ -10,12 +13,14 @@ from __future__ import annotations
 import errno
 import getpass
 import os
+import random
 import re
 import shlex
 import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -33,15 +38,61 @@ if TYPE_CHECKING:
 
 #: How long to wait for another run to finish, in seconds.
 ENDING_SECONDS = 2.0
+#: How long to wait for the lock on the results, in seconds.
+RESULTS_SECONDS = 600.0
 POLL_SECONDS = 0.1
 #: The suffix of each lock file on an SSH host, and who holds it. pytest has a separate lock,
 #: because it provisions and destroys the cluster while it holds that lock.
-PROVISIONING, PYTEST = "lock", "pytest.lock"
-HOLDERS = {PROVISIONING: "provision or destroy command", PYTEST: "pytest process"}
+PROVISIONING = "lock"
+PYTEST = "pytest.lock"
+RESULTS = "results.lock"
+HOLDERS = {
+    PROVISIONING: "provision or destroy command",
+    PYTEST: "pytest process",
+    RESULTS: "command that can delete results",
+}
 #: How older versions name the `sleep infinity` that holds their lock.
 OLD_HOLDER = re.compile(r"process (\d+) on this host")
 WAIT = "Wait for it to finish."
 RESUME = "That process is suspended. Resume it with `fg`, or kill it to release the lock."
+
+#: The sockets that hold this process's local locks.
+_sockets: set[socket.socket] = set()
+
+
+def _close_inherited_sockets() -> None:
+    """Keep a forked child, such as a test's client, from holding a lock for as long as it lives."""
+    for unix_socket in _sockets:
+        unix_socket.close()
+
+
+os.register_at_fork(after_in_child=_close_inherited_sockets)
+
+
+class Locked(ProvisionError):
+    """Another command holds the lock."""
+
+
+@contextmanager
+def results_lock(cluster: Hosts, warn: Callable[[str], None]) -> Iterator[None]:
+    """Lock the results on all hosts. Raises Locked if that takes longer than RESULTS_SECONDS."""
+    inventory = cluster.inventory
+    deadline = time.monotonic() + RESULTS_SECONDS
+    for attempt in count():
+        with ExitStack() as locks:
+            try:
+                locks.enter_context(cluster_lock(inventory.cluster.name, RESULTS))
+                locks.enter_context(exclusive_hosts(cluster, list(inventory.hosts), RESULTS))
+            except Locked as error:
+                if time.monotonic() >= deadline:
+                    raise
+                if attempt == 0:
+                    warn(f"{error} This command will then continue.")
+            else:
+                yield
+                return
+        # Two controllers may each have locked some of the hosts, so one of them must retry first.
+        time.sleep(random.uniform(0, ENDING_SECONDS))  # noqa: S311 - not a secret
 
 
 @contextmanager
@@ -49,7 +100,7 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host], kind: str = PROVISIONING)
     """Lock the given SSH hosts during the block. Local hosts only need `cluster_lock`.
 
     If a host is unreachable, or its lock is lost, all of this process's commands for that host
-    raise ConnectionFailed until the block ends. Raises ProvisionError if a host is already locked.
+    raise ConnectionFailed until the block ends. Raises Locked if a host is already locked.
     """
     if capabilities(cluster.inventory).is_local:
         yield
@@ -61,7 +112,7 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host], kind: str = PROVISIONING)
             lease = Lease(cluster.connector(host), f"/run/faultline-{name}-{host.name}.{kind}")
             stack.callback(lease.release)
             if holder := lease.acquire(ENDING_SECONDS):
-                raise ProvisionError(
+                raise Locked(
                     f"{host.name}: Another {HOLDERS[kind]} is using cluster {name}."
                     f" {_explain_host_lock(host, holder)}"
                 )
@@ -90,8 +141,8 @@ def _explain_host_lock(host: Host, holder: Holder) -> str:
 
 
 @contextmanager
-def cluster_lock(cluster: str) -> Iterator[None]:
-    """Lock a cluster on this machine. Raises ProvisionError if it is already locked.
+def cluster_lock(cluster: str, kind: str = PROVISIONING) -> Iterator[None]:
+    """Lock a cluster on this machine. Raises Locked if it is already locked.
 
     The lock is an abstract socket, so it is released when the process exits and leaves no file
     behind. A child of a killed run may briefly keep the socket open, so we retry for ENDING_SECONDS
@@ -101,14 +152,18 @@ def cluster_lock(cluster: str) -> Iterator[None]:
     if not system_programs.is_linux():  # the hosts must be remote, and have their own locks
         yield
         return
+    name = f"faultline/{own_namespaces.owner()}{cluster}"
+    if kind != PROVISIONING:  # older versions use the plain name
+        name += f"/{kind}"
     with socket.socket(socket.AF_UNIX) as unix_socket:
-        name = f"faultline/{own_namespaces.owner()}{cluster}"
-        if not wait_until(lambda: _try_bind(unix_socket, name), ENDING_SECONDS, POLL_SECONDS):
-            raise ProvisionError(
-                f"Another provision or destroy command is using cluster {cluster}."
-                f" {_explain_local_lock(name)}"
-            )
-        yield
+        _sockets.add(unix_socket)
+        try:
+            if not wait_until(lambda: _try_bind(unix_socket, name), ENDING_SECONDS, POLL_SECONDS):
+                holder = _explain_local_lock(name)
+                raise Locked(f"Another {HOLDERS[kind]} is using cluster {cluster}. {holder}")
+            yield
+        finally:
+            _sockets.discard(unix_socket)
 
 
 def _try_bind(unix_socket: socket.socket, name: str) -> bool:

@@ -3,13 +3,13 @@
 Each replication mode has its own idea of which server is right, so old data could overwrite new
 data or be ignored. Every change of mode therefore works in the same way. The hosts save their
 results, all servers are stopped and emptied, and the new ones get the results through the ordinary
-merge (stored_results.py). Raft needs the same treatment when its members change.
+merge (stored_results/). Raft needs the same treatment when its members change.
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -26,17 +26,22 @@ from provision.host.facts import Facts
 from provision.host.operations import Action, Command
 from provision.host.plan import Plan, Stage
 from provision.inventory.schema import Host, Inventory
-from provision.stored_results import Results, named_jobs
-from wc.protocol.holdings import Versions, lacking, newest
+from provision.stored_results import host_reports
+from provision.stored_results.distribution import Results
+from provision.stored_results.guard import Guard, Risk, unknown_results
+from provision.stored_results.host_reports import Reports, named_jobs
+from wc.protocol.holdings import Versions, lacking
+from wc.requests.replica_requests import ListResults
 
 LOST_MAJORITY = "recreate the Raft cluster, which has lost a majority of its nodes"
+GO_BACK = "Run `fab provision` with the previous settings first."
 
 
 def reason(inventory: Inventory, facts: Mapping[Host, Facts]) -> str:
     """Describe the change that requires empty servers, or return "" if there is none."""
     mode = inventory.redis.replication
     servers = config_files.addresses(inventory.redis_hosts, inventory.redis.port)
-    for config in (one.config for one in facts.values()):
+    for config in (host_facts.config for host_facts in facts.values()):
         old = config.get("servers") or config.get("replicas")
         if not (old and servers):
             continue
@@ -46,7 +51,7 @@ def reason(inventory: Inventory, facts: Mapping[Host, Facts]) -> str:
             return f"move Redis from {old[0]['host']} to {servers[0]['host']}"
         if mode == "raft" and _members(old) != _members(servers):
             return "change the members of the Raft cluster"
-    members = sum(one.has_raft_log for one in facts.values())
+    members = sum(host_facts.has_raft_log for host_facts in facts.values())
     if mode == "raft" and len(facts) == len(servers) and 0 < members <= len(servers) // 2:
         return LOST_MAJORITY
     return ""
@@ -56,80 +61,100 @@ def _members(servers: list[dict[str, Any]]) -> set[tuple[str, int]]:
     return {(server["address"], server["port"]) for server in servers}
 
 
-def prepare(plan: Plan, change: str, results: Results) -> None:
-    """Save the results and empty every server. Raises ProvisionError if data would be lost."""
+def prepare(plan: Plan, change: str, results: Results, guard: Guard) -> None:
+    """Save the results and empty every server. Raises ProvisionError if data could be lost."""
     hosts = [plan.inventory.host(name) for name, facts in plan.facts.items() if facts.config]
-    _save_results(plan, change, hosts, results)
-    _require_no_foreign_keys(plan, change, hosts)
-    if results.jobs:
-        kept = plural(len(results.jobs), "job")
-        plan.reporter.note(f"The results of {kept} will be copied to the new Redis servers.")
+    if obstacle := _obstacle(plan, hosts, results.reports):
+        raise ProvisionError(f"Cannot {change}. {obstacle} No server was changed.")
+
+    if plan.options.check:
+        kept = results.reports.available
+    else:
+        results.survey(ListResults(save=True, force=True))
+        results.forget_unsaved()
+        kept = results.reports.saved
+    reports = results.reports
+    risks = [
+        unknown_results(reports, host, GO_BACK) for host in hosts if host.name in reports.errors
+    ]
+    risks += _unsaved_results(change, reports, kept)
+    risks += _foreign_keys(plan, change, hosts)
+    guard.check(risks, f"It is not safe to {change}. No server was changed.", ProvisionError)
+
+    if kept:
+        jobs = plural(len(kept), "job")
+        plan.reporter.note(f"The results of {jobs} will be copied to the new Redis servers.")
     _empty_servers(plan, hosts)
 
 
-def _save_results(plan: Plan, change: str, hosts: list[Host], results: Results) -> None:
-    """Save every result, or raise ProvisionError if one of them would not survive the change."""
-    inventory, facts = plan.inventory, plan.facts
-
-    def refuse(problem: str) -> ProvisionError:
-        return ProvisionError(f"Cannot {change}. {problem} No server was changed.")
-
-    def require_in(lists: Iterable[Versions]) -> None:
-        if not (jobs := lacking(wanted, *lists)):
-            return
-        if troubles := {n: " ".join(o["errors"]) for n, o in results.found.items() if o["errors"]}:
-            raise refuse(
-                f"The results of {named_jobs(jobs)} are not saved. {reasons(troubles)} {previous}"
-            )
-        raise refuse(
-            f"The counts of {named_jobs(jobs)} are not final, and would be lost. Wait for all jobs"
-            " to finish, or run `fab end-stream` or `fab cancel-job`."
-        )
-
-    wanted = {job: [revision] for job, revision in results.jobs.items()}
-    if change == LOST_MAJORITY:  # unfinished jobs are lost already, and will be recounted
-        finished = newest(one["at_risk"] for one in results.found.values())
-        wanted = {job: finished[job][:1] for job in wanted.keys() & finished.keys()}
-    previous = "Run `fab provision` with the previous settings first."
-    if absent := [host.name for host in inventory.hosts if host.name not in facts]:
-        raise refuse(
+def _obstacle(plan: Plan, hosts: list[Host], reports: Reports) -> str:
+    """Explain why the change could not be completed even by force, or return "" if it could."""
+    if absent := [host.name for host in plan.inventory.hosts if host.name not in plan.facts]:
+        return (
             f"All hosts must change together, but {format_list(absent)} did not respond or"
             f" {'is' if len(absent) == 1 else 'are'} not in --limit."
         )
-    if errors := split_results(plan.cluster.each(plan.rehearse, hosts))[1]:
-        raise refuse(reasons(errors))
-    if unread := {name: error for name, error in results.errors.items() if name in facts}:
-        raise refuse(f"{reasons(unread)} {previous}")
-    require_in(part for one in results.found.values() for part in (one["saved"], one["served"]))
-    unmergeable = {job for one in results.found.values() for job in one["unmergeable"]}
-    if inventory.redis.replication == "crdt" and (jobs := unmergeable & results.jobs.keys()):
-        raise refuse(
-            f"Replicas cannot merge the counts of {named_jobs(jobs)}, which used --commit. Export"
-            " them with `fab top --output`, and then run `fab delete-job`."
-        )
-    if not plan.options.check and results.jobs:
-        results.survey("--save", "--force")
-        require_in(one["saved"] for one in results.found.values())
-
-
-def _require_no_foreign_keys(plan: Plan, change: str, hosts: list[Host]) -> None:
-    """Raise ProvisionError if the change would delete keys that a user has stored in Redis."""
-    replies, errors = split_results(
-        plan.cluster.each(lambda host: redis_queries.ask(plan.cluster, host, "foreign-keys"), hosts)
-    )
-    for name, found in replies.items():
-        if found["count"]:
-            raise ProvisionError(
-                f"Cannot {change}. The replica that {name} uses has {plural(found['count'], 'key')}"
-                f" that faultline did not create, including {format_list(found['first'])}. Only job"
-                " results are carried over, so move or delete your own keys first. No server was"
-                " changed."
-            )
+    _, errors = split_results(plan.cluster.each(plan.rehearse, hosts))
     if errors:
-        plan.reporter.note(
-            f"Could not check Redis on {format_list([*errors])} for keys that faultline did not"
-            " create. Only job results are carried over."
+        return reasons(errors)
+    unmergeable = {job for report in reports.by_host.values() for job in report["unmergeable"]}
+    unmergeable -= reports.deleted.keys()
+    if unmergeable and plan.inventory.redis.replication == "crdt":
+        return (
+            f"Replicas cannot merge the counts of {named_jobs(unmergeable)}, which used --commit."
+            " Export them with `fab top --output`, and then run `fab delete-job`."
         )
+    return ""
+
+
+def _unsaved_results(change: str, reports: Reports, kept: Versions) -> list[Risk]:
+    """Report the jobs whose latest counts are not among the results that will be `kept`."""
+    if change == LOST_MAJORITY:  # unfinished jobs are lost already, and will be recounted
+        wanted = {job: version[:1] for job, version in reports.at_risk.items()}
+    else:
+        started = {job: [revision] for job, revision in reports.revisions.items()}
+        wanted = reports.latest([started, reports.available])
+    jobs = lacking(wanted, kept)
+    if not jobs:
+        return []
+    if reports.problems:
+        cause = f"The results of {named_jobs(jobs)} are not saved. {reasons(reports.problems)}"
+        return [Risk(cause, GO_BACK)]
+    cause = f"The counts of {named_jobs(jobs)} are not final, and would be lost."
+    remedy = "Wait for all jobs to finish, or run `fab end-stream` or `fab cancel-job`."
+    return [Risk(cause, remedy)]
+
+
+def _foreign_keys(plan: Plan, change: str, hosts: list[Host]) -> list[Risk]:
+    """Report the servers in which a user has stored keys, or may have."""
+    servers = [host for host in hosts if _has_redis_data(plan, host)]
+    ask = partial(redis_queries.foreign_keys, plan.cluster)
+    replies, errors = split_results(plan.cluster.each(ask, servers))
+    risks = []
+    for name, keys in replies.items():
+        if keys["count"]:
+            cause = (
+                f"The replica that {name} uses has {plural(keys['count'], 'key')} that faultline"
+                f" did not create, including {format_list(keys['first'])}."
+            )
+            remedy = "Only job results are carried over, so move or delete your own keys first."
+            risks.append(Risk(cause, remedy))
+    if errors:
+        names = format_list(list(errors))
+        cause = f"Could not check Redis on {names} for keys that faultline did not create."
+        if change == LOST_MAJORITY:  # such a cluster can never serve its keys again
+            plan.reporter.note(f"{cause} Only job results are carried over.")
+        else:
+            risks.append(Risk(f"{cause} {reasons(errors)}", GO_BACK))
+    return risks
+
+
+def _has_redis_data(plan: Plan, host: Host) -> bool:
+    """Return False if a host has no Redis, or if an interrupted change has already emptied it."""
+    programs = plan.facts[host.name].programs or {}
+    if programs.get(supervision.REDIS, "STOPPED") not in supervision.STOPPED:
+        return True
+    return host_reports.data_files(plan.cluster, host)["has_redis_files"]
 
 
 def _empty_servers(plan: Plan, hosts: list[Host]) -> None:
@@ -137,22 +162,23 @@ def _empty_servers(plan: Plan, hosts: list[Host]) -> None:
 
     Raises ConnectorError if this fails on any host.
     """
-    inventory, facts = plan.inventory, plan.facts
+    inventory = plan.inventory
+    facts = plan.facts
 
     def running(host: Host) -> list[str]:
-        own = [program.name for program in inventory.programs_of(host)]
-        return [name for name in facts[host.name].programs or () if name not in own]
+        user_programs = [program.name for program in inventory.programs_of(host)]
+        return [name for name in facts[host.name].programs or () if name not in user_programs]
 
-    def stop(host: Host, found: Facts) -> Iterator[Action]:
-        if found.programs is None:  # a killed supervisord leaves its programs running
-            python = shlex.quote(found.python_path)
+    def stop(host: Host, host_facts: Facts) -> Iterator[Action]:
+        if host_facts.programs is None:  # a killed supervisord leaves its programs running
+            python = shlex.quote(host_facts.python_path)
             yield supervision.terminate(python, inventory.folder(host), inventory.users, now=True)
         elif running(host):
             yield supervision.kill(inventory.folder(host), *running(host))
 
-    def empty(host: Host, found: Facts) -> Iterator[Action]:
+    def empty(host: Host, host_facts: Facts) -> Iterator[Action]:
         paths = [f"{inventory.folder(host)}/{name}" for name in ("redis", "sentinel")]
-        if folders := " ".join(f"{path}/" for path in paths if path in found.paths):
+        if folders := " ".join(f"{path}/" for path in paths if path in host_facts.paths):
             delete = f"find {folders} -mindepth 1 ! -path '*.damaged-*' -delete"
             command = f"{run_as(inventory.redis_user)}{delete} && sync {folders}"
             yield Command("delete the old Redis data, now that the results are saved", command)
@@ -163,8 +189,10 @@ def _empty_servers(plan: Plan, hosts: list[Host]) -> None:
     for actions in (stop, empty):  # a server that is still running could refill the others
         results_or_raise(plan.cluster.each(partial(apply, actions), hosts))
     for host in hosts:
-        found = facts[host.name]
-        programs = found.programs and found.programs | dict.fromkeys(running(host), "STOPPED")
+        host_facts = facts[host.name]
+        programs = host_facts.programs and host_facts.programs | dict.fromkeys(
+            running(host), "STOPPED"
+        )
         facts[host.name] = replace(
-            found, programs=programs, append_only="", damaged=False, library={}
+            host_facts, programs=programs, append_only="", damaged=False, library={}
         )

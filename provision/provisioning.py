@@ -2,7 +2,7 @@
 
 It creates any network namespaces, gathers facts from every host, chooses the shared secrets and
 applies each host's plan in a separate thread. The hosts are updated in batches (rollout.py), and
-receive any results that they lack (stored_results.py). An interrupted run can safely be repeated,
+receive any results that they lack (stored_results/). An interrupted run can safely be repeated,
 and skips the steps that already completed.
 """
 
@@ -43,7 +43,9 @@ from provision.inventory.inventory_file import InventoryError
 from provision.inventory.programs import shell_problems
 from provision.inventory.schema import DURABILITY, Host, Inventory
 from provision.step_reporter import Recap, Reporter
-from provision.stored_results import Results
+from provision.stored_results.distribution import Results
+from provision.stored_results.guard import guarding
+from wc.requests.replica_requests import ListResults
 
 SOFTWARE = Stage(software, step="system packages")
 
@@ -216,23 +218,37 @@ def _roll_out(
 ) -> None:
     """Update the hosts. Raises ProvisionError, before changing any, if results could be lost."""
     cluster, inventory, reporter = plan.cluster, plan.inventory, plan.reporter
+    options = plan.options
     provisioned = [host for host in known if known[host].config]
     sources = [*provisioned, *orphans] if inventory.cluster.counting else []
     extended = inventory.with_hosts(orphans)
     with Hosts(extended, may_differ=True) if orphans else nullcontext(cluster) as everyone:
-        results = Results(everyone, sources, reporter)
-        for name in results.errors.keys() & {host.name for host in orphans}:
-            reporter.note(f"Cannot check whether {name} has results that the others lack.")
         if change := mode_change.reason(inventory, known):
-            mode_change.prepare(plan, change, results)
-            batches = [list(inventory.hosts)]
-        else:
-            if orphans and inventory.redis.replication == "wait":
-                if not plan.options.check:
-                    results.survey("--save")
-                rollout.retire(everyone, orphans, reporter, check=plan.options.check)
-            batches = rollout.batches(plan, has_jobs=results.has_jobs, changes_links=changes_links)
+            with guarding(
+                cluster, force=options.force, warn=reporter.note, dry_run=options.check
+            ) as guard:
+                results = _find_results(everyone, sources, orphans, reporter)
+                mode_change.prepare(plan, change, results, guard)
+                _update_batches(plan, [list(inventory.hosts)], results)
+            return
+
+        results = _find_results(everyone, sources, orphans, reporter)
+        if orphans and inventory.redis.replication == "wait":
+            if not options.check:
+                results.survey(ListResults(save=True))
+            rollout.retire(everyone, orphans, reporter, check=options.check)
+        batches = rollout.batches(plan, has_jobs=results.has_jobs, changes_links=changes_links)
         _update_batches(plan, batches, results)
+
+
+def _find_results(
+    cluster: Hosts, sources: list[Host], orphans: list[Host], reporter: Reporter
+) -> Results:
+    results = Results(cluster, sources, reporter)
+    for host in orphans:
+        if host.name in results.reports.errors:
+            reporter.note(f"Cannot check whether {host.name} has results that the others lack.")
+    return results
 
 
 def _require_one_release(plan: Plan, excluded: dict[str, Facts]) -> None:

@@ -6,9 +6,10 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from provision.connect.contract import ConnectorError
+from provision.connect.contract import CommandFailed, ConnectorError
 from provision.connect.hosts import Hosts
 from provision.inventory.schema import Host
+from wc.protocol.holdings import ForeignKeys
 
 
 def ask(cluster: Hosts, host: Host, action: str) -> Any:
@@ -17,6 +18,17 @@ def ask(cluster: Hosts, host: Host, action: str) -> Any:
     admin = f"{folder}/env/bin/python -I -m wc.cli.redis_admin"
     done = cluster.connector(host).run(f"{admin} {action} --config {folder}/etc/wc.json")
     return json.loads(done.stdout)
+
+
+def foreign_keys(cluster: Hosts, host: Host) -> ForeignKeys:
+    """Find a user's keys in the replica that a host uses. Raises ConnectorError if unsure."""
+    try:
+        reply: ForeignKeys = ask(cluster, host, "foreign-keys")
+    except CommandFailed as error:
+        raise ConnectorError(error.reason.splitlines()[-1]) from error
+    if not (reply["count"] or reply.get("is_exact")):
+        raise ConnectorError("It runs an older version of faultline.")
+    return reply
 
 
 def primary(cluster: Hosts, hosts: Sequence[Host]) -> str:

@@ -179,7 +179,7 @@ class Work:
                     with file.open(rng.choice("aw"), encoding="utf-8") as changed:
                         changed.write(generated_text.random_words(rng))
                     generated_text.add_random(folder, rng, rng.randint(0, 3))
-                    self._cluster.start_job(name=job, update=True, no_wait=True)
+                    self._cluster.start_job(name=job, update=True, force=True, no_wait=True)
         except Error:  # a fault prevented the update
             self._outdated.add(job)
 
@@ -241,7 +241,8 @@ class Work:
         splits counted before the scenario started. ``after`` is the number of splits that the hosts
         still had to count when the network was partitioned.
         """
-        options = ["--update"] if job in self._outdated else []
+        # The workload deletes files on purpose, which can leave a directory empty.
+        options = ["--update", "--force"] if job in self._outdated else []
         end = self._follow(job, END_SECONDS, *options)
         if not end["complete"]:  # repeated faults can exhaust a split's retries
             self._cluster.retry_dead(job=job)

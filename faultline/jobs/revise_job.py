@@ -13,11 +13,11 @@ All of the hosts must take part, so these functions raise HostError if a request
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypedDict
 
-from faultline.jobs import input_patterns, job_request, old_jobs
+from faultline.jobs import input_patterns, job_request, missing_input, old_jobs
 from faultline.jobs.input_patterns import format_globs
 from faultline.jobs.job_lookup import JobError, all_origins, require
 from faultline.jobs.plan_files import SIZE, assign_files, files_per_split, plan
@@ -28,6 +28,7 @@ from faultline_common.reporting.result import Result
 from faultline_common.wording import plural
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host, Inventory
+from provision.stored_results.guard import Risk, guarding
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import JOB_OPTIONS
 from wc.jobs.spec import JobSpec
@@ -96,6 +97,7 @@ class RevisionPlan:
     retracted: dict[str, list[str]]
     added: dict[str, list[Row]]
     changes: Revision
+    risks: Sequence[Risk] = ()
 
     @property
     def is_empty(self) -> bool:
@@ -132,13 +134,18 @@ def retract(cluster: JobHosts, name: str, pattern: str) -> tuple[JobSpec, Revisi
 
 
 def update(
-    cluster: JobHosts, request: job_request.JobRequest, warn: Callable[[str], None]
+    cluster: JobHosts,
+    request: job_request.JobRequest,
+    warn: Callable[[str], None],
+    *,
+    force: bool = False,
 ) -> tuple[JobSpec, Revision, Findings]:
     """Bring a job's counts up to date with new, changed and deleted files.
 
     No revision is created if nothing has changed.
 
-    Raises JobError if the job does not exist or cannot be updated.
+    Raises JobError if the job does not exist or cannot be updated. Unless ``force`` is true, raises
+    LastCopy if a whole directory of input is missing.
     """
     spec = _require_revisable(cluster, request.name)
     if request.input and not input_patterns.is_same(request.input, spec.input):
@@ -149,11 +156,14 @@ def update(
     job_request.require_same_options(request, spec)
     job_request.warn_of_ignored(request, spec, warn)
     findings = Findings()
-    planned = compare_files(cluster, spec, findings)
-    if findings.utf16:
-        old_jobs.require_utf16_support(spec, planned.counted)
-    findings = findings.about({row[0] for rows in planned.added.values() for row in rows})
-    return spec, _revise(cluster, spec, planned), findings
+    with guarding(cluster, force=force, warn=warn) as guard:
+        planned = compare_files(cluster, spec, findings)
+        if findings.utf16:
+            old_jobs.require_utf16_support(spec, planned.counted)
+        guard.check(planned.risks, "The job was not changed.")
+        changes = _revise(cluster, spec, planned)
+    added = {row[0] for rows in planned.added.values() for row in rows}
+    return spec, changes, findings.about(added)
 
 
 def retry_dead(inventory: Inventory, job: str) -> Result[Retried]:
@@ -203,7 +213,7 @@ def compare_files(cluster: JobHosts, spec: JobSpec, findings: Findings) -> Revis
     retracted: dict[str, list[str]] = {origin: [] for origin in counted}
     added: dict[str, list[Row]] = {origin: [] for origin in counted}
     new_shared: list[Row] = []
-    present: set[tuple[str, str]] = set()
+    present: dict[str, set[str]] = {origin: set() for origin in counted}
     changed = maybe_changed = 0
     for origin, rows in on_disk.items():
         for row in rows:
@@ -211,7 +221,7 @@ def compare_files(cluster: JobHosts, spec: JobSpec, findings: Findings) -> Revis
             if before is None:
                 (new_shared if shared else added[origin]).append(row)
                 continue
-            present.add((holder, row[0]))
+            present[holder].add(row[0])
             is_changed = before[:VERSION] != row[:VERSION]
             if is_changed or (holder, row[0]) in replaced:
                 changed += is_changed
@@ -221,7 +231,7 @@ def compare_files(cluster: JobHosts, spec: JobSpec, findings: Findings) -> Revis
     deleted = 0
     for origin, answer in counted.items():
         for row in answer["files"]:
-            if (origin, row[0]) not in present:
+            if row[0] not in present[origin]:
                 deleted += 1
                 retracted[origin].append(row[0])
     new = len(new_shared) + _sum(added) - changed - maybe_changed
@@ -232,7 +242,8 @@ def compare_files(cluster: JobHosts, spec: JobSpec, findings: Findings) -> Revis
     for origin, rows in assign_files(new_shared, counting).items():
         added[origin] += rows
     changes = Revision(new=new, changed=changed, deleted=deleted, maybe_changed=maybe_changed)
-    return RevisionPlan(counted, retracted, added, changes)
+    risks = missing_input.emptied_directories(spec, retracted, present)
+    return RevisionPlan(counted, retracted, added, changes, risks)
 
 
 def _sum(lists: dict[str, list[Any]]) -> int:

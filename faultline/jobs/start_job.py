@@ -10,13 +10,14 @@ from importlib import import_module
 from threading import Thread
 from typing import Any, cast
 
-from faultline.jobs import input_notes, list_and_delete, sample_job
+from faultline.jobs import input_notes, sample_job
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest, warn_of_ignored
 from faultline.jobs.progress import workers as worker_figures
 from faultline.jobs.progress.job_progress import RETRY_SECONDS, Progress, follow, progress_bar
 from faultline.jobs.progress.job_results import Figures, dead_lines, figures, summary_lines
 from faultline.jobs.progress.top_words import read_top_words, table
+from faultline.jobs.replace_job import replace_job
 from faultline.jobs.revise_job import Revision, compare_files
 from faultline.jobs.submit_job import NOT_ATOMIC, SubmittedJob, submit
 from faultline.runs import recorded
@@ -114,16 +115,20 @@ def start_job(
     top: int,
     wait: bool,
     from_scratch: bool = False,
+    force: bool = False,
 ) -> Result[JobResult]:
     """Run a job and return its statistics and most frequent words.
 
-    If ``from_scratch`` is true, a finished job with the same name is deleted first.
+    If ``from_scratch`` is true, the job replaces a finished job with the same name. ``force``
+    overrides the guard that protects the old job.
     """
     begun: list[str] = []
     with JobHosts(inventory) as cluster:
-        delete = partial(_delete_ended, cluster, listener) if from_scratch else None
         try:
-            job = submit(cluster, request, begun.append, delete, listener.say)
+            if from_scratch:
+                job = replace_job(cluster, request, begun.append, listener, force=force)
+            else:
+                job = submit(cluster, request, begun.append, listener.say)
             listener.say(f"job {job.headline(request.name)}")
             if job.attached:
                 warn_of_ignored(request, job.spec, listener.warn)
@@ -268,16 +273,6 @@ def _notes(spec: JobSpec, findings: Findings, listener: Listener) -> JobResult:
         )
         listener.warn(f"warning: {notes['warning']}")
     return notes | cast(JobResult, input_notes.report(findings, listener))
-
-
-def _delete_ended(cluster: JobHosts, listener: Listener, name: str) -> None:
-    """Delete a finished job. Raises JobError if it does not exist or is still running."""
-    listing = list_and_delete.list_jobs(cluster)
-    list_and_delete.require_state(listing, name, running=False)
-    later = list_and_delete.delete(cluster, listing, [name])
-    listener.say(f"job {name}: deleted, recounting from scratch")
-    for host, reason in later.items():
-        listener.say(f"The deletion on {host} is postponed until the host recovers: {reason}")
 
 
 def _outdated(cluster: JobHosts, job: SubmittedJob, answer: JobResult, listener: Listener) -> str:

@@ -89,14 +89,12 @@ def submit(
     cluster: JobHosts,
     request: JobRequest,
     begun: Callable[[str], None],
-    delete: Callable[[str], None] | None = None,
     report: Callable[[str], None] = lambda _: None,
 ) -> SubmittedJob:
     """Start a job, or attach to an existing job with the same name.
 
-    ``begun(name)`` is called just before the first host is activated. If ``delete`` is given, it is
-    called to delete an existing job, which is then replaced. ``report`` is called with a message
-    for each slow step.
+    ``begun(name)`` is called just before the first host is activated. ``report`` is called with a
+    message for each slow step.
 
     Raises JobError if there are no input files or the request conflicts with the existing job.
     Raises HostError if a required host is unreachable or a command fails on it.
@@ -105,7 +103,7 @@ def submit(
     existing, names = None, None
     if request.name and not request.is_new:
         existing, names = job_lookup.look_up(cluster, request.name)
-    if (spec := existing) and not delete:
+    if spec := existing:
         require_same(request, spec)
         begun(spec.name)
         cluster.call_reachable(cluster.origins(spec), activation(spec))
@@ -115,25 +113,43 @@ def submit(
         raise JobError(f"{unknown}Specify the files to count, for example --input '/path/*.txt'.")
     findings = Findings()
     shares = files_by_origin(cluster, request, report, findings)
+    if names:
+        request = replace(request, name=job_lookup.available_name(request.name, names))
+    job = encode(cluster.inventory, request, shares, findings, report)
+    del shares  # free the memory, since there may be millions of files
+    launch(cluster, job, names, begun)
+    return SubmittedJob(job.spec, attached=False, findings=findings)
+
+
+def encode(
+    inventory: Inventory,
+    request: JobRequest,
+    shares: dict[str, list[Row]],
+    findings: Findings,
+    report: Callable[[str], None],
+) -> Submission:
+    """Build a new job from the files that planning has assigned to each host."""
     request = replace(request, utf16=request.utf16 or findings.utf16)
     if (files := sum(map(len, shares.values()))) >= MANY_FILES:
         report(f"sending the list of {files:,} files to the hosts")
-    if existing and delete:
-        delete(existing.name)
-        names = job_lookup.list_names(cluster)
-    if names:
-        request = replace(request, name=job_lookup.available_name(request.name, names))
-    spec = specify(cluster.inventory, request, shares)
-    job = Submission(spec, shares, request.listed or findings.listed)
-    del shares  # free the memory, since there may be millions of files
-    first, *others = spec.origins
+    spec = specify(inventory, request, shares)
+    return Submission(spec, shares, request.listed or findings.listed)
+
+
+def launch(
+    cluster: JobHosts,
+    job: Submission,
+    names: job_lookup.Names | None,
+    begun: Callable[[str], None] = lambda _: None,
+) -> None:
+    """Prepare and activate a job on all of its origins. Raises HostError if any of them fails."""
+    first, *others = job.spec.origins
     _prepare_all(cluster, job, others, names)
-    begun(spec.name)
+    begun(job.spec.name)
     cluster.call(
         cluster.inventory.host(first), PrepareJob(submission=job.request(first), activate=True)
     )
     _activate_others(cluster, job)
-    return SubmittedJob(spec, attached=False, findings=findings)
 
 
 def _activate_others(cluster: JobHosts, job: Submission) -> None:

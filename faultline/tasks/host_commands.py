@@ -54,6 +54,9 @@ class HostCommands(Commands):
         take_over: Annotated[
             bool, "Go ahead even if the cluster runs the programs of another project."
         ] = False,
+        force: Annotated[
+            bool, "Change the replication mode even if results or your own Redis keys may be lost."
+        ] = False,
     ) -> "Result[Recap]":
         """Create or update the hosts. Safe to run repeatedly.
 
@@ -67,7 +70,7 @@ class HostCommands(Commands):
         inventory = self._open()
         hosts = named_hosts(inventory, "--limit", limit)
         size = units.count(1, 999).optional("--serial", serial, 0)
-        options = Options(check, diff, size, verbose, take_over)
+        options = Options(check, diff, size, verbose, take_over, force)
         return provisioning.run(inventory, hosts, options, self._listener)
 
     @own_process
@@ -96,12 +99,16 @@ class HostCommands(Commands):
             raise UsageError("--orphans and --limit cannot be used together.")
         if forget and not orphans:
             raise UsageError("--forget requires --orphans.")
-        # Removing the whole cluster is a request to delete its results.
-        force |= (
-            not orphans and len(hosts) == len(inventory.hosts) and (len(hosts) > 1 or not limit)
-        )
         chosen = [] if orphans else hosts
-        return destroy.run(inventory, chosen, self._listener, yes=yes, force=force, forget=forget)
+        return destroy.run(
+            inventory,
+            chosen,
+            self._listener,
+            yes=yes,
+            force=force,
+            forget=forget,
+            is_limited=bool(limit),
+        )
 
     @own_process
     @command

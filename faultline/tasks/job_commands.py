@@ -111,7 +111,10 @@ class JobCommands(Commands):
             " are retracted.",
         ] = False,
         replace: Annotated[
-            bool, "Delete the finished job given by --name and count from scratch."
+            bool, "Count from scratch, and delete the finished job given by --name."
+        ] = False,
+        force: Annotated[
+            bool, "With --update or --replace, go ahead even if some input appears to be missing."
         ] = False,
         no_wait: Annotated[bool, "Return as soon as the job has started."] = False,
         engine: Annotated[
@@ -149,6 +152,8 @@ class JobCommands(Commands):
 
         Example: fab start-job --input '/data/books/**/*.txt' --name books --top 20
         """
+        if force and not (update or replace):
+            raise UsageError("--force requires --update or --replace.")
         on_engine = {"output": output, "address": address, "reduces": reduces, "folder": folder}
         if ENGINE.optional("--engine", engine, "cluster") != "cluster":
             from faultline.jobs.count_on_engine import count_on_engine
@@ -193,10 +198,10 @@ class JobCommands(Commands):
                 "--replace requires --name and --input, and cannot be used with --update."
             )
         if update:
-            change = partial(revise_job.update, request=request, warn=listener.warn)
+            change = partial(revise_job.update, request=request, warn=listener.warn, force=force)
             return start_job.revise(inventory, change, listener, top=words, wait=wait)
         return start_job.start_job(
-            inventory, request, listener, top=words, wait=wait, from_scratch=replace
+            inventory, request, listener, top=words, wait=wait, from_scratch=replace, force=force
         )
 
     @for_solutions

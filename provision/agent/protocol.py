@@ -25,6 +25,7 @@ MESSAGES = {
     "programs.deferral": ("DeferPrograms",),
     "programs.ready": ("AwaitReady",),
     "programs.terminate": ("TerminateAll",),
+    "data_files": ("ListDataFiles",),
     "dedicated_disk": ("ManageDisk",),
     "inspection": ("Inspect", "FindOverloadedPorts", "FindListeningPrograms"),
     "logout": ("CheckLogout",),

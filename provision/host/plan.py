@@ -45,7 +45,7 @@ class Options:
 
     `serial` is the number of running hosts to update at a time, or 0 to choose automatically.
     `verbose` lists every change, as `check` and `diff` also do. `take_over` allows replacing the
-    programs of another project.
+    programs of another project. `force` allows a change of mode that may lose data.
     """
 
     check: bool = False
@@ -53,6 +53,7 @@ class Options:
     serial: int = 0
     verbose: bool = False
     take_over: bool = False
+    force: bool = False
 
 
 class Plan:

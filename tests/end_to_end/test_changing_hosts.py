@@ -2,11 +2,15 @@
 
 import re
 import shutil
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.end_to_end.support import admin, count_of, holding, host_names, write_texts
+from provision.connect.hosts import Hosts
+from provision.exclusive import RESULTS, cluster_lock
+from provision.step_reporter import Reporter
+from provision.stored_results.distribution import Results
+from tests.end_to_end.support import admin, count_of, ended, holding, host_names, start, write_texts
 from tests.large import large
 from tests.netns import netns_cluster
 from tests.soak.operate import Operator
@@ -111,6 +115,48 @@ def test_a_change_of_mode_is_refused_if_it_would_lose_anything(cluster, folder):
     cluster.call("delete-job", "--job", "running")
 
 
+def test_a_change_of_mode_is_refused_if_a_server_cannot_be_checked_for_keys(cluster):
+    single = cluster.edited_copy(lambda document: document.update(redis={"replication": "single"}))
+    cluster.call("stop", "--host", "h2", "--process", "redis", "--for", "600")
+    try:
+        assert re.search("Could not check Redis on h2.*--force", single.error("provision"))
+    finally:
+        cluster.call("heal", "--all")
+        cluster.fab("provision")
+
+
+@contextmanager
+def unable_to_answer(cluster, *hosts):
+    """Make the hosts' word count commands fail. The programs that are running are not affected."""
+    paths = [cluster.folder(host) / "etc/wc.json" for host in hosts]
+    for path in paths:
+        path.rename(path.with_suffix(".hidden"))
+    try:
+        yield
+    finally:
+        for path in paths:
+            path.with_suffix(".hidden").rename(path)
+
+
+@pytest.mark.parametrize("command", ["wipe-redis --host h1 --yes", "destroy --limit h1 --yes"])
+def test_nothing_is_assumed_about_a_host_that_cannot_be_asked(cluster, command):
+    with unable_to_answer(cluster, "h1"):
+        assert "Cannot tell which results would be lost. h1: " in cluster.error(*command.split())
+    with unable_to_answer(cluster, "h2", "h3"):
+        message = cluster.error(*command.split())
+    assert "only copy of job kept. h2 and h3 could not be fully checked" in message
+
+
+def test_a_wipe_counts_the_copies_after_it_has_waited_for_the_lock(cluster):
+    with ExitStack() as changes:
+        with cluster_lock(cluster.name, RESULTS):
+            wipe = start(cluster, "--host", "h1", "--yes", command="wipe-redis")
+            assert "Another command" in wipe.stdout.readline()
+            changes.enter_context(unable_to_answer(cluster, "h2", "h3"))
+        _, error = ended(wipe, code=2)
+    assert "only copy of job kept" in error
+
+
 def test_a_job_is_not_valid_until_a_host_can_save_it(cluster, folder):
     with unable_to_save(cluster):
         cluster.call("start-job", "--name", "unsaved", "--input", write_texts(folder, a="a"))
@@ -143,6 +189,35 @@ def test_the_last_copy_of_a_result_is_only_removed_by_force(cluster, folder):
     cluster.call("destroy", "--limit", "h1", "--yes", "--force")
     cluster.fab("provision")
     assert [job["name"] for job in cluster.call("jobs")["jobs"]] == ["kept"]
+    assert count_of(cluster.call("top", "--job", "kept")) == COUNTS
+
+
+def test_provisioning_says_why_a_result_could_not_be_copied(cluster):
+    set_redis(cluster, replication="single")
+    cluster.fab("provision")
+    cluster.call("wipe-redis", "--host", "h1", "--yes", "--force")
+    hosts = cluster.inventory.hosts
+    reporter = Reporter(host_names(cluster), None)
+    with Hosts(cluster.inventory) as connections:
+        results = Results(connections, hosts, reporter)
+        with unable_to_save(cluster):  # `fab provision` would repair this before it copies
+            results.catch_up(hosts, {"h1": []}, must_succeed=False)
+        (note,) = reporter.notes
+        assert re.search(r"Could not copy job kept from h2\. h1: .*Permission denied", note)
+        results.catch_up(hosts, {"h1": []}, must_succeed=True)
+        results.await_publication()
+    assert count_of(cluster.call("top", "--job", "kept")) == COUNTS
+
+
+@large
+def test_a_forced_change_of_mode_keeps_the_results_that_it_can(cluster):
+    set_redis(cluster, replication="single")
+    cluster.fab("provision")
+    admin(cluster, "h1").set("{user42}:profile", "unwanted")
+    set_redis(cluster, replication="crdt")
+    assert "{user42}:profile" in cluster.error("provision")
+    assert "{user42}:profile" in cluster.fab("provision", "--force").stdout
+    assert not admin(cluster, "h1").exists("{user42}:profile")
     assert count_of(cluster.call("top", "--job", "kept")) == COUNTS
 
 

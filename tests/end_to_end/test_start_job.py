@@ -50,6 +50,7 @@ INVALID = {
     "publish zero": (f"{OPEN} --publish 0", "'all' or an integer of at least 1, got '0'"),
     "publish not a number": (f"{OPEN} --publish few", "got 'few'"),
     "publish with update": ("--update --name x --publish 9", "--publish cannot"),
+    "force alone": (f"{OPEN} --force", "--force requires --update or --replace"),
     "replace without a name": (f"{OPEN} --replace", "--replace requires --name"),
     "negative top": (f"{OPEN} --top -1", "--top must be 'all' or"),
     "name is a path": (f"{OPEN} --name ../x", "job name '../x'"),

@@ -16,6 +16,8 @@ from tempfile import mkdtemp
 import pytest
 import toml
 
+from provision import redis_queries
+from provision.connect.hosts import Hosts
 from provision.host import namespaces
 from tests.end_to_end.old_versions import old_version, tree_of  # noqa: F401 - for test_examples.py
 from tests.end_to_end.support import admin, applied, count_of, job_files, same, stopped, workers
@@ -207,6 +209,12 @@ def test_a_csv_job_keeps_its_original_parsing_rules_after_the_upgrade(upgrade):
     answer = cluster.json("start-job", "--update", "--name", "tweets", "--top", "all")
     assert same(count_of(answer), Counter([*words * 4, *empty_row]))
     assert cluster.json("verify", "--job", "tweets")["verdict"] == "valid"
+
+
+def test_no_key_of_the_old_version_is_mistaken_for_a_key_of_the_user(upgrade):
+    inventory = upgrade.cluster.inventory
+    with Hosts(inventory) as hosts:
+        assert redis_queries.foreign_keys(hosts, inventory.host("h1"))["first"] == []
 
 
 def test_the_upgrade_is_complete_after_provisioning_only_once(upgrade):

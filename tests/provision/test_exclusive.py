@@ -1,4 +1,4 @@
-"""Only one `fab provision` or `fab destroy` command can use a cluster at a time."""
+"""Commands that provision a cluster, or that delete its results, run one at a time."""
 
 from __future__ import annotations
 
@@ -7,13 +7,15 @@ import signal
 import socket
 import subprocess
 import time
+from contextlib import ExitStack
 
 import pytest
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from provision import exclusive, own_namespaces
-from provision.exclusive import cluster_lock
-from tests.netns import unique_name
+from provision.connect.hosts import Hosts
+from provision.exclusive import cluster_lock, results_lock
+from tests.netns import unique_name, write_inventory
 
 
 def test_a_cluster_cannot_be_locked_twice(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -66,3 +68,51 @@ def test_the_holder_of_a_lock_file_is_named(tmp_path):
     with path.open("w"):
         assert f"process {os.getpid()} " in exclusive.file_lock_holder(path)
     assert not exclusive.file_lock_holder(path)
+
+
+@pytest.fixture
+def hosts(tmp_path, monkeypatch):
+    monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
+    document = {"cluster": {"name": unique_name(), "connection": "loopback"}}
+    return Hosts(write_inventory(tmp_path / "inventory.toml", document).inventory)
+
+
+def test_a_command_waits_for_the_lock_on_the_results(hosts):
+    warnings = []
+    with ExitStack() as first:
+        first.enter_context(results_lock(hosts, pytest.fail))
+
+        def finish_first(warning):
+            warnings.append(warning)
+            first.close()
+
+        with results_lock(hosts, finish_first):
+            assert "held by" in warnings[0]
+
+
+def test_the_wait_for_the_lock_on_the_results_has_a_deadline(hosts, monkeypatch):
+    monkeypatch.setattr(exclusive, "RESULTS_SECONDS", 0)
+    refused = pytest.raises(ProvisionError, match="can delete results")
+    with results_lock(hosts, print), refused, results_lock(hosts, print):
+        pass
+
+
+def test_the_lock_on_the_results_does_not_make_provisioning_fail(hosts):
+    with results_lock(hosts, pytest.fail), cluster_lock(hosts.inventory.cluster.name):
+        pass
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_child_does_not_keep_a_lock(hosts):
+    with results_lock(hosts, pytest.fail):
+        child = os.fork()
+        if child == 0:
+            os.kill(os.getpid(), signal.SIGSTOP)
+            os._exit(0)
+    try:
+        os.waitpid(child, os.WUNTRACED)
+        with results_lock(hosts, pytest.fail):
+            pass
+    finally:
+        os.kill(child, signal.SIGKILL)
+        os.waitpid(child, 0)

@@ -44,6 +44,15 @@ def test_commands_stop_if_the_inventory_lacks_a_host(cluster):
     assert not cluster.call("status")["faults"]
 
 
+def test_destroying_every_listed_host_by_name_spares_the_others(cluster):
+    outdated = cluster.edited_copy(lambda document: document["hosts"].pop())
+    try:
+        assert outdated.call("destroy", "--limit", "h1", "--yes")["hosts"].keys() == {"h1"}
+        assert cluster.all_run("h2")
+    finally:
+        cluster.fab("provision")
+
+
 def test_fab_logs_and_fab_doctor_warn_about_a_difference(cluster):
     outdated = cluster.edited_copy(lambda document: document["hosts"].pop())
     assert "host h2" in outdated.fab("logs").stderr

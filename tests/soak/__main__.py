@@ -62,7 +62,7 @@ def play(own: TestCluster, rng: Random) -> None:
     rng.choice(sorted(folder.rglob("*.txt"))).unlink()
     start = ("start-job", "--name", "kept", "--input", pattern)
     try:
-        fab(*start, "--update", "--no-wait")
+        fab(*start, "--update", "--force", "--no-wait")
     except Error as error:  # the job is new, or its counts were lost when hosts were replaced
         if not any(advice in str(error) for advice in ("no job", "--replace")):
             raise

@@ -28,6 +28,7 @@ from wc.errors import Unavailable
 from wc.host import config as configuration
 from wc.host import host_program
 from wc.host.config import Config
+from wc.protocol.holdings import ForeignKeys
 
 POLL_SECONDS = 0.05
 
@@ -99,12 +100,18 @@ def primary(config: Config) -> dict[str, Any]:
     raise Unavailable(config.host, "There is currently no primary server.")
 
 
-def foreign_keys(config: Config) -> dict[str, Any]:
+def foreign_keys(config: Config) -> ForeignKeys:
     """Count the keys in this host's replica that faultline did not create, and name a few."""
     with closing(open_replicas(config, "admin")[0]) as replica:
         names: Any = replica.client.keys()  # RedisRaft does not support SCAN
-    foreign = sorted(name for name in names if not keys.OWN.match(name))
-    return {"count": len(foreign), "first": [repr(name[:60])[1:] for name in foreign[:3]]}
+        jobs = {spec.name: list(spec.origins) for spec in replica.registry.jobs()}
+        jobs |= replica.registry.deleted()
+    # A host that joined later can publish a job without being one of its origins.
+    hosts_by_job = {job: [*origins, *config.origins] for job, origins in jobs.items()}
+    ours = {name.encode() for name in keys.of_cluster(hosts_by_job)}
+    foreign = sorted(set(names) - ours)
+    first = [repr(name[:60]).removeprefix("b") for name in foreign[:3]]
+    return ForeignKeys(count=len(foreign), first=first, is_exact=True)
 
 
 def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]:
@@ -227,7 +234,7 @@ def main(argv: list[str] | None = None) -> int:
         "check": lambda config: check(config, redis_config),
         "restore": lambda config: restore(config, redis_config),
         "primary": primary,
-        "foreign-keys": foreign_keys,
+        "foreign-keys": lambda config: dict(foreign_keys(config)),
         "load": lambda config: load(config, wait),
         "keep": lambda config: keep(config, durability, wait),
         "convert": lambda config: convert(config, durability, server, options.user, wait),

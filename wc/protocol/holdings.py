@@ -1,14 +1,14 @@
 """Where a host keeps its saved results, and how it reports the results that it holds.
 
 The controller uses these reports to make sure that no command removes the last copy of a result
-(provision/stored_results.py).
+(provision/stored_results/).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 #: The subdirectory of `jobs` that holds a file for each saved result, and the files' suffix.
 FOLDER, SUFFIX = ".results", ".sqlite"
@@ -17,13 +17,15 @@ FOLDER, SUFFIX = ".results", ".sqlite"
 Version = list[int]
 #: The version of each job's result, by job name.
 Versions = dict[str, Version]
+#: Stands for a version that cannot be read. It may be the latest, so no other copy can replace it.
+UNKNOWN_VERSION: Version = [1 << 53, 0]
 
 
 class Holdings(TypedDict):
     """The results on one host.
 
     - ``jobs``: the latest revision of every job that the host knows of, whether finished or not.
-    - ``saved``: the results in the host's files.
+    - ``saved``: the results in the host's intact files.
     - ``served``: the results in the host's replica, which may be shared with other hosts.
     - ``copies``: the results that the host would still have if all other hosts were removed.
     - ``at_risk``: the results that the host may have, even if its Redis is down.
@@ -44,6 +46,17 @@ class Holdings(TypedDict):
     errors: list[str]
 
 
+class ForeignKeys(TypedDict):
+    """The number of keys in a replica that faultline did not create, and the first few names.
+
+    ``is_exact`` is missing if the host is so old that it overlooks names such as ``{tag}:key``.
+    """
+
+    count: int
+    first: list[str]
+    is_exact: NotRequired[bool]
+
+
 def empty() -> Holdings:
     """Return the report of a host that has no jobs."""
     return Holdings(
@@ -58,14 +71,14 @@ def saved_path(jobs: Path, job: str) -> Path:
 
 def newest(lists: Iterable[Mapping[str, Version]]) -> Versions:
     """Return the latest version of each result in any of the lists."""
-    found: Versions = {}
+    latest: Versions = {}
     for versions in lists:
         for job, version in versions.items():
-            found[job] = max(version, found.get(job, version))
-    return found
+            latest[job] = max(version, latest.get(job, version))
+    return latest
 
 
 def lacking(wanted: Mapping[str, Version], *lists: Mapping[str, Version]) -> list[str]:
     """Return the jobs for which none of the lists has the wanted version or a later one."""
-    found = newest(lists)
-    return sorted(job for job in wanted if job not in found or found[job] < wanted[job])
+    held = newest(lists)
+    return sorted(job for job in wanted if job not in held or held[job] < wanted[job])

@@ -1,6 +1,5 @@
 """Requests that repair, export, import and save replicas."""
 
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, TypedDict, cast
 
@@ -82,9 +81,7 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
     """List the results on this host's disk and in its replica."""
 
     save: Annotated[bool, "First save the finished jobs, unless durability is none."] = False
-    force: Annotated[bool, "Check the existing files, and make --save ignore the durability."] = (
-        False
-    )
+    force: Annotated[bool, "Check every copy, and make --save ignore the durability."] = False
     job: Annotated[str, "Save only this job."] = ""
     offline: Annotated[bool, "Do not connect to Redis."] = False
 
@@ -95,14 +92,16 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
 
         if self.offline or not host.config.replicas:
             return catch_up.report(host.config, None)
-        errors = []
-        if self.save and (self.force or host.config.saves_results):
-            saver = Saver(host.config, host.replicas)
-            with suppress(Unavailable):  # the report includes this error
+        saver = Saver(host.config, host.replicas)
+        try:
+            if self.save and (self.force or host.config.saves_results):
                 saver.round(save=True, job=self.job)
-            errors = saver.errors
-        found = catch_up.report(host.config, host.replica)
-        return found | {"errors": errors + found["errors"]}
+            if self.force:
+                catch_up.check_unsaved(host.config, host.replica)
+        except Unavailable as error:
+            return catch_up.report(host.config, None) | {"errors": [*saver.errors, str(error)]}
+        report = catch_up.report(host.config, host.replica)
+        return report | {"errors": saver.errors + report["errors"]}
 
 
 class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=None):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from faultline.faults.answers import Wiped
 from faultline.faults.fault_call import FaultCall
 from faultline.faults.injection import Injection
@@ -9,62 +11,100 @@ from faultline.faults.kind import FaultPlan, Kind
 from faultline.faults.targets import Target
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Result
-from provision import stored_results
 from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.word_count_faults import WipeRedis
 from provision.host import server_commands
+from provision.inventory.schema import Host
+from provision.stored_results.guard import COPY, EXPORT, Removal, causes, guarding, last_copies
 
 WIPE_REDIS = Kind("wipe-redis", "stops", "redis", loses_data=True, asks=True)
 #: If a wipe is interrupted, its timer kills the paused Redis after this many seconds.
 WIPE_SECONDS = 60.0
 #: How long to wait for a wiped Redis to respond and load its functions.
 READY_SECONDS = 30
+EFFECT = "killed by SIGKILL and wiped"
 
 
 def wipe_redis(request: FaultCall, *, yes: bool, force: bool = False) -> Result[Wiped]:
     with Injection(request, WIPE_REDIS, Wiped(wiped=[], dry_run=request.dry_run)) as fault:
-        wiping = WipeRedis(user=request.inventory.redis_user)
-        plan = FaultPlan("killed by SIGKILL and wiped", wiping)
-        orders = {target: fault.order(target, plan, WIPE_SECONDS) for target in fault.targets}
-        hosts = [target.host for target in fault.targets]
-        names_every_host = bool(request.host) and set(hosts) == set(request.inventory.hosts)
-        others = [host for host in request.inventory.redis_hosts if host not in hosts]
-        loss, _ = stored_results.last_copies(fault.hosts, hosts, others, save=not request.dry_run)
-        is_refused = loss and not (force or names_every_host)
-        if is_refused and not request.dry_run:
-            raise stored_results.LastCopy(
-                f"{loss} Nothing was wiped. {stored_results.advice(request.inventory, others)} To"
-                " wipe Redis anyway, add --force."
-            )
-        recovery = f"{loss}\n{_recovery_source(fault.targets)}".strip()
+        hosts = {target.host for target in fault.targets}
+        names_every_host = bool(request.host) and hosts == set(request.inventory.hosts)
+        force = force or names_every_host
         if request.dry_run:
-            for target, order in orders.items():
-                fault.say(f"{target.label}: would be {order.text}")
-            fault.say(f"{loss} This requires --force." if is_refused else recovery)
+            _describe(fault, force=force)
             return fault.result()
-        if not yes:
-            names = format_list(target.host.name for target in orders)
-            warning = (
-                f"This deletes all Redis data and saved results on {names}, in memory and on disk."
-            )
-            request.listener.confirm("wipe-redis", f"{warning}\n{recovery}\nWipe Redis on {names}?")
+        if not yes:  # ask before taking the lock, because the answer may take a while
+            _confirm(fault, force=force)
 
-        def wipe(target: Target) -> int:
-            pid, _ = fault.hosts.call(target.host, orders[target])
-            fault.hosts.call(target.host, EndFaults(ids=[orders[target].id]))
-            # In `wait` and `raft` mode, an empty server depends on the others, which may be down.
-            connector = fault.hosts.connector(target.host)
-            may_wait = bool(others) and request.inventory.redis.replication in ("wait", "raft")
-            if connector.run(_load_functions(target), timeout=90, check=not may_wait).exit_code:
-                fault.say(f"{target.label}: waiting for the other servers")
-            return int(pid)
+        with guarding(fault.hosts, force=force, warn=fault.say) as guard:
+            removal = _last_copies(fault, dry_run=False)
+            guard.check(removal.risks, "Nothing was wiped.")
+            pids = fault.each(partial(_wipe, fault, removal), fault.targets)
 
-        for target, pid in fault.each(wipe, orders).items():
-            fault.answer["wiped"].append(target.hit(pid))
-            fault.say(f"{target.label}: process {pid} killed, all data deleted, restarted")
+        for target in fault.each(partial(_await_restart, fault), pids):
+            fault.answer["wiped"].append(target.hit(pids[target]))
+            fault.say(f"{target.label}: process {pids[target]} killed, all data deleted, restarted")
         if fault.answer["wiped"]:
-            fault.say(recovery)
+            fault.say(_recovery_source(fault.targets))
         return fault.result()
+
+
+def _other_servers(fault: Injection[Wiped]) -> list[Host]:
+    wiped = {target.host for target in fault.targets}
+    return [host for host in fault.hosts.inventory.redis_hosts if host not in wiped]
+
+
+def _last_copies(fault: Injection[Wiped], *, dry_run: bool) -> Removal:
+    doomed = [target.host for target in fault.targets]
+    others = _other_servers(fault)
+    remedy = COPY if others else EXPORT
+    return last_copies(fault.hosts, doomed, others, remedy=remedy, dry_run=dry_run)
+
+
+def _describe(fault: Injection[Wiped], *, force: bool) -> None:
+    """Say what the wipe would lose, and how the servers would recover."""
+    loss = causes(_last_copies(fault, dry_run=True).risks)
+    for target in fault.targets:
+        fault.say(f"{target.label}: would be {EFFECT}")
+    if loss and not force:
+        fault.say(f"{loss} This requires --force.")
+    else:
+        fault.say(f"{loss}\n{_recovery_source(fault.targets)}".strip())
+
+
+def _confirm(fault: Injection[Wiped], *, force: bool) -> None:
+    """Ask the user, unless the guard is going to refuse the wipe anyway."""
+    risks = _last_copies(fault, dry_run=True).risks
+    with guarding(fault.hosts, force=force, warn=lambda _: None, dry_run=True) as guard:
+        guard.check(risks, "Nothing was wiped.")
+    names = format_list(target.host.name for target in fault.targets)
+    lines = [
+        f"This deletes all Redis data and saved results on {names}, in memory and on disk.",
+        *(risk.cause for risk in risks),
+        _recovery_source(fault.targets),
+        f"Wipe Redis on {names}?",
+    ]
+    fault.listener.confirm("wipe-redis", "\n".join(lines))
+
+
+def _wipe(fault: Injection[Wiped], removal: Removal, target: Target) -> int:
+    """Delete a server's data, and return the ID of the process that was killed."""
+    if error := removal.unreachable.get(target.host.name):
+        raise error  # the host may be back, but its results have not been checked
+    plan = FaultPlan(EFFECT, WipeRedis(user=target.inventory.redis_user))
+    order = fault.order(target, plan, WIPE_SECONDS)
+    pid, _ = fault.hosts.call(target.host, order)
+    fault.hosts.call(target.host, EndFaults(ids=[order.id]))
+    return int(pid)
+
+
+def _await_restart(fault: Injection[Wiped], target: Target) -> None:
+    # In `wait` and `raft` mode, an empty server depends on the others, which may be down.
+    mode = target.inventory.redis.replication
+    may_wait = mode in ("wait", "raft") and bool(_other_servers(fault))
+    connector = fault.hosts.connector(target.host)
+    if connector.run(_load_functions(target), timeout=90, check=not may_wait).exit_code:
+        fault.say(f"{target.label}: waiting for the other servers")
 
 
 def _load_functions(target: Target) -> str:
@@ -75,7 +115,8 @@ def _load_functions(target: Target) -> str:
 
 def _recovery_source(targets: list[Target]) -> str:
     """Return a message that explains how the wiped servers will recover their data."""
-    inventory, wiped = targets[0].inventory, {target.host for target in targets}
+    inventory = targets[0].inventory
+    wiped = {target.host for target in targets}
     peers = [host.name for host in inventory.replicas if host not in wiped]
     servers = [host.name for host in inventory.redis_hosts if host not in wiped]
     if servers and server_commands.is_raft(inventory):

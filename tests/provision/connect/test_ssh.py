@@ -10,6 +10,7 @@ import socket
 import subprocess
 import sys
 import threading
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -215,6 +216,24 @@ def test_a_host_cannot_be_provisioned_or_destroyed_while_another_controller_hold
             provisioning.provision(inventory, h2, Options(), Reporter([], None))
         with pytest.raises(ProvisionError, match=message):
             destroy(inventory, h2, Reporter([], None), force=True, forget=False)
+    assert not lock_files(over_ssh)
+
+
+def test_a_command_waits_while_another_controller_has_locked_the_results_on_any_host(
+    over_ssh: TestCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(exclusive, "ENDING_SECONDS", 0)
+    inventory = over_ssh.inventory
+    warnings = []
+    with Hosts(inventory) as ours, Hosts(inventory) as theirs, ExitStack() as their_lock:
+        their_lock.enter_context(exclusive_hosts(theirs, [inventory.host("h2")], exclusive.RESULTS))
+
+        def release(warning: str) -> None:
+            warnings.append(warning)
+            their_lock.close()
+
+        with exclusive.results_lock(ours, release):
+            assert warnings[0].startswith("h2: Another command")
     assert not lock_files(over_ssh)
 
 

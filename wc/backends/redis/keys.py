@@ -6,13 +6,9 @@ registry's keys start with ``wc:``.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from wc.crdt.counter_keys import CounterKeys
-
-#: Matches the name of any key that faultline creates.
-OWN = re.compile(rb"wc:|\{[^}]+\}:")
 
 #: hash: job name -> specification (JSON)
 REGISTRY = "wc:jobs"
@@ -83,3 +79,11 @@ class JobKeys(CounterKeys):
     def publishing(self, publisher: str) -> str:
         """Return the temporary key under which ``publisher`` builds a new sorted set of counts."""
         return self._key("publishing", publisher)
+
+
+def of_cluster(origins_by_job: Mapping[str, Collection[str]]) -> set[str]:
+    """Return every key that faultline may have created in a replica with these jobs."""
+    names = {REGISTRY, OPEN, DELETED, WAKE, REPAIR, FENCE}
+    for job, origins in origins_by_job.items():
+        names.update(JobKeys(job).all(origins))
+    return names

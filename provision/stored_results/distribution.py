@@ -1,0 +1,173 @@
+"""Copy the cluster's results to the hosts that lack them, as part of provisioning."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+
+from faultline_common.wording import plural, sentence
+from provision.connect.contract import ConnectorError
+from provision.connect.host_to_host import RemoteFile
+from provision.connect.hosts import Hosts
+from provision.host.supervision import REDIS
+from provision.inventory.schema import Host
+from provision.step_reporter import Reporter
+from provision.stored_results import host_reports
+from provision.stored_results.host_reports import NoReply, named_jobs
+from wc.protocol import holdings
+from wc.protocol.holdings import lacking
+from wc.requests.replica_requests import CatchUp, ListResults
+
+#: How often to ask a host that is catching up, in seconds.
+POLL_SECONDS = 0.3
+
+
+class Results:
+    """The results that a cluster had when provisioning began, which every Redis host must get.
+
+    `cluster` must be able to reach the `sources`, which can include orphaned hosts.
+    """
+
+    def __init__(self, cluster: Hosts, sources: Sequence[Host], reporter: Reporter) -> None:
+        self._cluster = cluster
+        self._inventory = cluster.inventory
+        self._sources = sources
+        self._reporter = reporter
+        self._sent: set[tuple[str, Host, Host]] = set()  # (job, source, receiver)
+        self._unpublished: dict[Host, list[str]] = {}
+        self.survey(ListResults())
+
+    def survey(self, request: ListResults) -> None:
+        """Ask the sources what they hold, and keep their replies in `reports`."""
+        self.reports = host_reports.collect(self._cluster, self._sources, lambda _: request)
+        self._wanted = self.reports.available
+        self._current = dict(self.reports.by_host)  # updated as the hosts catch up
+
+    def forget_unsaved(self) -> None:
+        """Stop expecting the results that were only in Redis, because it has been emptied."""
+        self._wanted = self.reports.saved
+
+    @property
+    def has_jobs(self) -> bool:
+        """True if the cluster has jobs, or if a host that could not be read may have some."""
+        return bool(self.reports.revisions or self.reports.errors)
+
+    def note_lacking(self, hosts: Sequence[Host]) -> None:
+        """Say which results `catch_up` would copy."""
+        for host in hosts:
+            if host in self._inventory.redis_hosts and (jobs := self._lacking(host)):
+                self._reporter.note(f"{host.name} would get the results of {named_jobs(jobs)}.")
+
+    def catch_up(
+        self, hosts: Sequence[Host], restarted: Mapping[str, Collection[str]], *, must_succeed: bool
+    ) -> None:
+        """Bring the Redis servers on `hosts` up to date, and report any that cannot catch up.
+
+        `restarted` lists the programs that were restarted on each host. If a host's Redis is not
+        among them, the host is only given one attempt, unless `must_succeed` is true.
+        """
+        if not (self.has_jobs or self.reports.deleted or must_succeed):
+            return
+
+        def catch_up(host: Host) -> None:
+            is_new = REDIS in restarted[host.name]
+            if is_new or must_succeed:
+                seconds = self._inventory.cluster.ready_seconds
+                if problems := self._catch_up(host, seconds, is_new=is_new):
+                    raise ConnectorError(_not_caught_up("The host", problems))
+            elif self._lacking(host) and (problems := self._catch_up(host, 0, is_new=False)):
+                self._reporter.note(_not_caught_up(host.name, problems))
+
+        servers = [host for host in hosts if host in self._inventory.redis_hosts]
+        self._reporter.successes(self._cluster.each(catch_up, servers))
+
+    def await_publication(self) -> None:
+        """Wait until the hosts that have caught up have published the results."""
+        deadline = time.monotonic() + self._inventory.cluster.ready_seconds
+
+        def wait(host: Host) -> None:
+            while (jobs := self._unpublished[host]) and time.monotonic() < deadline:
+                self._reporter.waiting(host.name, f"publishing {plural(len(jobs), 'result')}")
+                time.sleep(POLL_SECONDS)
+                report = host_reports.call(self._cluster, host, ListResults())
+                self._unpublished[host] = report["unpublished"]
+
+        self._cluster.each(wait, self._unpublished)
+        for host, jobs in self._unpublished.items():
+            if jobs:
+                self._reporter.note(
+                    f"{host.name} has the counts of {named_jobs(jobs)}, but has not published them"
+                    f" yet. Run `fab status --job {jobs[0]}` to see what it is waiting for."
+                )
+
+    def _lacking(self, host: Host) -> list[str]:
+        report = self._current.get(host.name) or holdings.empty()
+        jobs = lacking(self._wanted, report["saved"], report["served"])
+        return [job for job in jobs if job not in report["deleted"]]
+
+    def _catch_up(self, host: Host, seconds: float, *, is_new: bool) -> list[str]:
+        """Get every result onto a host, and return what is still wrong."""
+        lacked = self._lacking(host)
+        request = CatchUp(deleted=self.reports.deleted, running=is_new)
+        try:
+            problems = self._repeat_until_complete(host, request, seconds)
+        except NoReply as error:
+            return [error.reason]
+        if copied := set(lacked) - set(self._lacking(host)):
+            self._reporter.event(host.name, "changed", f"copy the results of {named_jobs(copied)}")
+        if not problems:
+            self._unpublished[host] = self._current[host.name]["unpublished"]
+        return problems
+
+    def _repeat_until_complete(self, host: Host, request: CatchUp, seconds: float) -> list[str]:
+        """Return the remaining problems once there are none, or after `seconds` of no progress."""
+        activity = f"catching up on {plural(len(self.reports.revisions), 'job')}"
+        deadline = time.monotonic() + seconds
+        while True:
+            self._reporter.waiting(host.name, activity)
+            report = host_reports.call(self._cluster, host, request)
+            self._current[host.name] = report
+            missing = self._lacking(host)
+            failures: list[str] = []
+            sent = [job for job in missing if self._send(job, host, failures)]
+            if sent:
+                deadline = time.monotonic() + seconds
+                continue
+
+            problems = report["errors"]
+            if missing:
+                problems = [f"It is missing {named_jobs(missing)}.", *failures[:1], *problems]
+            if not problems or time.monotonic() >= deadline:
+                return problems
+            time.sleep(POLL_SECONDS)
+
+    def _send(self, job: str, host: Host, failures: list[str]) -> bool:
+        """Copy a saved result to a host, or return False. Any errors are added to `failures`."""
+        for source in self._holders(job):
+            if (job, source, host) in self._sent:
+                continue
+            self._reporter.waiting(host.name, f"copying job {job} from {source.name}")
+            try:
+                self._saved_file(source, job).copy_to(self._saved_file(host, job))
+            except ConnectorError as error:
+                failures.append(f"Could not copy job {job} from {source.name}. {error}")
+            else:
+                self._sent.add((job, source, host))
+                return True
+        return False
+
+    def _holders(self, job: str) -> list[Host]:
+        """Return the sources that have saved the wanted version of a result."""
+        wanted = {job: self._wanted[job]}
+        answered = [host for host in self._sources if host.name in self._current]
+        return [host for host in answered if not lacking(wanted, self._current[host.name]["saved"])]
+
+    def _saved_file(self, host: Host, job: str) -> RemoteFile:
+        path = holdings.saved_path(Path(self._inventory.folder(host), "jobs"), job)
+        return RemoteFile(self._cluster.connector(host), self._inventory.worker_user, path)
+
+
+def _not_caught_up(subject: str, problems: list[str]) -> str:
+    causes = " ".join(map(sentence, problems))
+    return f"{subject} has not caught up. {causes} Fix the cause, and run `fab provision` again."

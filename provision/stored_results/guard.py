@@ -1,0 +1,178 @@
+"""The guard, which every command must pass if it deletes results as a side effect.
+
+    with guarding(cluster, force=force, warn=listener.warn) as guard:
+        removal = last_copies(cluster, doomed, others, remedy=COPY)
+        guard.check(removal.risks, "Nothing was removed.")
+        ...  # delete the data
+
+There are three rules:
+
+1. The command looks at the cluster and deletes the data under one lock, so two commands cannot
+   each rely on a copy that the other is about to delete.
+2. A copy only counts if its host has just found it intact.
+3. A question that cannot be answered is a risk too. Only --force accepts a risk.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import reasons
+from provision.connect.contract import ConnectionFailed
+from provision.connect.hosts import Hosts
+from provision.exclusive import results_lock
+from provision.inventory.schema import Host, Inventory
+from provision.stored_results import host_reports
+from provision.stored_results.host_reports import Reports, named_jobs
+from wc.protocol.holdings import UNKNOWN_VERSION, Versions, lacking
+from wc.requests.replica_requests import ListResults
+
+COPY = "To keep the results, run `fab provision`, which copies them to the other hosts."
+EXPORT = "To keep the results, export them with `fab merge-counters --export HOST --file FILE`."
+REPAIR = "Heal any faults, or run `fab provision` to repair the host."
+
+
+class LastCopy(CommandError):
+    """A command was refused because it could delete the only copy of a result."""
+
+    kind = "last-copy"
+
+
+@dataclass(frozen=True)
+class Risk:
+    """Why a command could lose data, and how the user can avoid that. Both are whole sentences."""
+
+    cause: str
+    remedy: str
+
+
+@dataclass(frozen=True)
+class Guard:
+    """Decides whether a command may go ahead. Get one from `guarding`."""
+
+    force: bool
+    warn: Callable[[str], None]
+
+    def check(
+        self, risks: Sequence[Risk], outcome: str, error: type[CommandError] = LastCopy
+    ) -> None:
+        """Raise `error` if there are any risks, or only warn about them if the command is forced.
+
+        `outcome` tells the user what a refusal means, such as "Nothing was removed."
+        """
+        if not risks:
+            return
+        if not self.force:
+            remedies = " ".join(dict.fromkeys(risk.remedy for risk in risks))
+            raise error(f"{causes(risks)} {outcome} {remedies} To go ahead anyway, add --force.")
+        self.warn(f"{causes(risks)} Going ahead as requested.")
+
+
+@contextmanager
+def guarding(
+    cluster: Hosts, *, force: bool, warn: Callable[[str], None], dry_run: bool = False
+) -> Iterator[Guard]:
+    """Wait for any other guarded command to finish, and keep the rest out during the block.
+
+    A forced command takes the lock too, because it could invalidate another command's check.
+    """
+    if dry_run:
+        yield Guard(force, warn)
+        return
+    with results_lock(cluster, warn):
+        yield Guard(force, warn)
+
+
+def causes(risks: Sequence[Risk]) -> str:
+    return " ".join(risk.cause for risk in risks)
+
+
+@dataclass(frozen=True)
+class Removal:
+    """The risks of deleting some hosts' data. The `unreachable` hosts must be left alone."""
+
+    risks: list[Risk]
+    unreachable: dict[str, Exception]
+
+
+def last_copies(
+    cluster: Hosts,
+    doomed: Sequence[Host],
+    others: Sequence[Host],
+    *,
+    remedy: str,
+    dry_run: bool = False,
+) -> Removal:
+    """Find the results that only the `doomed` hosts have, or may have.
+
+    The `others` first check their copies and save any unsaved results, except in a dry run.
+    """
+    inventory = cluster.inventory
+
+    def request_for(host: Host) -> ListResults:
+        if dry_run or host in doomed:
+            return ListResults()
+        return ListResults(save=_saves_results(inventory, host), force=True)
+
+    reports = host_reports.collect(cluster, [*doomed, *others], request_for)
+    removal = Removal([], {})
+    at_risk: dict[str, Versions] = {}
+    for host in doomed:
+        error = reports.errors.get(host.name)
+        if isinstance(error, ConnectionFailed):
+            removal.unreachable[host.name] = error
+        elif (versions := _may_have(inventory, host, reports)) is not None:
+            at_risk[host.name] = versions
+        else:
+            removal.risks.append(unknown_results(reports, host, REPAIR))
+
+    copies = [_copies(inventory, host, reports, dry_run=dry_run) for host in others]
+    if lost := lacking(reports.latest(at_risk.values()), *copies):
+        removal.risks.append(Risk(_describe_loss(lost, at_risk, reports), remedy))
+    return removal
+
+
+def unknown_results(reports: Reports, host: Host, remedy: str) -> Risk:
+    """Return the risk of deleting the data of a host that could not say what it has."""
+    reason = reasons({host.name: reports.problems[host.name]})
+    return Risk(f"Cannot tell which results would be lost. {reason}", remedy)
+
+
+def _saves_results(inventory: Inventory, host: Host) -> bool:
+    return host in inventory.redis_hosts and inventory.redis.durability != "none"
+
+
+def _may_have(inventory: Inventory, host: Host, reports: Reports) -> Versions | None:
+    """Return the results that a host may have, or None if there is no way to tell."""
+    report = reports.by_host.get(host.name)
+    if report is None:
+        return None
+    if not report["errors"] or host not in inventory.redis_hosts:
+        return report["at_risk"]
+    # Its Redis did not answer, and may have any result that some host has a record of.
+    return reports.at_risk if _saves_results(inventory, host) else None
+
+
+def _copies(inventory: Inventory, host: Host, reports: Reports, *, dry_run: bool) -> Versions:
+    report = reports.by_host.get(host.name)
+    if report is None:
+        return {}
+    if dry_run and _saves_results(inventory, host) and not report["errors"]:
+        return reports.latest([report["copies"], report["served"]])  # a real run would save them
+    return report["copies"]
+
+
+def _describe_loss(lost: list[str], at_risk: dict[str, Versions], reports: Reports) -> str:
+    holders = [name for name, versions in at_risk.items() if versions.keys() & lost]
+    verb = "has" if len(holders) == 1 else "have"
+    is_uncertain = any(UNKNOWN_VERSION in at_risk[name].values() for name in holders)
+    if is_uncertain:
+        verb = "may have"
+    text = f"{format_list(holders)} {verb} the only copy of {named_jobs(lost)}."
+    if problems := reports.problems:
+        text += f" {format_list(list(problems))} could not be fully checked. {reasons(problems)}"
+    return text

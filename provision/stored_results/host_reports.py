@@ -1,0 +1,197 @@
+"""Ask the hosts which results they hold.
+
+Unlike other commands, `provision` and `destroy` must cope with hosts that are damaged, outdated or
+only partly set up. If such a host has data that it cannot describe, the result is an error rather
+than a guess.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Callable, Collection, Iterable
+from dataclasses import dataclass
+from typing import TypeVar
+
+from faultline_common.reporting.formats import format_list
+from faultline_common.wording import sentence
+from provision.agent.data_files import DataFiles, ListDataFiles
+from provision.connect.agent import AgentError
+from provision.connect.contract import ConnectorError
+from provision.connect.hosts import Hosts, split_results
+from provision.host import server_commands
+from provision.inventory.schema import Host
+from wc.protocol import holdings
+from wc.protocol.holdings import Holdings, Versions, newest
+from wc.requests.job_requests import JobsReply, ListJobs
+from wc.requests.replica_requests import ListResults
+from wc.requests.word_count_request import WordCountRequest
+
+R = TypeVar("R")
+
+#: The time limit for one request, in seconds. Results can be gigabytes in size.
+WORK_SECONDS = 3600
+#: The maximum number of jobs to name in a message.
+SHOWN = 20
+#: The exit code of `python -m wc` for a command that it does not know.
+UNKNOWN_COMMAND = 2
+OLDER_VERSION = "It runs an older version of faultline."
+
+
+class NoReply(ConnectorError):
+    """A host is reachable, but its word count did not answer a request."""
+
+    def __init__(self, host: Host, reason: str, *, is_outdated: bool = False) -> None:
+        super().__init__(f"{host.name}: {reason}")
+        self.reason = reason
+        self.is_outdated = is_outdated
+
+
+@dataclass(frozen=True)
+class Reports:
+    """What each host holds, or why that is unknown, by host name."""
+
+    by_host: dict[str, Holdings]
+    errors: dict[str, Exception]
+
+    @property
+    def deleted(self) -> dict[str, list[str]]:
+        """The tombstones of all hosts."""
+        tombstones: dict[str, list[str]] = {}
+        for report in self.by_host.values():
+            tombstones |= report["deleted"]
+        return tombstones
+
+    @property
+    def revisions(self) -> dict[str, int]:
+        """The latest revision of each job, whether or not it has finished."""
+        deleted = self.deleted
+        revisions: dict[str, int] = {}
+        for report in self.by_host.values():
+            for job in report["jobs"].keys() - deleted.keys():
+                revisions[job] = max(report["jobs"][job], revisions.get(job, 0))
+        return revisions
+
+    @property
+    def saved(self) -> Versions:
+        """The latest version of each result that is in an intact file."""
+        return self.latest(report["saved"] for report in self.by_host.values())
+
+    @property
+    def available(self) -> Versions:
+        """The latest version of each result that is in an intact file or in a replica."""
+        served = [report["served"] for report in self.by_host.values()]
+        return self.latest([self.saved, *served])
+
+    @property
+    def at_risk(self) -> Versions:
+        """The latest version of each result that any host may have."""
+        return self.latest(report["at_risk"] for report in self.by_host.values())
+
+    @property
+    def problems(self) -> dict[str, str]:
+        """Why each missing or incomplete report is so, by host name."""
+        problems = {name: str(error) for name, error in self.errors.items()}
+        for name, report in self.by_host.items():
+            if report["errors"]:
+                problems[name] = " ".join(map(sentence, report["errors"]))
+        return problems
+
+    def latest(self, lists: Iterable[Versions]) -> Versions:
+        """Return the latest version of each result in the lists, except for deleted jobs."""
+        deleted = self.deleted
+        return {job: version for job, version in newest(lists).items() if job not in deleted}
+
+
+def named_jobs(jobs: Collection[str]) -> str:
+    """Format job names for use in a sentence: `job a`, `jobs a and b`."""
+    names = sorted(jobs)[:SHOWN]
+    if len(jobs) > SHOWN:
+        names.append(f"{len(jobs) - SHOWN:,} more")
+    noun = "job" if len(jobs) == 1 else "jobs"
+    return f"{noun} {format_list(names)}"
+
+
+def collect(
+    cluster: Hosts,
+    hosts: Iterable[Host],
+    request_for: Callable[[Host], ListResults] = lambda _: ListResults(),
+) -> Reports:
+    """Ask several hosts at once for their reports."""
+    replies = cluster.each(lambda host: _read(cluster, host, request_for(host)), hosts)
+    return Reports(*split_results(replies))
+
+
+def _read(cluster: Hosts, host: Host, request: ListResults) -> Holdings:
+    # Outside its namespace, a host's addresses would lead to other machines.
+    is_offline = cluster.connector(host).lacks_network
+    try:
+        return call(cluster, host, request.replace(offline=is_offline))
+    except NoReply as error:
+        files = data_files(cluster, host)
+        if error.is_outdated and not is_offline:
+            return _old_report(call(cluster, host, ListJobs()), files)
+        if files["jobs"] or files["has_redis_files"]:
+            raise
+        return holdings.empty()
+
+
+def call(cluster: Hosts, host: Host, request: WordCountRequest[R]) -> R:
+    """Send a request to a host's word count, whatever its version.
+
+    Raises NoReply if the request fails, or another ConnectorError if the host is unreachable.
+    """
+    folder = cluster.inventory.folder(host)
+    connector = cluster.connector(host)
+    arguments, stdin = request.command_line()
+    program = [f"{folder}/env/bin/python", "-P", "-m", "wc"]
+    done = connector.run(
+        shlex.join([*program, *arguments, "--config", f"{folder}/etc/wc.json"]),
+        user=cluster.inventory.worker_user,
+        stdin=stdin,
+        check=False,
+        timeout=WORK_SECONDS,
+        outside=isinstance(request, ListResults) and request.offline,
+    )
+    if done.exit_code == UNKNOWN_COMMAND:
+        raise NoReply(host, OLDER_VERSION, is_outdated=True)
+    if done.exit_code != 0 or not done.stdout:
+        last_line = done.stderr.strip().rpartition("\n")[2]
+        raise NoReply(host, sentence(last_line or f"It did not reply (exit code {done.exit_code})"))
+    reply: R = json.loads(done.stdout)
+    return reply
+
+
+def data_files(cluster: Hosts, host: Host) -> DataFiles:
+    """Look at a host's disk without running any of its code. Raises ConnectorError on failure."""
+    connector = cluster.connector(host)
+    outside = connector.lacks_network
+    python = server_commands.python(cluster.inventory)
+    try:
+        return cluster.call(host, ListDataFiles(), python=python, outside=outside, is_damaged=True)
+    except AgentError:
+        # A machine that was never provisioned may not have Python.
+        exists = shlex.join(["test", "-e", cluster.inventory.folder(host)])
+        if connector.run(exists, check=False, outside=outside).exit_code != 1:
+            raise
+        return DataFiles(jobs=[], has_redis_files=False)
+
+
+def _old_report(reply: JobsReply, files: DataFiles) -> Holdings:
+    """Describe a host that is too old to check its results, so none of them counts as a copy."""
+    report = holdings.empty()
+    report["jobs"] = dict.fromkeys(files["jobs"], 0)
+    for job in reply["jobs"]:
+        name = job["name"]
+        origins = job["origins"].values()
+        revision = max(origin.get("revision", 0) for origin in origins)
+        report["jobs"][name] = revision
+        if not all(origin["settled"] for origin in origins):
+            continue
+        version = [revision, -sum(origin["dead"] for origin in origins)]
+        report["served"][name] = version
+        knows_revision = all("revision" in origin for origin in origins)
+        report["at_risk"][name] = version if knows_revision else holdings.UNKNOWN_VERSION
+    if report["jobs"]:
+        report["errors"].append(OLDER_VERSION)
+    return report
