@@ -242,8 +242,18 @@ def compare_files(cluster: JobHosts, spec: JobSpec, findings: Findings) -> Revis
     for origin, rows in assign_files(new_shared, counting).items():
         added[origin] += rows
     changes = Revision(new=new, changed=changed, deleted=deleted, maybe_changed=maybe_changed)
-    risks = missing_input.emptied_directories(spec, retracted, present)
+    vanished = {
+        origin: set(retracted[origin]) - _moved_files(answer["files"], added)
+        for origin, answer in counted.items()
+    }
+    risks = missing_input.emptied_directories(spec, vanished, present)
     return RevisionPlan(counted, retracted, added, changes, risks)
+
+
+def _moved_files(counted: list[Row], added: dict[str, list[Row]]) -> set[str]:
+    """Return the counted paths whose size and mtime reappear in an added file, as after `mv`."""
+    versions = {tuple(row[SIZE:VERSION]) for rows in added.values() for row in rows}
+    return {row[0] for row in counted if tuple(row[SIZE:VERSION]) in versions}
 
 
 def _sum(lists: dict[str, list[Any]]) -> int:

@@ -10,9 +10,10 @@ from provision.connect.hosts import Hosts
 from provision.exclusive import RESULTS, cluster_lock
 from provision.step_reporter import Reporter
 from provision.stored_results.distribution import Results
+from tests.docs.blocks import shell_blocks
 from tests.end_to_end.support import admin, count_of, ended, holding, host_names, start, write_texts
 from tests.large import large
-from tests.netns import netns_cluster
+from tests.netns import CHECKOUT, netns_cluster, poll
 from tests.soak.operate import Operator
 from wc.protocol import holdings
 
@@ -219,6 +220,22 @@ def test_a_forced_change_of_mode_keeps_the_results_that_it_can(cluster):
     assert "{user42}:profile" in cluster.fab("provision", "--force").stdout
     assert not admin(cluster, "h1").exists("{user42}:profile")
     assert count_of(cluster.call("top", "--job", "kept")) == COUNTS
+
+
+def test_the_manuals_backup_can_be_restored_on_another_host(cluster, tmp_path):
+    page = "docs/how-to/backups.md"
+    back_up, restore = shell_blocks(page, (CHECKOUT / page).read_text())
+
+    def run(block, target):
+        for line in block.script.replace("backup.sqlite", f"{tmp_path}/backup.sqlite").splitlines():
+            target.fab(*line.removeprefix("fab ").split())
+
+    run(back_up, cluster)
+    with netns_cluster(tmp_path, workers={"per_host": 1}) as new:
+        new.edit(lambda document: document.update(hosts=document["hosts"][:1]))
+        run(restore, new)
+        poll(lambda: re.search(r"^kept +complete", new.fab("jobs").stdout, re.M))
+        assert count_of(new.call("top", "--job", "kept")) == COUNTS
 
 
 @large

@@ -132,9 +132,16 @@ def test_an_update_needs_force_if_a_directory_is_missing_or_empty(
 def test_an_update_is_not_fooled_by_a_stray_file_in_a_mount_point(controller, recount, inputs):
     recount("b/*")
     (inputs / "b/three.txt").unlink()
-    (inputs / "b/stray.txt").write_text("stray")
+    (inputs / "b/stray.txt").write_text("a stray file")
     with pytest.raises(CommandError, match="--force"):
         update(controller)
+
+
+def test_an_update_needs_no_force_if_the_files_were_only_moved(controller, recount, inputs):
+    recount("*/*")
+    (inputs / "a").rename(inputs / "moved")
+    (inputs / "b/three.txt").rename(inputs / "b/renamed.txt")
+    assert update(controller) == COUNTS
 
 
 def test_an_update_needs_no_force_for_deleted_and_changed_files(controller, recount, inputs):

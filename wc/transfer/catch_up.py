@@ -105,11 +105,13 @@ def check_unsaved(config: Config, replica: Replica) -> None:
     Such a result is then incomplete, so `report` no longer lists it as a copy. Raises Unavailable
     if the replica does not respond.
     """
+    intact = saved_jobs(config.jobs)
     for specs in slices(replica.registry.jobs(), BATCH_JOBS):
         statuses = replica.statuses(specs)
         for spec in specs:
             status = statuses[spec.name]
-            if version_of(spec, status) and not is_saved(config.jobs, spec, status):
+            has_file = spec.name in intact and is_saved(config.jobs, spec, status)
+            if version_of(spec, status) and not has_file:
                 remove_damaged(replica.job(spec.name), spec.origins)
 
 
