@@ -28,6 +28,7 @@ from tests.end_to_end.old_versions import old_version
 from tests.netns import TestCluster, netns_cluster
 from tests.soak.options import options
 from tests.wc.support.raft_cluster import raft_files, raft_settings
+from wc.counts import delta
 from wc.protocol import holdings
 
 #: The number of random actions in a sequence.
@@ -162,7 +163,7 @@ class Operator:
         if self._counts(job) != self.verified[job]:
             return
         with suppress(FileNotFoundError), file.open("r+b") as saved:
-            saved.seek(saved.read().index(b"FLD"))
+            saved.seek(saved.read().index(b"FLD") + delta.HEADER_BYTES)
             saved.write(b"X")
 
     def mode(self, name: str, durability: str = "") -> None:
