@@ -3,7 +3,9 @@
 import os
 import pwd
 import re
+import shlex
 import shutil
+import stat
 import subprocess
 import sys
 import sysconfig
@@ -27,16 +29,10 @@ from tests.netns import CHECKOUT, TestCluster, poll, unique_name
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
-#: A wrapper that runs the script $1 as the user $0. The user needs the checkout's .venv, whose
-#: parent directories may be private, so the wrapper remounts the checkout under public directories.
-RUN_AS_USER = f"""
-set -e
-mount --bind {CHECKOUT} /mnt
-mount -t tmpfs -o mode=1777 tmpfs /{CHECKOUT.parts[1]}
-mkdir -p {CHECKOUT}
-mount --move /mnt {CHECKOUT}
+#: A wrapper that runs the script $1 as the user $0.
+RUN_AS_USER = """
 index_settings=$(env | grep -oE '^(PIP|SSL|REQUESTS)_[A-Z_]+' | paste -sd,)
-exec "${{@:2}}" su -w "$index_settings" - "$0" -c "$1"
+exec "${@:2}" su -w "$index_settings" - "$0" -c "$1"
 """
 #: A prefix that runs a command in a chroot, where the kernel refuses to create user namespaces.
 IN_CHROOT = ("bash", "-c", 'mount --rbind / /mnt && exec chroot /mnt "$@"', "bash")
@@ -79,6 +75,23 @@ assert (cluster.folder("h2") / "log").is_dir()
 """
 
 
+def script_to_expose(folder):
+    """Return a script that lets every user reach a folder, even if one of its parents is private.
+
+    It covers the outermost private parent, so it hides nothing that other users could see before.
+    """
+    private = [parent for parent in folder.parents if not parent.stat().st_mode & stat.S_IXOTH]
+    if not private:
+        return ""
+    quoted = shlex.quote(str(folder))
+    return f"""
+        cd {quoted}
+        mount -t tmpfs -o mode=755 tmpfs {shlex.quote(str(private[-1]))}
+        (umask 022 && mkdir -p {quoted})
+        mount --no-canonicalize --bind /proc/self/cwd {quoted}
+    """
+
+
 @dataclass
 class Student:
     name: str
@@ -87,7 +100,8 @@ class Student:
     def run(self, script, code=0, prefix=()):
         """Run a script in the clone, check its exit code and return its output."""
         setup = f"set -e; unset LANG; export PYTHONPYCACHEPREFIX=~/.bytecode; cd ~/{CLONE}"
-        command = ["unshare", "--mount", "bash", "-c", RUN_AS_USER, self.name]
+        wrapper = script_to_expose(CHECKOUT) + RUN_AS_USER  # the clone uses the checkout's .venv
+        command = ["unshare", "--mount", "bash", "-ec", wrapper, self.name]
         done = subprocess.run(
             [*command, f"{setup}; {script}", *prefix],
             stdin=subprocess.DEVNULL,
@@ -151,6 +165,16 @@ def student():
         poll(lambda: subprocess.run(["pkill", "-KILL", "-u", name], check=False).returncode == 1)
         subprocess.run(["userdel", name], check=True)
         shutil.rmtree(folder)
+
+
+def test_exposing_a_private_checkout_does_not_hide_the_users_files(student):
+    checkout = student.home.with_name("private") / "checkout"
+    checkout.mkdir(parents=True)
+    checkout.parent.chmod(0o700)
+    (checkout / "file").write_text("visible")
+
+    prefix = ("bash", "-ec", f'{script_to_expose(checkout)} exec "$@"', "bash")
+    assert student.run(f"cat {checkout}/file", prefix=prefix) == "visible"
 
 
 def test_the_quickstart_tutorial_works_without_root(student):
