@@ -7,34 +7,72 @@ import secrets
 import sys
 import time
 from contextlib import suppress
+from dataclasses import dataclass, field
 
 from faultline_common.reporting.exit_codes import handle_interruptions
 from tests import random_examples
 from tests.soak.options import options
-from tests.wc.stepping.cluster import stepped_cluster
+from tests.wc.stepping.cluster import SteppedCluster, stepped_cluster
 from tests.wc.stepping.schedules import Schedules, simulate
 
-#: The number of schedules for each seed. The time limit is checked after each seed.
+#: The number of schedules for each seed.
 RUNS = 100
 
 
-def soak(first_seed: int, seconds: float, runs: int = RUNS) -> None:
+class TimeIsUp(BaseException):
+    """Ends a seed early. Hypothesis would treat an `Exception` as a failure."""
+
+
+@dataclass
+class Progress:
+    limit_seconds: float
+    started: float = field(default_factory=time.monotonic)
+    schedules: int = 0
+    has_failed: bool = False
+
+    @property
+    def elapsed(self) -> float:
+        return time.monotonic() - self.started
+
+    def __str__(self) -> str:
+        per_hour = 3600 * self.schedules / self.elapsed
+        return f"schedules: {self.schedules:,} in {self.elapsed:.0f} s, or {per_hour:,.0f} per hour"
+
+
+class TimedSchedules(Schedules):
+    """Checks the time limit after each schedule. A failure is shrunk however long that takes."""
+
+    def __init__(self, cluster: SteppedCluster, progress: Progress) -> None:
+        super().__init__(cluster)
+        self.progress = progress
+
+    def teardown(self) -> None:
+        if isinstance(sys.exception(), Exception):
+            self.progress.has_failed = True
+        try:
+            super().teardown()
+        except Exception:
+            self.progress.has_failed = True
+            raise
+        if self.progress.has_failed or sys.exception():
+            return
+
+        self.progress.schedules += 1
+        if self.progress.elapsed >= self.progress.limit_seconds:
+            raise TimeIsUp
+
+
+def soak(first_seed: int, seconds: float) -> None:
     """Run seeds until time runs out, and print a line for each. A failure raises an exception."""
-    began, schedules = time.monotonic(), 0
-
-    def new() -> Schedules:
-        nonlocal schedules
-        schedules += 1
-        return Schedules(cluster)
-
+    progress = Progress(seconds)
     with stepped_cluster() as cluster:
         for seed in itertools.count(first_seed):
-            simulate(new, runs, seed)
-            elapsed = time.monotonic() - began
-            total = f"{schedules:,} schedules in {elapsed:.0f} s"
-            print(f"seed {seed} passed ({total}, {3600 * schedules / elapsed:,.0f} per hour)")
-            if elapsed >= seconds:
+            try:
+                simulate(lambda: TimedSchedules(cluster, progress), RUNS, seed)
+            except TimeIsUp:
+                print(f"seed {seed} passed until time ran out ({progress})")
                 return
+            print(f"seed {seed} passed ({progress})")
 
 
 if __name__ == "__main__":

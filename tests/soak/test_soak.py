@@ -12,6 +12,7 @@ from tests.machine import needs_program, needs_root
 from tests.netns import unique_name
 from tests.soak.leftovers import leftovers
 from tests.soak.simulate import soak
+from tests.wc.stepping.simulation import Simulation
 
 
 @needs_root
@@ -32,7 +33,17 @@ def test_leftover_files_and_processes_are_reported(tmp_path: Path) -> None:
 
 
 @pytest.mark.cluster
-def test_the_simulation_finishes_the_current_seed_when_time_runs_out(capsys):
-    soak(first_seed=5, seconds=0, runs=2)
+def test_the_simulation_stops_within_a_seed_when_time_runs_out(capsys):
+    soak(first_seed=5, seconds=0)
     (line,) = capsys.readouterr().out.splitlines()
-    assert line.startswith("seed 5 passed (2 schedules in ")
+    assert line.startswith("seed 5 passed until time ran out (schedules: 1 in ")
+
+
+@pytest.mark.cluster
+def test_the_time_limit_does_not_hide_a_failed_schedule(monkeypatch):
+    def finish(simulation):
+        raise AssertionError("wrong counts")
+
+    monkeypatch.setattr(Simulation, "finish", finish)
+    with pytest.raises(AssertionError, match="wrong counts"):
+        soak(first_seed=5, seconds=0)
