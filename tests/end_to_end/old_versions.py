@@ -1,5 +1,6 @@
 """Helpers for running old commits of this repository."""
 
+import os
 import subprocess
 from contextlib import contextmanager
 from dataclasses import replace
@@ -20,7 +21,16 @@ def tree_of(commit, tmp_path):
     tree = tmp_path / "old"
     tree.mkdir()
     subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+    if os.environ.get("FAULTLINE_COVERAGE"):
+        _exclude_from_coverage(tree)
     return tree
+
+
+def _exclude_from_coverage(tree):
+    """Change every module's checksum, so that old callers do not add to today's coverage."""
+    for path in tree.rglob("*.py"):
+        with path.open("a") as file:
+            file.write("\n")
 
 
 @contextmanager
