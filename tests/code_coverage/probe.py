@@ -122,6 +122,7 @@ def start() -> None:
         send_before_calling(owner, name)
     os.register_at_fork(before=send_new_arcs)  # or each child would send them again
     atexit.register(send_new_arcs)
+    atexit.register(sys.settrace, None)  # greenlet cannot be called while Python shuts down
     threading.settrace(trace_new_thread)
     start_tracer()
 

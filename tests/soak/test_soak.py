@@ -45,5 +45,6 @@ def test_the_time_limit_does_not_hide_a_failed_schedule(monkeypatch):
         raise AssertionError("wrong counts")
 
     monkeypatch.setattr(Simulation, "finish", finish)
+    monkeypatch.setattr("tests.wc.support.machine.STEPS", 2)  # a long schedule is slow to shrink
     with pytest.raises(AssertionError, match="wrong counts"):
         soak(first_seed=5, seconds=0)
