@@ -35,6 +35,8 @@ WAITS = ((time, "sleep"), (select, "select"), (threading.Event, "wait"))
 arcs_by_path: dict[str, set[int]] = {}
 sent_sizes: dict[str, int] = {}
 dispositions: dict[str, CFileDisposition] = {}
+#: Tracers are never freed, because that would stop tracing in whichever thread freed them.
+tracers: list[CTracer] = []
 
 
 def read_source(filename: str) -> bytes:
@@ -71,6 +73,7 @@ def start_tracer() -> CTracer:
     tracer.should_start_context = None
     tracer.lock_data = lambda: None  # the GIL is enough, and a lock could be held across a fork
     tracer.unlock_data = lambda: None
+    tracers.append(tracer)
     return tracer.start()
 
 

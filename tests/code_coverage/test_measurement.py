@@ -43,7 +43,7 @@ def arcs_according_to_coverage(program):
     return set(data.arcs(str(program)))
 
 
-def test_an_isolated_copy_of_a_program_has_the_arcs_that_coverage_finds_in_the_original(tmp_path):
+def test_an_isolated_copy_of_a_program_is_measured_like_the_original(tmp_path, capfd):
     original = tmp_path / "program.py"
     original.write_text(PROGRAM)
     copy = shutil.copy(original, tmp_path / "elsewhere.py")
@@ -52,4 +52,5 @@ def test_an_isolated_copy_of_a_program_has_the_arcs_that_coverage_finds_in_the_o
     measurement = measure(command, [original])
 
     assert measurement.exit_code == 3
+    assert capfd.readouterr().err == ""
     assert measurement.arcs_by_path == {str(original): arcs_according_to_coverage(original)}
