@@ -25,8 +25,9 @@ from wc.requests.word_requests import CountWords
 class Counts(Words):
     """Word counts from one replica, and the state of the job across all replicas.
 
-    `ended`, `headline` and `needs_repair` are absent if `state` is `unknown`. With `output`, the
-    words are written to that file and `words` is empty.
+    `ended`, `headline`, `needs_repair` and `saved` are absent if `state` is `unknown`. With
+    `output`, the words are written to that file and `words` is empty. For a solution, each file is
+    a split.
     """
 
     #: `enqueueing`, `counting`, `converging` or `publishing` while the job runs, and then
@@ -42,6 +43,8 @@ class Counts(Words):
     headline: NotRequired[str]
     #: True if the job cannot finish until you run `fab read-repair`.
     needs_repair: NotRequired[bool]
+    #: True if the result is saved on a host's disk, or None if the hosts do not report this.
+    saved: NotRequired[bool | None]
     #: Each replica's own `words` and number of `applied` splits, or its `error`, by host. Only
     #: present with `each`, or with several hosts.
     replicas: NotRequired[dict[str, dict[str, Any]]]

@@ -51,6 +51,8 @@ class Output(TypedDict, total=False):
     again: list[str]
     #: Messages about skipped records, slow or nondeterministic tasks, the options and the app.
     warnings: list[str]
+    #: The `kind` and `message` of the error if the job failed. There are then no other keys.
+    error: dict[str, str]
 
 
 def app_file(typed: str) -> str:

@@ -78,6 +78,12 @@ class StreamResult(stream_results.StreamFigures, input_notes.InputNotes, total=F
     run: str | None
     #: The rates that were tried, in order. Only present with `rate="max"`.
     trials: list[Trial]
+    #: For a solution, why its stream stopped making progress, or an empty string.
+    stuck: str
+    #: For a solution, the host that `words` was read from.
+    host: str
+    #: Always False. Only present for a solution, with `no_wait`.
+    attached: bool
 
 
 class EndedStream(TypedDict):

@@ -67,8 +67,14 @@ class JobResult(Figures, input_notes.InputNotes, total=False):
     #: How many files are `new`, `changed`, `deleted` or `maybe_changed` since they were counted, or
     #: None if that could not be checked. Present if you pass `input` for an existing job. An update
     #: or a retraction adds the number of `retracted` files, and the numbers of splits to be
-    #: `counted` and of `retracted_splits`.
-    files: dict[str, int] | None
+    #: `counted` and of `retracted_splits`. For a solution, the number of files that were counted.
+    files: dict[str, int] | int | None
+    #: For a solution, the number of files counted per second.
+    rate: float
+    #: For a solution, the percentiles of the latency, as in `StreamResult`.
+    latency: dict[str, float | None]
+    #: For a solution, how its stream recovered from each fault, as in `StreamResult`.
+    recoveries: list[dict[str, Any]]
     #: True if every split was counted.
     complete: bool
     #: The `top` most frequent words, as `[word, count]` pairs.

@@ -28,8 +28,9 @@ class Repair(RepairResult):
     then summed over those hosts, and the other keys come from the host that reached the most
     replicas.
 
-    For a solution, the result only has `jobs`, `seconds`, `missing`, `left` and `converged`, which
-    is also False if any file was counted twice.
+    For a solution, each file is a split, and `converged` is also False if any file was counted
+    twice. Only the effect of a solution's repair is visible, so `bytes`, `newer` and `uncounted`
+    are 0, and the summaries, bitmaps, disputes and `copies` are empty.
     """
 
     #: The groups of replicas that could be compared with each other. A partition gives several.

@@ -7,7 +7,7 @@ import time
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from math import ceil
-from typing import Any
+from typing import Any, TypedDict
 
 from faultline.faults.past_faults import history
 from faultline.runs import events, recovery
@@ -19,7 +19,23 @@ from provision.build.cache import version
 from provision.connect.hosts import results_or_raise
 
 
-def record(drivers: Drivers, plan: Plan, *, is_complete: bool) -> dict[str, Any]:
+class SolutionFigures(TypedDict):
+    """The statistics of a solution's job. `StreamResult` describes the keys."""
+
+    complete: bool
+    files: int
+    seconds: float
+    rate: float
+    latency: dict[str, float | None]
+    recoveries: list[dict[str, Any]]
+
+
+class RecordedJob(SolutionFigures):
+    job: str
+    run: str
+
+
+def record(drivers: Drivers, plan: Plan, *, is_complete: bool) -> RecordedJob:
     """Record the job so far, and return its figures and the path of the `run`.
 
     A file's latency runs from when it was due until its stream entry was acknowledged.
@@ -53,7 +69,7 @@ def record(drivers: Drivers, plan: Plan, *, is_complete: bool) -> dict[str, Any]
         if fault["began"] <= end
     ]
     happened.sort(key=lambda event: event["at"])
-    figures = {
+    figures: SolutionFigures = {
         "complete": is_complete,
         "files": len(done),
         "seconds": end - start,
@@ -84,4 +100,4 @@ def record(drivers: Drivers, plan: Plan, *, is_complete: bool) -> dict[str, Any]
     if earlier and earlier.verdict == "valid" and not is_complete:
         files[VERDICT] = "{}"  # it does not cover what has happened since
     run = runs.add(facts, files, inventory.runs.keep)
-    return figures | {"job": plan.name, "run": str(run)}
+    return {**figures, "job": plan.name, "run": str(run)}

@@ -9,8 +9,11 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, Generic, NotRequired, TypedDict, TypeVar
 
+from faultline.counts.verify import Verdict as Verification
+from faultline.counts.words import Counts
+from faultline.faults.answers import Healed
 from faultline.history.verdict import Verdict
 from faultline.jobs import option_values as allowed
 from faultline.jobs.job_request import DURATION, RATE
@@ -18,31 +21,56 @@ from faultline.jobs.progress.job_state import job_state
 from faultline.jobs.progress.run_recording import save_verdict
 from faultline.jobs.progress.stream_results import in_ms
 from faultline.jobs.progress.top_words import table
+from faultline.jobs.run_stream import EndedStream, StreamResult
+from faultline.jobs.start_job import JobResult
 from faultline.observe import runs
 from faultline.observe.cluster_status import Status, gather
 from faultline.observe.drift_explanation import explain
+from faultline.replicas.connect import Place
+from faultline.replicas.repair_report import Repair
 from faultline.runs import recovery
 from faultline.runs.seconds import PERCENTILES
 from faultline.solution import jobs
 from faultline.solution.drivers import Drivers
 from faultline.solution.host.records import END, Plan
-from faultline.solution.recording import record
+from faultline.solution.recording import RecordedJob, record
 from faultline.solution.verify import verdict_lines, verify
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_duration
 from faultline_common.reporting.output import with_program_name
+from faultline_common.reporting.printer import AnyResult
 from faultline_common.reporting.result import Listener, Result, Verbatim
 from faultline_common.wording import plural
 from provision import ownership
 from provision.connect.rosters import InventoryMismatch
 from provision.host import solution_files
-from provision.inventory.schema import Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import ListOption, QuantityOption, listed
 from provision.named_inventory import named_host
+from provision.step_reporter import Recap
 
 #: The files per second and the duration of the sample job, and the default duration of a stream.
 SAMPLE_RATE, SAMPLE_SECONDS, STREAM_SECONDS = 3, 300, 30.0
-Outcome = Result[Any]
+A = TypeVar("A", bound=Mapping[str, object])
+
+
+class StartedJob(TypedDict):
+    """The result of a job or stream that is left running."""
+
+    job: str
+    attached: bool
+
+
+class Ending(TypedDict):
+    """Why a job is stuck, or else its top words and the host that they were read from."""
+
+    stuck: str
+    words: list[tuple[str, int]]
+    host: NotRequired[str]
+
+
+class FollowedJob(RecordedJob, Ending):
+    """The result of a job or stream that has finished or is stuck."""
 
 
 def perform(
@@ -50,8 +78,8 @@ def perform(
     inventory: Inventory,
     options: Mapping[str, Any],
     listener: Listener,
-    usual: Callable[[], Outcome],
-) -> Outcome:
+    usual: Callable[[], AnyResult],
+) -> AnyResult:
     """Run a command on a solution. ``usual`` does what it would do on any other cluster."""
     with Drivers(inventory, listener) as drivers:
         operation = getattr(Solution(drivers, usual), command.replace("-", "_"))
@@ -62,23 +90,27 @@ def perform(
                 f"--{others[0].strip('_').replace('_', '-')} only works with faultline's own word"
                 f" count, but {inventory.path} runs your solution."
             )
-        outcome: Outcome = operation(**given)
+        outcome: AnyResult = operation(**given)
         return outcome
 
 
-class Solution:
-    def __init__(self, drivers: Drivers, usual: Callable[[], Outcome]) -> None:
+class Solution(Generic[A]):
+    """Runs one command on a solution. `A` is the command's result type."""
+
+    def __init__(self, drivers: Drivers, usual: Callable[[], Result[A]]) -> None:
         self._drivers, self._usual = drivers, usual
         self._inventory, self._say = drivers.inventory, drivers.listener.say
 
-    def provision(self, check: bool = False, limit: ListOption = None, **_: object) -> Outcome:
+    def provision(
+        self: Solution[Recap], check: bool = False, limit: ListOption = None, **_: object
+    ) -> Result[Recap]:
         solution_files.code(self._inventory)  # fails early if there is no solution
         result = self._usual()
         if not (result.failed or result.unknown or check or limit):
             self._drivers.require("check")
         return result
 
-    def connect(self, host: str | None = None) -> Outcome:
+    def connect(self, host: str | None = None) -> Result[Place]:
         target = named_host(self._inventory, "--host", host, self._inventory.solution_replicas)
         self._drivers.require("journal")  # fails if the hosts are not running
         enter = f"fab exec --host {target.name}"
@@ -86,9 +118,17 @@ class Solution:
             f"Your solution's Redis on {target.name} has no password. To look inside, run:",
             Verbatim(with_program_name(f"    {enter} redis-cli -h {target.address}")),
         ]
-        place = {"host": target.name, "address": target.address, "port": 6379, "user": "default"}
-        unused = {"socket": "", "password_file": "", "tls": None}
-        return Result(place | unused | {"enter": with_program_name(enter)}, lines)
+        place = Place(
+            host=target.name,
+            address=target.address,
+            port=6379,
+            user="default",
+            socket="",
+            password_file="",
+            tls=None,
+            enter=with_program_name(enter),
+        )
+        return Result(place, lines)
 
     def start_job(
         self,
@@ -97,7 +137,7 @@ class Solution:
         top: QuantityOption = None,
         no_wait: bool = False,
         replace: bool = False,  # noqa: ARG002 - a solution has only one job
-    ) -> Outcome:
+    ) -> Result[JobResult]:
         words = allowed.WORDS.optional("--top", top, 10)
         if inputs := listed(input, None):
             plan = self._start("job", name, inputs)
@@ -109,7 +149,9 @@ class Solution:
                 f"{SAMPLE_RATE} files of generated tweets arrive every second, for"
                 f" {SAMPLE_SECONDS} s. Run `fab end-stream` to stop them sooner."
             )
-        return self._leave_running(plan) if no_wait else self._follow(plan, words)
+        if no_wait:
+            return _as_job(self._leave_running(plan))
+        return _as_job(self._follow(plan, words))
 
     def stream(
         self,
@@ -119,21 +161,21 @@ class Solution:
         no_wait: bool = False,
         rate: QuantityOption = None,
         duration: QuantityOption = None,
-    ) -> Outcome:
+    ) -> Result[StreamResult]:
         if rate is None:
             raise UsageError("--rate is missing. Give the files per second, as in --rate 20.")
         words, inputs = allowed.WORDS.optional("--top", top, 10), listed(input, None)
         seconds = DURATION.optional("--duration", duration, 0.0 if inputs else STREAM_SECONDS)
         plan = self._start("stream", name, inputs, RATE.option("--rate", rate), seconds)
         if no_wait:
-            return self._leave_running(plan)
+            return _as_stream(self._leave_running(plan))
         stuck = ""
         with suppress(KeyboardInterrupt):  # Ctrl-C only ends the stream
             stuck = jobs.wait(self._drivers, plan)
         (self._drivers.folder / END).touch()
-        return self._follow(plan, words, stuck)
+        return _as_stream(self._follow(plan, words, stuck))
 
-    def end_stream(self, job: str | None = None) -> Outcome:
+    def end_stream(self, job: str | None = None) -> Result[EndedStream]:
         name = self._drivers.plan(job).name
         (self._drivers.folder / END).touch()
         return Result({"job": name}, [f"No more files will be added to {name}."])
@@ -145,16 +187,17 @@ class Solution:
         self._say(f"Started {plan.name} on your solution{erased}.")
         return plan
 
-    def _leave_running(self, plan: Plan) -> Outcome:
+    def _leave_running(self, plan: Plan) -> Result[StartedJob]:
         """Return once the job is under way, so that a broken solution is reported at once."""
         problems = jobs.first_problems(self._drivers, plan)
         lines = problems or ["Run `fab status --watch` or `fab dashboard` to follow it."]
         return Result({"job": plan.name, "attached": False}, lines, " ".join(problems))
 
-    def _follow(self, plan: Plan, words: int, stuck: str = "") -> Outcome:
+    def _follow(self, plan: Plan, words: int, stuck: str = "") -> Result[FollowedJob]:
         stuck, is_exact = (stuck, False) if stuck else jobs.finish(self._drivers, plan)
-        answer = record(self._drivers, plan, is_complete=is_exact)
-        answer["stuck"] = stuck
+        recorded = record(self._drivers, plan, is_complete=is_exact)
+        ending = Ending(stuck=stuck, words=[])
+        answer: FollowedJob = {**recorded, **ending}
         files, took = plural(answer["files"], "file"), format_duration(answer["seconds"])
         lines = [f"{plan.name}: {'complete' if is_exact else 'incomplete'}, {files} in {took}"]
         if plan.kind != "job":
@@ -164,27 +207,36 @@ class Solution:
         if not is_exact:
             status = gather(self._drivers)
             reasons = [stuck] if stuck else [explain(status), *status["problems"]]
-            return Result(answer | {"words": []}, [*lines, *reasons], " ".join(reasons))
-        top = self.top(words) if words else Result({"words": []})
-        return Result(answer | top.answer, [*lines, *top.text])
+            return Result(answer, [*lines, *reasons], " ".join(reasons))
+        if not words:
+            return Result(answer, lines)
 
-    def top(self, limit: QuantityOption = None, host: str | None = None) -> Outcome:
-        name, rows = self._drivers.plan().name, allowed.ROWS.optional("--limit", limit, 10)
+        target = self._inventory.solution_replicas[0]
+        answer["host"] = target.name
+        answer["words"] = self._top_words(target, words)
+        return Result(answer, [*lines, *_top_lines(target, answer["words"])])
+
+    def top(self, limit: QuantityOption = None, host: str | None = None) -> Result[Counts]:
+        name = self._drivers.plan().name
+        rows = allowed.ROWS.optional("--limit", limit, 10)
         target = named_host(self._inventory, "--host", host, self._inventory.solution_replicas)
-        counts = self._drivers.require("counts", [target])[target.name]["counts"]
-        words = sorted(counts.items(), key=lambda pair: (-pair[1], pair[0]))[: rows or None]
-        lines = [f"The most frequent words on {target.name}:", *table(words)]
-        return Result({"job": name, "host": target.name, "words": words}, lines)
+        status = gather(self._drivers)  # first, so that the counts are never older than the state
+        words = self._top_words(target, rows)
+        return Result(_counts(name, target, words, status), _top_lines(target, words))
 
-    def heal(self, **_: object) -> Outcome:
+    def _top_words(self, host: Host, limit: int) -> list[tuple[str, int]]:
+        counts = self._drivers.require("counts", [host])[host.name]["counts"]
+        return sorted(counts.items(), key=lambda pair: (-pair[1], pair[0]))[: limit or None]
+
+    def heal(self: Solution[Healed], **_: object) -> Result[Healed]:
         result = self._usual()
         with suppress(InventoryMismatch):  # healing has already reported it
             if job := (status := gather(self._drivers))["job"]:
                 self._say(explain(status))
-                result.answer.update(job=job["name"], missing=job["missing"])
+                result.answer.update({"job": job["name"], "missing": job["missing"]})
         return result
 
-    def read_repair(self, job: str | None = None, check: bool = False) -> Outcome:
+    def read_repair(self, job: str | None = None, check: bool = False) -> Result[Repair]:
         if len(hosts := self._inventory.solution_replicas) < 2:
             raise UsageError("This solution has one Redis server, so there is nothing to repair.")
         plan, reply, verdict = self._drivers.plan(job), {"seconds": 0.0}, []
@@ -202,13 +254,11 @@ class Solution:
                 after = gather(self._drivers)
         verdict += [explain(after), *after["problems"]]
         is_right = _is_right(after) and "error" not in reply
-        answer = {"jobs": [plan.name], "seconds": reply["seconds"], "converged": is_right}
-        for key, status in (("missing", before), ("left", after)):
-            answer[key] = sum(one["missing"] or 0 for one in status["replicas"].values())
+        answer = _repair(plan.name, before, after, reply["seconds"], converged=is_right)
         tables = _tables({"now": after} if check else {"before": before, "after": after})
         return Result(answer, [*tables, *verdict], "" if is_right else " ".join(verdict))
 
-    def verify(self, job: str | None = None, limit: QuantityOption = None) -> Outcome:
+    def verify(self, job: str | None = None, limit: QuantityOption = None) -> Result[Verification]:
         plan, shown = self._drivers.plan(job), allowed.ROWS.optional("--limit", limit, 10)
         answer = verify(self._drivers, plan, shown)
         if answer["verdict"] != "unknown":
@@ -217,8 +267,12 @@ class Solution:
         return Verdict(answer["verdict"], answer["reason"]).result(answer, verdict_lines(answer))
 
     def timeline(
-        self, job: str | None = None, run: object = None, open: bool = False, all: bool = False
-    ) -> Outcome:
+        self: Solution[runs.Timeline],
+        job: str | None = None,
+        run: object = None,
+        open: bool = False,
+        all: bool = False,
+    ) -> Result[runs.Timeline]:
         plan = self._drivers.current_plan()
         if run or not plan or job not in (None, plan.name):
             return self._usual()
@@ -227,6 +281,92 @@ class Solution:
         return runs.timeline(
             lambda: self._inventory, path, None, self._drivers.listener, show=open, everything=all
         )
+
+
+def _as_job(result: Result[StartedJob | FollowedJob]) -> Result[JobResult]:
+    # Unlike a cast, merging into an empty result makes mypy check every key.
+    return Result({**JobResult(), **result.answer}, result.text, result.failed)
+
+
+def _as_stream(result: Result[StartedJob | FollowedJob]) -> Result[StreamResult]:
+    return Result({**StreamResult(), **result.answer}, result.text, result.failed)
+
+
+def _top_lines(host: Host, words: list[tuple[str, int]]) -> list[object]:
+    return [f"The most frequent words on {host.name}:", *table(words)]
+
+
+def _counts(name: str, host: Host, words: list[tuple[str, int]], status: Status) -> Counts:
+    """Combine one replica's words with the state of the job across all replicas."""
+    counts = Counts(
+        job=name,
+        host=host.name,
+        words=words,
+        applied=status["replicas"][host.name]["applied"],
+        total=None,
+        complete=False,
+        state="unknown",
+        waits_for=[],
+        unreachable={},
+    )
+    if job := status["job"]:
+        counts |= {
+            "total": job["total"],
+            "complete": job["complete"],
+            "state": job["state"],
+            "waits_for": job["waits_for"],
+            "unreachable": job["unreachable"],
+            "ended": job["ended"],
+            "headline": job["headline"],
+            "needs_repair": job["needs_repair"],
+            "saved": job["saved"],
+        }
+    return counts
+
+
+def _repair(name: str, before: Status, after: Status, seconds: float, *, converged: bool) -> Repair:
+    """Describe a solution's repair from the state of the replicas before and after it."""
+    job = after["job"]
+    replicas = after["replicas"]
+    reached = [host for host, replica in replicas.items() if replica["reachable"]]
+    missing = _missing_files(before)
+    left = _missing_files(after)
+    # A replica that cannot be read afterwards has not necessarily received anything.
+    copied = 0
+    for host, replica in replicas.items():
+        missing_before = before["replicas"][host]["missing"]
+        if missing_before is not None and replica["missing"] is not None:
+            copied += max(0, missing_before - replica["missing"])
+
+    return Repair(
+        jobs=[name],
+        seconds=seconds,
+        converged=converged,
+        agreed=after["converged"] or after["in_step"],
+        compared=job["applied"] if job else 0,
+        missing=missing,
+        copied=copied,
+        left=left,
+        lost=job["lost"] if job else 0,
+        rounds=1,
+        reached=reached,
+        unreachable=[host for host in replicas if host not in reached],
+        refused={host: replicas[host]["error"] for host in reached if replicas[host]["error"]},
+        bytes=0,
+        newer=0,
+        uncounted=0,
+        disputed=[],
+        disputed_bases=[],
+        before={},
+        after={},
+        dots_before={},
+        dots_after={},
+        copies=[],
+    )
+
+
+def _missing_files(status: Status) -> int:
+    return sum(replica["missing"] or 0 for replica in status["replicas"].values())
 
 
 def _is_right(status: Status) -> bool:

@@ -9,7 +9,7 @@ from faultline.tasks.command import Error, command, own_process
 from faultline_common.reporting.result import Result
 
 if TYPE_CHECKING:
-    from faultline.faults.answers import Lasting
+    from faultline.faults.answers import Answer, Lasting
 
 P = ParamSpec("P")
 #: Every key that an `InjectedFault` can contain (see faults/answers.py).
@@ -127,7 +127,7 @@ def _place(cluster: Any, part: "Lasting") -> tuple[object, ...]:
 
 
 def lasting_command(
-    body: Callable[Concatenate[Any, P], Result[Any]],
+    body: Callable[Concatenate[Any, P], Result["Answer"]],
 ) -> Callable[Concatenate[Any, P], InjectedFault]:
     """Declare a command that runs in its own process and gives Python callers an `InjectedFault`.
 

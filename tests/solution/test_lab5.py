@@ -52,6 +52,8 @@ def test_read_repair_fills_the_holes_that_a_partition_leaves(reference, tweets):
     assert (status["unit"], status["job"]["state"]) == ("file", "converging")
     verdict = reference.call("verify", code=1)
     assert "h1 and h2 did not count 002.csv, 005.csv and 008.csv." in verdict["reason"]
+    top = reference.call("top", "--host", "h3")
+    assert (top["applied"], top["total"], top["state"]) == (3, 9, "converging")
 
     before, after = reference.fab("read-repair").stdout.split("after:")
     assert "___ ___ ###" in before
