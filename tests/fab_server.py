@@ -100,6 +100,8 @@ def run(program, client):
     sys.argv = [FAB, *arguments]
     os.environ.clear()
     os.environ.update(environment)
+    if not Path(__file__).parents[1].samefile("."):
+        os.environ.pop("FAULTLINE_RESULT_COPIES", None)  # an old version has its own result types
     client.send(b"%d" % os.getpid())
     code = 0
     try:

@@ -19,6 +19,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property, partial, wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar, cast, get_args, get_type_hints
 
+from faultline.tasks import result_copies
 from faultline.tasks.option_types import plain
 from faultline_common.reporting.exit_codes import CommandError, UsageError, expected
 from faultline_common.reporting.output import json_pieces, with_program_name
@@ -145,8 +146,11 @@ class Command:
         if self.for_solutions and call._runs_solution():
             from faultline.solution.word_count import perform
 
-            return perform(self.name, call._open(), options, listener, usual)
-        return usual()
+            result = perform(self.name, call._open(), options, listener, usual)
+        else:
+            result = usual()
+        result_copies.save(self.name, result.answer)
+        return result
 
     def reply(self, inventory: str | None, options: Options) -> Reply:
         """Run the command in this process and return its result or error as a `Reply`.

@@ -13,9 +13,10 @@ from faultline.api import COMMANDS
 from faultline.dispatch.command_line import parse
 from faultline.jobs.job_lookup import JobError
 from faultline.jobs.job_request import JobRequest, job_request, require_same, warn_of_ignored
+from faultline.tasks import result_copies
 from faultline.tasks.command import Commands
 from faultline_common.reporting.exit_codes import UsageError
-from faultline_common.reporting.result import Listener
+from faultline_common.reporting.result import Listener, Result
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
 from wc.jobs.spec import JobSpec
@@ -120,7 +121,8 @@ def test_a_harmless_option_causes_a_warning_if_it_is_ignored(
     inventory: Inventory, monkeypatch: pytest.MonkeyPatch, line: str, operation: str, ignored: str
 ) -> None:
     monkeypatch.setattr(Commands, "_open", lambda _: inventory)
-    monkeypatch.setattr(f"faultline.{operation}", lambda *_, **__: None)
+    monkeypatch.setattr(f"faultline.{operation}", lambda *_, **__: Result({}))
+    monkeypatch.delenv(result_copies.VARIABLE)  # the stub's result does not match any type
     command, options = parse(line.split(), COMMANDS)
     command.run(None, command.checked(options), listener := Listener())
     assert [warning.split()[1] for warning in listener.warnings] == ignored.split()
