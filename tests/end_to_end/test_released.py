@@ -1,7 +1,8 @@
-"""This version supports the commands, options, exit codes and JSON keys of earlier releases."""
+"""This version supports the whole interface of earlier releases, as recorded in released.txt."""
 
 from __future__ import annotations
 
+import inspect
 import json
 import shlex
 from collections.abc import Iterator
@@ -12,9 +13,9 @@ from typing import Any
 
 import pytest
 
-import fabfile
 import faultline
 from faultline import results
+from tests.end_to_end import interface
 from tests.environments import preinstall
 from tests.fab_server import forking_fab
 from tests.netns import CHECKOUT, netns_cluster
@@ -65,18 +66,48 @@ def keys(value: Any, path: str = "") -> Iterator[str]:
 def write_files(folder: Path) -> None:
     for name in "abc":
         (folder / f"{name}.txt").write_text("the words of a file\n" * 100)
+    (folder / "table.csv").write_text("id,body\n1,some words\n")
     history = faultline.History()
     with history.write("x", 1):
         pass
     history.save(folder / "history.jsonl")
 
 
-def test_released_commands_and_options_still_exist() -> None:
-    contexts = {context.name: context for context in fabfile.namespace.to_contexts()}
-    for name, options in rows("fab "):
-        flags = contexts[name].flags.items()
-        assert set(options.split()) <= {flag + "=" * kind.takes_value for flag, kind in flags}, name
-        assert callable(getattr(faultline.Cluster, name.replace("-", "_")))
+@pytest.mark.parametrize("kind", interface.DESCRIBERS)
+def test_the_released_interface_is_still_offered(kind: str) -> None:
+    released = rows(f"{kind} ")
+    assert released
+
+    broken = {}
+    for name, facts in released:
+        current = list(interface.DESCRIBERS[kind](name))
+        if changes := interface.breaks(facts.split(), current):
+            broken[name] = changes
+    assert broken == {}
+
+
+def test_settings_still_accept_their_released_values() -> None:
+    for setting, values in rows("values "):
+        assert list(interface.accepted_values(setting, values.split())) == values.split(), setting
+
+
+@pytest.mark.parametrize(
+    ("changed", "expected"),
+    [
+        (lambda key, limit=5, more=None, *, extra=1: None, []),
+        (lambda key="x", limit=5: None, []),
+        (lambda key: None, ["lost 2:limit", "lost limit=5"]),
+        (lambda key, limit=6: None, ["lost limit=5"]),
+        (lambda key, more=None, limit=5: None, ["lost 2:limit"]),
+        (lambda key, /, limit=5: None, ["lost key"]),
+        (lambda key, limit=5, *, extra: None, ["requires extra"]),
+    ],
+)
+def test_only_incompatible_changes_count_as_breaks(changed, expected) -> None:
+    def facts(function):
+        return list(interface.parameter_facts(inspect.signature(function).parameters.values()))
+
+    assert interface.breaks(facts(lambda key, limit=5: None), facts(changed)) == expected
 
 
 @pytest.mark.parametrize("module", MOVED_TYPES)
