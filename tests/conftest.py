@@ -11,7 +11,7 @@ from collections.abc import Generator
 import pytest
 
 from provision import own_namespaces
-from tests import machine, random_examples
+from tests import machine, random_examples, result_checks
 
 random_examples.configure()
 # Give replicas longer to respond on a busy machine. All processes and hosts inherit the variable.
@@ -41,6 +41,7 @@ SHARING = ("three hosts", "one host")
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "large: runs in scripts/test --nightly instead of in CI")
+    config.pluginmanager.register(result_checks)
     # Without root, a command forks to enter a user namespace. Turn that off, because a command
     # that runs in the test's process would fork pytest itself.
     own_namespaces.enter_unless_root = lambda *_: None
