@@ -43,7 +43,8 @@ def measure(
     If an environment's processes have a `sitecustomize` of their own, which hides ours, pass its
     ``site_packages``. They then start the probe from a .pth file.
     """
-    with TemporaryDirectory(prefix="faultline-coverage-") as folder:
+    # scripts/test removes its cache even if this process is killed.
+    with TemporaryDirectory(dir=os.environ.get("FAULTLINE_TEST_CACHE")) as folder:
         library = Path(folder, "library")
         command = _with_private_copy(command, STANDARD_LIBRARY, library)
         _install_probe(library, sources)
