@@ -186,6 +186,10 @@ class _Object(io.RawIOBase):
         self._position += len(content)
         return len(content)
 
+    def readall(self) -> bytes:
+        # The inherited method would send a request for every 8 KiB.
+        return b"".join(iter(lambda: self.read(BUFFER_BYTES), b""))
+
 
 def upload(content: Path | bytes, url: str) -> None:
     """Write a local file or bytes to a URL. Raises StorageError on failure."""

@@ -117,6 +117,16 @@ def test_a_glob_fails_if_one_page_of_the_listing_fails(bucket: Bucket) -> None:
         bucket.glob("in/*.txt")
 
 
+def test_a_small_object_is_read_with_one_request(bucket: Bucket) -> None:
+    content = os.urandom(200_000)
+    BACKEND.put_object(bucket.name, "small", content)
+    requests: list[Request] = []
+    with storage.open_file(bucket.url("small")) as file:
+        bucket.refuse = requests.append
+        assert file.read() == content
+    assert len(requests) == 1
+
+
 def test_a_key_may_contain_a_double_colon(bucket: Bucket) -> None:
     """fsspec normally treats "::" as a separator between chained URLs."""
     bucket.put("a::b/File::Spec.txt", "plain")
