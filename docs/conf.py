@@ -1,9 +1,12 @@
 """The Sphinx configuration of the manual. Build it with scripts/docs."""
 
+import gc
 import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).with_name("_extensions")))
+# Sphinx keeps most of its objects until the end, so frequent garbage collection only costs time.
+gc.set_threshold(1_000_000)
 
 project = "faultline"
 extensions = ["myst_parser", "sphinx.ext.autodoc", "generated_reference", "navigation"]

@@ -21,6 +21,7 @@ import types
 import typing
 from collections.abc import Iterator
 from contextlib import redirect_stdout, suppress
+from functools import cache
 from importlib import import_module
 from operator import attrgetter
 from textwrap import indent
@@ -64,6 +65,15 @@ def directive(name: str, argument: str, *body: str) -> str:
     return f"{fence}{{{name}}} {argument}\n\n{text}\n{fence}"
 
 
+@cache
+def base_classes(owner: type) -> list[type]:
+    """Read a class's bases from its source. Before Python 3.12, a TypedDict forgets them."""
+    (node,) = ast.parse(inspect.getsource(owner)).body
+    names = [ast.unparse(base) for base in typing.cast(ast.ClassDef, node).bases]
+    module = sys.modules[owner.__module__]
+    return [attrgetter(base)(module) for base in names if base != "TypedDict"]
+
+
 def comment(owner: type, name: str) -> str:
     """Return the `#:` comment of a class's attribute, which a base class may declare."""
     pending = [owner]
@@ -71,11 +81,7 @@ def comment(owner: type, name: str) -> str:
         comments = ModuleAnalyzer.for_module(one.__module__).find_attr_docs()
         if lines := comments.get((one.__name__, name)):
             return markdown("\n".join(lines))
-        # Before Python 3.12, a TypedDict does not remember its bases.
-        (node,) = ast.parse(inspect.getsource(one)).body
-        names = [ast.unparse(base) for base in typing.cast(ast.ClassDef, node).bases]
-        module = sys.modules[one.__module__]
-        pending += [attrgetter(base)(module) for base in names if base != "TypedDict"]
+        pending += base_classes(one)
     LOG.warning("%s.%s.%s needs a `#:` comment.", owner.__module__, owner.__name__, name)
     return ""
 
