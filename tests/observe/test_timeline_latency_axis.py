@@ -33,7 +33,7 @@ def test_latency_labels_in_the_image_do_not_overlap(
     boxes = []
 
     def measure_instead_of_saving(figure: Any, file: Any) -> None:
-        figure.draw_without_rendering()
+        figure.get_layout_engine().execute(figure)
         bottom, top = figure.axes[-1].get_ylim()
         for label in figure.axes[-1].get_yticklabels(which="both"):
             if label.get_text() and bottom <= label.get_position()[1] <= top:

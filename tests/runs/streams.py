@@ -8,6 +8,7 @@ from __future__ import annotations
 import heapq
 import random
 from collections import Counter
+from functools import cache
 from typing import Any
 
 from tests.machine import hdrh
@@ -56,7 +57,7 @@ def bucket(microseconds: float) -> str:
 
 def stream(seed: int = 7) -> dict[str, list[Row]]:
     """Return each host's recorded rows, keyed by host name."""
-    return {host: _rows(host, random.Random(f"{seed} {host}")) for host in HOSTS}
+    return {host: [row.copy() for row in _rows(host, seed)] for host in HOSTS}
 
 
 def _service(host: str, worker: int, at: float, chance: random.Random) -> float:
@@ -68,7 +69,9 @@ def _service(host: str, worker: int, at: float, chance: random.Random) -> float:
     return seconds
 
 
-def _rows(host: str, chance: random.Random) -> list[Row]:
+@cache
+def _rows(host: str, seed: int) -> list[Row]:
+    chance = random.Random(f"{seed} {host}")
     # Each tuple holds the times at which a file was due, injected, started and committed.
     files: list[tuple[float, float, float, float]] = []
     free = [(0.0, 0), (0.0, 1)]
