@@ -125,9 +125,7 @@ make_environment() {
     local python stamp group missing=no pinned=provision/build/requirements.txt
     if [ ! -x .venv/bin/python ]; then
         python=$(find_python)
-        "$python" -P -m venv --clear .venv
-        # A recent pip installs the packages in half the time that Debian 12's pip needs.
-        .venv/bin/python -P -m pip install -qqq --upgrade pip || true
+        "$python" -P -m venv --clear --without-pip .venv
     fi
     stamp="$(.venv/bin/python --version) $(cd .venv && pwd -P) $(cat pyproject.toml "$pinned" | cksum)"
     [ -x .venv/bin/fab ] || missing=yes # `uv sync` removes extras that were not requested.
@@ -137,16 +135,32 @@ make_environment() {
     [ "$missing" = yes ] || return 0
     say "Installing faultline into $project/.venv (this can take a minute or two)"
     [ -x .venv/bin/fab ] || rm -f .venv/made-*
-    # Environments created by uv do not include pip.
-    .venv/bin/python -P -c 'import pip' 2>/dev/null || .venv/bin/python -P -m ensurepip >/dev/null
     # Pin shared dependencies to the versions that the hosts use.
     sed -n 's/^\([a-z0-9._-]*==[^ ;]*\).*/\1/p' "$pinned" >.venv/constraints.txt
-    # The tests use their own bytecode cache, and compiling their dependencies would double the
-    # installation time.
+    install_with_uv "$@" || install_with_pip "$@"
+    for group in "$@"; do echo "$stamp" >".venv/made-$group"; done
+}
+
+# install_with_uv GROUP...: Try the faster installer, which is only worth downloading for the tests'
+# many packages. It fails silently, because pip will either succeed or report the problem.
+install_with_uv() {
+    local IFS=,
+    [[ ,$*, = *,test,* ]] || return 1
+    .venv/bin/python -I scripts/uv_install.py .venv/constraints.txt --editable ".[$*]" &>/dev/null
+}
+
+# install_with_pip GROUP...: Install the project with the given extras, or exit.
+install_with_pip() {
+    if ! .venv/bin/python -I -c 'import pip' 2>/dev/null; then
+        .venv/bin/python -I -m ensurepip --default-pip >/dev/null
+        # A recent pip installs the packages in half the time that Debian 12's pip needs.
+        .venv/bin/python -P -m pip install -qqq --upgrade pip || true
+    fi
+    # Most of the development tools' modules are never imported, and compiling them would double
+    # the installation time.
     local compile=--compile IFS=, output
     [ "$*" = control ] || compile=--no-compile
     # setuptools prints a notice about every editable install, so show output only on failure.
     output=$(.venv/bin/python -P -m pip install --quiet --disable-pip-version-check "$compile" \
         --editable ".[$*]" -c .venv/constraints.txt 2>&1) || { echo "$output" >&2; exit 1; }
-    for group in "$@"; do echo "$stamp" >".venv/made-$group"; done
 }
