@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import gc
 import os
+import re
 import signal
 from collections import Counter
 from collections.abc import Generator
+from pathlib import Path
 
 import pytest
 
@@ -37,6 +39,10 @@ FIRST = (
 #: The groups that share clusters across the end-to-end tests. An idle cluster uses CPU time until
 #: its pytest process leaves the package, so these groups run after the package's other tests.
 SHARING = ("three hosts", "one host")
+#: The mark expressions that scripts/test uses to leave out the slow tests.
+WITHOUT_SLOW_TESTS = ("not slow", "not cluster and not needs")
+#: The statement that marks all of a module's tests as slow.
+SLOW_MODULE = re.compile(rb"^pytestmark = \[?\s*pytest\.mark\.(cluster|needs)\b", re.MULTILINE)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -59,7 +65,18 @@ def pytest_collection() -> Generator[None, object, object]:
         return (yield)
     finally:
         gc.freeze()
+        gc.set_threshold(20_000)  # as in `fab`; few of the tests' objects form cycles
         gc.enable()
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Save every pytest process from importing the modules whose tests would all be deselected."""
+    if config.option.markexpr not in WITHOUT_SLOW_TESTS or not collection_path.match("test_*.py"):
+        return None
+    source = collection_path.read_bytes()
+    if SLOW_MODULE.search(source) and b"mark.main" not in source:
+        return True
+    return None  # False would overrule options such as --ignore
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import inspect
 import json
 import re
@@ -52,6 +53,8 @@ def test_mypy_finds_misspelled_options_and_result_keys(tmp_path: Path) -> None:
         + "".join(f"faultline.Cluster().{name}()['hots']\n" for name in six)
     )
     # Use the project's settings, so that mypy can reuse the cache that scripts/test has filled.
-    found, errors, _ = mypy.run(["--config-file", str(CHECKOUT / "pyproject.toml"), str(program)])
+    with (CHECKOUT / "pyproject.toml").open() as settings:
+        fcntl.flock(settings, fcntl.LOCK_SH)  # scripts/test holds this lock while its mypy runs
+        found, errors, _ = mypy.run(["--config-file", settings.name, str(program)])
     assert errors == ""
     assert re.findall(r"program.py:(\d+): error", found) == [*map(str, range(4, 11))], found
