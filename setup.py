@@ -41,6 +41,12 @@ class BuildForAllPythons(build_ext):
     By default, Python 3.15 adds the platform to the name.
     """
 
+    def run(self) -> None:
+        # scripts/test builds the extensions later, with a cache (provision/build/extension.py).
+        if os.environ.get("FAULTLINE_DEFER_C") == "1":
+            self.extensions = []
+        super().run()
+
     def get_ext_filename(self, fullname: str) -> str:
         return f"{fullname.replace('.', '/')}.abi3.so"
 
