@@ -9,6 +9,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from moto.s3.models import s3_backends
 from werkzeug import Request, Response
 from werkzeug.serving import make_server
 
+from provision.host.secrets import certificates
 from wc.inputs import s3, storage
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import require_unchanged
@@ -56,8 +58,16 @@ class Bucket:
         return [file.path.removeprefix(self.url("")) for file in files]
 
 
+@pytest.fixture(scope="module")
+def trust_store(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A single certificate. Even for HTTP, each new client would load all of the system's."""
+    path = tmp_path_factory.mktemp("certificates") / "ca.pem"
+    path.write_bytes(certificates.for_authority(certificates.new_key(), datetime.now(UTC)).pem)
+    return path
+
+
 @pytest.fixture
-def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bucket]:
+def bucket(monkeypatch: pytest.MonkeyPatch, trust_store: Path) -> Iterator[Bucket]:
     bucket, moto = Bucket(f"bucket-{secrets.token_hex(4)}"), create_backend_app("s3")
     BACKEND.create_bucket(bucket.name, "us-east-1")
 
@@ -80,6 +90,8 @@ def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bucket]:
         "AWS_ALLOW_HTTP": "true",
         "AWS_ACCESS_KEY_ID": "test",
         "AWS_SECRET_ACCESS_KEY": "test",
+        "SSL_CERT_FILE": str(trust_store),
+        "SSL_CERT_DIR": str(trust_store.parent),
         "MOTO_S3_DEFAULT_MAX_KEYS": "3",  # split listings into several pages
     }.items():
         monkeypatch.setenv(name, value)
