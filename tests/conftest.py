@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import fcntl
 import gc
 import os
 import re
 import signal
 from collections import Counter
 from collections.abc import Generator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -136,6 +138,28 @@ class FailureReporter:
         self._terminal.write_line(f"\n{report.nodeid} ({report.when}){place}: {reason}")
 
 
+class CollectInTurns:
+    """A plugin that lets only one pytest process at a time import each test module.
+
+    The first process saves the bytecode of the module and its dependencies, and the others load
+    it. Otherwise, they would all compile the same files at the same time.
+    """
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_make_collect_report(
+        self, collector: pytest.Collector
+    ) -> Generator[None, Report, Report]:
+        if not isinstance(collector, pytest.Module | pytest.Package):
+            return (yield)
+        descriptor = os.open(collector.path, os.O_RDONLY)
+        try:
+            with suppress(OSError):  # NFS cannot lock a file that is open for reading
+                fcntl.flock(descriptor, fcntl.LOCK_EX)
+            return (yield)
+        finally:
+            os.close(descriptor)
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Say how many tests were skipped for each reason."""
     skipped = terminalreporter.stats.get("skipped", ())
@@ -144,6 +168,8 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 
 def pytest_sessionstart(session: pytest.Session) -> None:
+    if session.config.option.markexpr in WITHOUT_SLOW_TESTS:  # scripts/test precompiles other runs
+        session.config.pluginmanager.register(CollectInTurns())
     # With pytest-xdist, only the main process has a terminal.
     if terminal := session.config.pluginmanager.get_plugin("terminalreporter"):
         session.config.pluginmanager.register(FailureReporter(terminal))
