@@ -22,19 +22,30 @@ class Cgroup2(V2):
     def __init__(self, root: Path, controllers: str = "cpu memory") -> None:
         super().__init__(root)
         self.refused: list[str] = []
+        self._failures: dict[Path, int] = {}
         self._fill(root, controllers)
+
+    def fail_once(self, path: Path, number: int) -> None:
+        """Make the next attempt to create, write or remove `path` fail with this error number."""
+        self._failures[path] = number
+
+    def _fail_if_requested(self, path: Path) -> None:
+        if path in self._failures:
+            raise self._refuse(self._failures.pop(path), path)
 
     def _fill(self, path: Path, controllers: str) -> None:
         for name, content in zip(FILES, ("", controllers, ""), strict=True):
             (path / name).write_text(content)
         if "cpu" in controllers and path != self.root:
             (path / "cpu.max").write_text("max 100000\n")
+            (path / "cpu.weight").write_text("100\n")
 
     def _refuse(self, number: int, path: Path) -> OSError:
         self.refused.append(f"{path.relative_to(self.root)}: {errno.errorcode[number]}")
         return OSError(number, os.strerror(number), str(path))
 
     def _mkdir(self, path: Path) -> None:
+        self._fail_if_requested(path)
         if path.exists():
             return
         path.mkdir()
@@ -52,6 +63,7 @@ class Cgroup2(V2):
         )
 
     def _rmdir(self, path: Path) -> None:
+        self._fail_if_requested(path)
         if not path.exists():
             raise FileNotFoundError(path)
         if (path / "cgroup.procs").read_text() or any(one.is_dir() for one in path.iterdir()):
@@ -61,6 +73,7 @@ class Cgroup2(V2):
         path.rmdir()
 
     def _put(self, path: Path, text: str) -> None:
+        self._fail_if_requested(path)
         group, inner = path.parent, path.parent != self.root
         if not path.exists():
             raise self._refuse(errno.ENOENT, path)

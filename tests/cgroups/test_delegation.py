@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
 import subprocess
 from pathlib import Path
@@ -23,8 +24,12 @@ class Systemd:
     def __init__(self, tree: Cgroup2) -> None:
         self.tree = tree
         self.units: dict[str, Path] = {}
-        #: If set, another process starts each transient unit just before we do.
+        #: If set, another process starts or stops each transient unit just before we do.
         self.loses_races = False
+        #: If set, requests to start or stop a unit fail.
+        self.denies_changes = False
+        #: The states that a unit reports before it is active, one for each query.
+        self.starting_states: list[str] = []
 
     def start(self, name: str, slice_name: str = "system.slice") -> Path:
         cgroup = self.tree.root / slice_name / name
@@ -44,8 +49,11 @@ class Systemd:
         match command:
             case ("systemctl", "show", _properties, *names):
                 output = "\n".join(map(self._describe, names))
+            case _ if self.denies_changes:
+                return subprocess.CompletedProcess(command, 1, "", "Access denied")
             case ("systemctl", "stop", name):
                 self.stop(name)
+                code = 5 if self.loses_races else 0
             case ("systemd-run", unit, *options):
                 assert "--property=Delegate=cpu" in options
                 self.start(unit.removeprefix("--unit="))
@@ -56,6 +64,9 @@ class Systemd:
         if name not in self.units:
             return f"ControlGroup=\nId={name}\nActiveState=inactive\nJob=\n"
         cgroup = self.units[name].relative_to(self.tree.root)
+        if self.starting_states:
+            state = self.starting_states.pop(0)
+            return f"ControlGroup=/{cgroup}\nId={name}\nActiveState={state}\nJob=7\n"
         return f"ControlGroup=/{cgroup}\nId={name}\nActiveState=active\nJob=\n"
 
 
@@ -68,6 +79,7 @@ def tree(tmp_path: Path) -> Cgroup2:
 def systemd(tree: Cgroup2, monkeypatch: pytest.MonkeyPatch) -> Systemd:
     systemd = Systemd(tree)
     monkeypatch.setattr(delegation, "BOOTED", tree.root)
+    monkeypatch.setattr(delegation, "POLL_SECONDS", 0)
     monkeypatch.setattr(scopes, "shares_pids_with_systemd", lambda: True)
     monkeypatch.setattr(subprocess, "run", systemd.run)
     return systemd
@@ -180,3 +192,79 @@ def test_nothing_is_created_if_systemd_does_not_answer(
     with pytest.raises(GroupError, match="Failed to connect to bus"):
         tree.create(GROUP)
     assert not groups_under_root(tree)
+
+
+def test_a_missing_systemctl_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(delegation, "RECONNECT_SECONDS", 0)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    with pytest.raises(GroupError, match=r"systemctl failed.*No such file"):
+        delegation.find("lab")
+
+
+def test_nothing_is_created_if_systemd_refuses_to_start_the_unit(
+    tree: Cgroup2, systemd: Systemd
+) -> None:
+    systemd.denies_changes = True
+    with pytest.raises(GroupError, match="Access denied"):
+        tree.create(GROUP)
+    assert not groups_under_root(tree)
+
+
+def test_removal_fails_if_systemd_refuses_to_stop_the_unit(tree: Cgroup2, systemd: Systemd) -> None:
+    tree.create(GROUP)
+    systemd.denies_changes = True
+    with pytest.raises(GroupError, match="Access denied"):
+        tree.remove("lab")
+
+
+def test_groups_wait_for_a_unit_that_another_process_is_starting(
+    tree: Cgroup2, systemd: Systemd
+) -> None:
+    systemd.loses_races = True
+    systemd.starting_states = ["inactive", "activating", "activating"]
+    assert tree.create(GROUP) == systemd.units[TRANSIENT] / "h1/worker-0"
+    assert not systemd.starting_states
+
+
+def test_no_groups_are_created_in_a_unit_that_does_not_start_in_time(
+    tree: Cgroup2, systemd: Systemd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(delegation, "ANSWER_SECONDS", 0)
+    systemd.loses_races = True
+    systemd.starting_states = ["activating"]
+    with pytest.raises(GroupError, match="systemd-run failed"):
+        tree.create(GROUP)
+    assert not (systemd.units[TRANSIENT] / "h1").exists()
+
+
+def test_a_limit_for_the_whole_cluster_is_set_on_its_unit(tree: Cgroup2, systemd: Systemd) -> None:
+    unit = systemd.start(SERVICE)
+    tree.set_limit("lab", 50)
+    assert (unit / "cpu.max").read_text() == "2000 4000"
+
+
+@pytest.mark.parametrize(
+    ("file", "number"),
+    [
+        pytest.param("supervisord/cgroup.procs", errno.ESRCH, id="a process exits"),
+        pytest.param("cgroup.subtree_control", errno.EBUSY, id="a process joins"),
+    ],
+)
+def test_a_limit_is_set_even_if_the_units_processes_change_meanwhile(
+    tree: Cgroup2, systemd: Systemd, file: str, number: int
+) -> None:
+    unit = systemd.start(SERVICE)
+    tree.fail_once(unit / file, number)
+    tree.set_limit(GROUP, 50)
+    assert len(tree.refused) == 1
+    assert tree.limit(GROUP) == 50
+
+
+def test_a_unit_does_not_become_threaded_if_its_process_cannot_be_moved(
+    tree: Cgroup2, systemd: Systemd
+) -> None:
+    unit = systemd.start(SERVICE)
+    tree.fail_once(unit / "supervisord/cgroup.procs", errno.EACCES)
+    with pytest.raises(GroupError, match=f"Cannot move process {MAIN_PID} .*Permission denied"):
+        tree.create(GROUP)
+    assert (unit / "cgroup.subtree_control").read_text() == ""

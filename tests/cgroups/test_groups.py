@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import json
 import os
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 from itertools import cycle
 from pathlib import Path
 
@@ -26,6 +28,14 @@ CHECKOUT = Path(__file__).parents[2]
 READ_ONLY = """
 awk '$3 ~ /^cgroup/ { print $2 }' /proc/self/mounts | xargs -n 1 mount -o remount,ro,bind
 exec "$@"
+"""
+#: A program that dies as soon as it has started measuring a group.
+DYING_PROBE = """
+import os, pathlib, sys, time
+from cgroups import cpu_share, signals
+cpu_share.SETTLE_SECONDS = cpu_share.SPINNER_LIFE_SECONDS = 0.005
+time.sleep = lambda seconds: os._exit(0)
+cpu_share.probe(signals.Signals(pathlib.Path(sys.argv[1])), "lab/h1", seconds=0)
 """
 
 
@@ -94,12 +104,15 @@ def cli(tree: Hierarchy, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capture
     return cli
 
 
-def test_a_group_is_throttled_until_its_limit_is_removed(tree: Hierarchy, cluster: str) -> None:
+def test_a_group_is_throttled_until_its_limit_is_removed(
+    tree: Hierarchy, cluster: str, cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(probe_module, "probe", partial(probe, seconds=0.1))
     group = f"{cluster}/h1/worker-0"
     tree.set_limit(group, 5)
     assert limited_to(tree, group, 8.75).limit == 5
     tree.set_limit(group, None)
-    unlimited = probe(tree, group, 0.1)
+    unlimited = Measurement(**json.loads(cli("probe", group)))
     assert (unlimited.limit, unlimited.throttled) == (None, 0)
     assert not tree.pids(group)
 
@@ -174,25 +187,27 @@ def test_a_limit_persists_after_the_processes_in_its_group_exit(
     assert tree.limit(group) is None
 
 
-def test_removing_a_hosts_groups_leaves_other_hosts_alone(tree: Hierarchy, cluster: str) -> None:
+def test_removing_a_hosts_groups_leaves_other_hosts_alone(
+    tree: Hierarchy, cluster: str, cli
+) -> None:
     for host in ("h1", "h2"):
         tree.create(f"{cluster}/{host}/worker-0")
-    removed = tree.remove(f"{cluster}/h2")
-    assert [path.name for path in removed] == ["worker-0", "h2"]
+    removed = cli("remove", f"{cluster}/h2").splitlines()
+    assert [Path(path).name for path in removed] == ["worker-0", "h2"]
     assert tree.path(f"{cluster}/h1/worker-0").is_dir()
     assert tree.remove(f"{cluster}/h2") == []
 
 
 def test_a_group_is_not_removed_while_it_contains_a_process(
-    tree: Hierarchy, cluster: str, monkeypatch: pytest.MonkeyPatch
+    tree: Hierarchy, cluster: str, cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cgroups.hierarchy.LEAVE_SECONDS", 0.1)
+    monkeypatch.setattr("cgroups.hierarchy.LEAVE_SECONDS", 0.01)
     group = f"{cluster}/h1/worker-0"
     with subprocess.Popen(["sleep", "60"]) as process:
         tree.enter(group, process.pid)
         try:
-            with pytest.raises(GroupError, match="still in use"):
-                tree.remove(group)
+            output = cli("remove", group, code=1)
+            assert f"still in use. Stop these processes: {process.pid}" in output
         finally:
             process.kill()
 
@@ -237,6 +252,10 @@ def test_the_backend_is_chosen_according_to_which_cgroup_mounts_are_usable(tmp_p
     controllers.write_text("cpu memory\n")
     assert (hierarchy(mounts).version, hierarchy(mounts).root) == (2, v2)
 
+    # A mount is ignored if another one hides it.
+    mounts.write_text(f"cgroup2 {tmp_path}/hidden cgroup2 rw 0 0\ncgroup2 {v2} cgroup2 rw 0 0\n")
+    assert hierarchy(mounts).root == v2
+
     # In a container, the root group is usable only if it has no processes.
     (v2 / "cgroup.type").write_text("domain\n")
     processes.write_text("1\n17\n")
@@ -249,3 +268,24 @@ def test_the_rehearse_command_removes_the_groups_it_creates(tree: Hierarchy) -> 
     name = unique_name()
     assert run(tree, "rehearse", name) == ""
     assert not tree.base(name).exists()
+
+
+@pytest.mark.parametrize("arguments", ["", "remove", "remove {} extra", "exec --group {} --"])
+def test_a_usage_error_changes_nothing(tree: Hierarchy, cluster: str, cli, arguments: str) -> None:
+    group = f"{cluster}/h1"
+    path = tree.create(group)
+    assert "python -m cgroups" in cli(*arguments.format(group).split(), code=2)
+    assert path.is_dir()
+
+
+def test_a_process_that_does_not_exist_cannot_join_a_group(tree: Hierarchy, cluster: str) -> None:
+    unused_pid = int(Path("/proc/sys/kernel/pid_max").read_text())
+    with pytest.raises(GroupError, match="No such process"):
+        tree.enter(f"{cluster}/h1", unused_pid)
+
+
+def test_a_probes_busy_loops_stop_even_if_the_probe_dies(tmp_path: Path) -> None:
+    command = [sys.executable, "-c", DYING_PROBE, tmp_path]
+    # The loops inherit the output pipes, so this waits for them too.
+    subprocess.run(command, cwd=CHECKOUT, capture_output=True, timeout=60, check=True)
+    assert list(tmp_path.glob("faultline-lab/h1/*")), "No loop joined the group"

@@ -68,3 +68,26 @@ def test_a_process_moves_to_its_own_scope_to_survive_a_logout(
     assert ("/faultline-lab-" in (machine / f"{PID}/cgroup").read_text()) == moved
     login = scopes.login_of(PID)
     assert bool(login and login.kills_at_logout()) == killed
+
+
+@pytest.mark.usefixtures("machine")
+def test_a_process_that_has_exited_has_no_login() -> None:
+    assert scopes.login_of(0) is None
+
+
+def test_the_initial_pid_namespace_is_recognized_even_if_process_1_is_hidden(machine: Path) -> None:
+    (machine / "1/comm").unlink()
+    (machine / "self/ns/pid").unlink()
+    (machine / "self/ns/pid").symlink_to(scopes.INITIAL_PID_NAMESPACE)
+    assert scopes.shares_pids_with_systemd()
+
+
+def test_a_process_stays_in_its_session_if_systemd_hangs(
+    machine: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(scopes, "ANSWER_SECONDS", 0.01)
+    (machine / "busctl").write_text("#!/bin/sh\nexec sleep 60\n")
+    scopes.leave_login(PID, "lab")
+    assert (machine / f"{PID}/cgroup").read_text() == SESSION
+    with pytest.raises(OSError, match="busctl timed out"):
+        scopes.login_of(PID).kills_at_logout()

@@ -12,6 +12,7 @@ import psutil
 import pytest
 
 from cgroups import processes
+from cgroups.hierarchy import GroupError
 from cgroups.signals import Signals
 from provision.agent.programs import process_tree
 from tests.cgroups.test_groups import limited_to
@@ -45,11 +46,12 @@ def limiters(group: str) -> list[psutil.Process]:
 
     Both processes keep the group's folder open, which is how they are recognized.
     """
+    folder = str(TREE.path(group))
     found = {}
     for process in psutil.process_iter():
         with suppress(OSError, psutil.NoSuchProcess):
-            files = [file.resolve() for file in Path(f"/proc/{process.pid}/fd").iterdir()]
-            if TREE.path(group) in files:
+            files = [os.readlink(file) for file in Path(f"/proc/{process.pid}/fd").iterdir()]
+            if folder in files:
                 found[process] = process.ppid()
     pids = [process.pid for process in found]
     return sorted(found, key=lambda process: found[process] in pids)
@@ -123,3 +125,22 @@ def test_the_limiter_does_not_resume_a_paused_process(busy: psutil.Popen, group:
     assert busy.status() == psutil.STATUS_STOPPED
     tree.resume()
     wait_for_progress(busy)
+
+
+def test_a_group_that_was_never_limited_has_never_been_throttled(group: str) -> None:
+    assert TREE.pids(group) == []
+    assert TREE.throttled(group) == 0
+
+
+def test_another_users_directory_is_refused(tmp_path: Path) -> None:
+    """Its owner could otherwise have us stop any of our processes, by adding it to a group."""
+    root = tmp_path / "cpu"
+    tree = Signals(root)
+    root.mkdir()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(os, "geteuid", lambda: root.stat().st_uid + 1)
+        with pytest.raises(GroupError, match="belongs to another user"):
+            tree.create("lab/h1")
+        with pytest.raises(GroupError, match="belongs to another user"):
+            Signals(root)
+    assert not list(root.iterdir())
