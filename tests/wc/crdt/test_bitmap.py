@@ -54,3 +54,10 @@ def test_union_intersection_and_difference_match_the_set_operations(
 def test_the_upper_bound_of_a_bitmap_range_is_inclusive(a: set[int], last: int) -> None:
     assert bitmap.truncated(of(a), last) == of({seq for seq in a if seq <= last})
     assert bitmap.bits_up_to(last) == of(set(range(1, last + 1)))
+
+
+def test_a_prefix_can_end_at_any_bit_of_a_byte() -> None:
+    for last in range(25):
+        bits = bitmap.bits_up_to(last)
+        assert bitmap.prefix(bits) == last
+        assert bitmap.last(bits) == last

@@ -1,59 +1,13 @@
 """The counter on its own, with three plain Redis servers and no cluster."""
 
-import subprocess
-from contextlib import ExitStack
-from pathlib import Path
-from tempfile import TemporaryDirectory
-
 import pytest
 
+from tests.wc.crdt.counters import HOSTS, values
 from wc.counts.delta import pack
 from wc.crdt.compaction import compact
-from wc.crdt.delta_archive import Archive
-from wc.crdt.guarded_client import connect
-from wc.crdt.library import Library
-from wc.crdt.merged_view import View
 from wc.crdt.read_repair import Repairer
-from wc.crdt.replicated_counter import ReplicatedCounter
-from wc.crdt.store import CounterStore
 
 pytestmark = [pytest.mark.cluster, pytest.mark.main]
-
-HOSTS = ("h1", "h2", "h3")
-
-
-@pytest.fixture
-def counter_reaching():
-    """Start the servers, and yield a function that opens a counter that reaches only some."""
-    with TemporaryDirectory() as folder, ExitStack() as stack:
-
-        def client(host, is_reachable=True):
-            socket = host if is_reachable else "nowhere"
-            return stack.enter_context(connect(host, f"unix://{folder}/{socket}"))
-
-        def counter_reaching(*reachable):
-            stores = {host: CounterStore(client(host, host in reachable), "job") for host in HOSTS}
-            return ReplicatedCounter(stores, Archive(Path(folder)))
-
-        for host in HOSTS:
-            command = ["redis-server", "--port", "0", "--unixsocket", host, "--save", ""]
-            server = subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE)
-            stack.enter_context(server)
-            stack.callback(server.kill)
-            assert any(b"ready to accept" in line.lower() for line in server.stdout)
-            Library().load(client(host))
-        yield counter_reaching
-
-
-def values(counter):
-    """Return each replica's count of "the"."""
-
-    def value(store):
-        view = View(HOSTS)
-        view.read(store)
-        return view.tally.get("the")
-
-    return list(counter.ask_all(value).values())
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
