@@ -161,6 +161,13 @@ def test_a_corrupt_byte_never_changes_the_records_that_are_read(tmp_path: Path) 
     assert rejected > 0.9 * len(used)
 
 
+def test_a_file_is_rejected_if_its_schema_is_not_valid_utf8(tmp_path: Path) -> None:
+    path = tmp_path / "state"
+    write(path, sample())
+    path.write_bytes(path.read_bytes().replace(b"CREATE TABLE", b"CREATE \xffABLE"))
+    assert_rejected(path, "corrupt")
+
+
 def write_edited_sample(path: Path, *statements: str) -> None:
     """Write the sample file, and then modify it with SQL statements."""
     write(path, sample())
@@ -194,6 +201,7 @@ EDITS = {
         "expected schema",
     ),
     "another program's file": ("PRAGMA application_id = 7", "not a state file"),
+    "older format": ("PRAGMA user_version = 1", "format 1, .* reads format 2"),
     "newer format": (
         "PRAGMA user_version = 3",
         "format 3, .* reads format 2. Merge it .* version that wrote it",
@@ -232,6 +240,7 @@ INVALID_RECORDS: dict[str, tuple[Record, str]] = {
         "Table manifests .*(damaged|corrupt)",
     ),
     "malformed JSON": (DeadSplit("books", "h1", 1, "{"), "Table dead .*'books', 'h1', 1, '{'"),
+    "error of the wrong type": (DeadSplit("books", "h1", 1, "[]"), "must be a JSON object"),
     "another job's specification": (JobRecord("b", SPEC.to_json()), "another job, books"),
     "malformed specification": (JobRecord("b", "{}"), "job b .* Invalid job specification"),
 }
