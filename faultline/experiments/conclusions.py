@@ -21,6 +21,9 @@ UNKNOWN = "unknown"
 MIN_RATIO, MIN_CLEAR_RATIO = 1.1, 1.05
 #: The unit for experiments that measure the counts themselves.
 WORDS_COUNTED = "counted words"
+#: The mark for figures with too much background load, and the footnote for tables and charts.
+BUSY_MARK = "†"
+BUSY_NOTE = f"{BUSY_MARK} Measured while other programs used more than {BUSY:.0%} of the CPU."
 
 
 class Interval(NamedTuple):
@@ -124,8 +127,8 @@ def conclusion(result: Result) -> str:
         return "The solution did not finish with the right counts, so its speed is not compared."
     if result.is_withheld:
         return (
-            f"No answer: {_busy(result)}. Once the machine is idle, run the command again to repeat"
-            " the affected runs. Until then, the measurements are not comparable."
+            f"No answer: {_busy(result)}. Once the machine is idle, run the experiment again to"
+            " repeat the affected runs. Until then, the measurements are not comparable."
         )
     comparisons = compare(result) if result.yes else []
     texts = []
@@ -189,6 +192,11 @@ def _busy(result: Result) -> str:
         f" Other programs used up to {format_share(max(result.shares))} of the CPU"
         f" (the limit is {format_share(BUSY)})"
     )
+
+
+def format_figure(value: float, *, is_disturbed: bool) -> str:
+    """Format a measurement, with a mark if it was taken on a busy machine."""
+    return format_number(value) + (BUSY_MARK if is_disturbed else "")
 
 
 def _ratio_text(result: Result, item: Comparison, *, with_base: bool) -> str:

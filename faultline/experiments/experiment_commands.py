@@ -18,7 +18,7 @@ from faultline.experiments import report_pages
 from faultline.experiments.background_load import open_proc
 from faultline.experiments.conclusions import answer
 from faultline.experiments.experiment_result import Result
-from faultline.experiments.experiment_runner import Plan, answers, as_dict, run, stored
+from faultline.experiments.experiment_runner import Plan, as_dict, is_reusable, run, stored
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Experiment, errors_of, load_custom
 from faultline.experiments.old_results import RENAMED
@@ -193,7 +193,7 @@ def _run(
     with _lab(measured, quick=plan.quick) as lab, listener.activity() as show:
         for position, item in enumerate(selected, 1):
             result = stored(plan.folder, item.name)
-            if again or not result or not _is_reusable(result, item, plan):
+            if again or not result or not is_reusable(result, item, plan, lab.meter):
                 place = f"{position}/{len(selected)} " if len(selected) > 1 else ""
                 progress = partial(_show, show, place)
                 try:
@@ -207,11 +207,6 @@ def _run(
                     lab.delete_text()
             results.append(result)
     return results, failed
-
-
-def _is_reusable(result: Result, item: Experiment, plan: Plan) -> bool:
-    is_final = result.complete and not result.is_withheld
-    return is_final and answers(result, item) and plan.accepts(result)
 
 
 def _write_page(

@@ -212,6 +212,11 @@ class Result:
         ]
 
     @property
+    def disturbed_arms(self) -> set[str]:
+        """The labels of the arms that had too much background load in any run."""
+        return {label for _, label in self.disturbed}
+
+    @property
     def is_withheld(self) -> bool:
         """Whether the conclusion is withheld because the machine was too busy.
 

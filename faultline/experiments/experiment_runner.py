@@ -1,7 +1,8 @@
 """Run an experiment's arms one at a time, in a different order each round.
 
-Each measurement is saved immediately, so that an interrupted experiment can be resumed. Runs with
-too much background load are repeated at the end, when the load has had time to subside.
+Each measurement is saved immediately, so that an interrupted experiment can be resumed. If a few
+runs had too much background load, they are repeated at the end. If most did, they are kept, and the
+report marks their figures.
 """
 
 from __future__ import annotations
@@ -36,11 +37,11 @@ from faultline_common.waiting import attempts
 from faultline_common.wording import sentence
 from provision import user_files
 
-#: The maximum number of times that one command repeats a run because of background load.
-REPEATS = 2
-#: How long to wait for the load to drop before repeating a run, as a fraction of the time spent
+#: The largest fraction of an experiment's runs that is repeated automatically.
+REPEATED_SHARE = 0.5
+#: How long to wait for the load to drop before repeating runs, as a fraction of the time spent
 #: measuring and as an upper limit in seconds.
-PATIENCE, PATIENCE_SECONDS = 0.25, 60.0
+PATIENCE, PATIENCE_SECONDS = 0.1, 15.0
 #: How long the load must stay low for the machine to be considered idle.
 QUIET_SECONDS = 1.0
 Show = Callable[[str], None]
@@ -120,7 +121,7 @@ def run(experiment: Experiment, lab: LabCluster, plan: Plan, show: Show) -> Resu
             for label, values in result.figures.items()
         }
         try:
-            _measure_until_quiet(result, arms, lab, plan.folder, show)
+            _measure_and_repeat(result, arms, lab, plan.folder, show)
         except FaultMissed as missed:
             show(f"{experiment.name}: {missed} Retrying with more input.")
             result = _new(experiment, plan, scale=2 * result.scale)
@@ -136,22 +137,32 @@ def _new(experiment: Experiment, plan: Plan, scale: int = 1) -> Result:
     )  # fmt: skip
 
 
-def _measure_until_quiet(
+def _measure_and_repeat(
     result: Result, arms: Mapping[str, Measure], lab: LabCluster, folder: Path, show: Show
 ) -> None:
-    """Take all measurements, then wait for the load to drop and repeat any that it skewed."""
+    """Take all measurements, and repeat once any that a passing burst of load has skewed."""
     began = time.monotonic()
     _measure(result, arms, lab, folder, show)
+    is_mostly_busy = len(result.disturbed) > REPEATED_SHARE * result.done
+    if is_mostly_busy or not _is_worth_repeating(result):
+        return
+
     patience = min(PATIENCE_SECONDS, PATIENCE * (time.monotonic() - began))
-    if len(result.disturbed) == result.done:  # the load is constant, so waiting will not help
-        patience = 0
-    for _ in range(REPEATS):
-        if not _is_worth_repeating(result):
-            return
-        show(f"{result.name}: waiting for background load to drop before repeating a run")
-        if not _becomes_quiet(lab.meter, patience):
-            return
+    limit = format_duration(max(patience, QUIET_SECONDS))
+    show(f"{result.name}: waiting up to {limit} for background load to drop")
+    if _becomes_quiet(lab.meter, patience):
         _measure(result, arms, lab, folder, show)
+
+
+def is_reusable(result: Result, experiment: Experiment, plan: Plan, meter: Meter) -> bool:
+    """Return whether a report can use a stored result without measuring anything.
+
+    Runs that were skewed by background load are only repeated if the machine is quiet now.
+    Otherwise, resuming a report on a busy machine would start it from the beginning.
+    """
+    if not (result.complete and answers(result, experiment) and plan.accepts(result)):
+        return False
+    return not (_is_worth_repeating(result) and _becomes_quiet(meter, seconds=0))
 
 
 def _is_worth_repeating(result: Result) -> bool:

@@ -12,7 +12,7 @@ from matplotlib.artist import Artist
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure, SubFigure
 
-from faultline.experiments.conclusions import Verdicts, verdicts_by_arm
+from faultline.experiments.conclusions import BUSY_MARK, BUSY_NOTE, Verdicts, verdicts_by_arm
 from faultline.experiments.experiment_result import Divergence, Result
 from faultline.observe import timeline_chart
 
@@ -20,6 +20,8 @@ BLUE, DARK, GREY = "#4878a8", "#1f2d3d", "#8a949e"
 #: The colors for correct, wrong and inconclusive runs.
 VERDICT_COLORS = ("#a8d8b0", "#f09890", "#d0d5da")
 FORMATS = ("png", "svg")
+#: The height of a footnote.
+NOTE_INCHES = 0.25
 #: Settings for matplotlib. Math is turned off because a user's label may contain $.
 STYLE: dict[Any, bool] = {
     "text.parse_math": False,
@@ -35,8 +37,16 @@ def draw(result: Result, folder: Path) -> None:
     """Save a result's chart as both PNG and SVG."""
     with rc_context(STYLE):
         figure = _speed_up(result) if result.speed_up else _comparison(result)
+        if result.disturbed:
+            figure.set_figheight(figure.get_figheight() + NOTE_INCHES)
+            figure.supxlabel(BUSY_NOTE, x=0.01, ha="left", fontsize="small")
         for suffix in FORMATS:
             figure.savefig(folder / f"{result.name}.{suffix}")
+
+
+def _mark(result: Result, label: str) -> str:
+    """Return the mark for an arm that was measured on a busy machine, or an empty string."""
+    return BUSY_MARK if label in result.disturbed_arms else ""
 
 
 def _comparison(result: Result) -> Figure:
@@ -100,7 +110,8 @@ def _bars(figure: SubFigure, result: Result) -> None:
         values = result.figures[label]
         axes.barh(position, statistics.median(values), color=BLUE, alpha=0.75)
         axes.plot(values, [position] * len(values), "o", color=DARK, markersize=4)
-    axes.set_yticks(range(len(labels)), [result.arm_name(label) for label in labels])
+    names = [result.arm_name(label) + _mark(result, label) for label in labels]
+    axes.set_yticks(range(len(labels)), names)
     axes.set_xlabel(result.unit_name)
 
 
@@ -117,6 +128,7 @@ def _verdict_bars(axes: Axes, arms: list[Verdicts]) -> None:
 def _speed_up(result: Result) -> Figure:
     """Plot speed-up and efficiency against the number of workers, alongside the ideal values."""
     workers = [int(label.split()[0]) for label in result.figures]
+    ticks = [label.split()[0] + _mark(result, label) for label in result.figures]
     figure = Figure(figsize=(8, 3.6), dpi=110, layout="constrained")
     # The figures are efficiencies, so each one is a fraction of the ideal value in both panels.
     ideals = {"speed-up Ts / Tp": workers, "efficiency Ts / (p Tp)": [1] * len(workers)}
@@ -129,6 +141,7 @@ def _speed_up(result: Result) -> Figure:
         axes.plot(workers, [*map(statistics.median, runs)], color=BLUE, label="median")
         for number, values in zip(workers, runs, strict=True):
             axes.plot([number] * len(values), values, "o", color=DARK, markersize=4)
-        axes.set(xlabel="number of workers (p)", ylabel=title, xticks=workers, ylim=(0, None))
+        axes.set(xlabel="number of workers (p)", ylabel=title, ylim=(0, None))
+        axes.set_xticks(workers, ticks)
         axes.legend(frameon=False)
     return figure

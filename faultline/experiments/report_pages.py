@@ -12,7 +12,7 @@ from pathlib import Path
 from textwrap import fill
 
 from faultline.experiments import conclusions
-from faultline.experiments.conclusions import format_number, format_ratio, format_share
+from faultline.experiments.conclusions import BUSY_MARK, format_figure, format_ratio, format_share
 from faultline.experiments.experiment_result import Result
 from faultline.experiments.theory import explanation
 from faultline_common.reporting.formats import format_times
@@ -113,11 +113,15 @@ def table(result: Result) -> list[list[str]]:
         item = ratios.get(label)
         met = result.effects.get(label) or [[]]
         shares = result.others.get(label, [])
+        runs = [
+            format_figure(value, is_disturbed=(number, label) in result.disturbed)
+            for number, value in enumerate(values)
+        ]
         row = [
             result.arm_name(label),
             str(verdicts.get(label, "")),
-            format_number(statistics.median(values)),
-            ", ".join(map(format_number, values)) if len(values) > 1 else "",
+            format_figure(statistics.median(values), is_disturbed=label in result.disturbed_arms),
+            ", ".join(runs) if len(runs) > 1 else "",
             format_ratio(item.ratio) if item else "",
             result.arm_name(item.base) if item else "",
             ", ".join("?" if share is None else format_share(share) for share in shares),
@@ -149,6 +153,8 @@ def _background_load(result: Result) -> str:
         text += " (estimated from idle time, so the true figure may be higher)"
     if result.repeated:
         text += f", and {plural(result.repeated, 'run')} had to be repeated due to background load"
+    if result.disturbed:
+        text += f". Figures marked {BUSY_MARK} were measured while the machine was busy"
     return text
 
 

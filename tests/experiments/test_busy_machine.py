@@ -155,11 +155,44 @@ def test_a_run_is_repeated_if_background_load_disturbed_it(tmp_path: Path) -> No
     assert "1 run had to be repeated" in report_pages.method(result)
 
 
-def test_a_disturbed_run_is_repeated_at_most_twice(tmp_path: Path) -> None:
-    """The machine is quiet before each repetition, but becomes busy again during it."""
-    result = measured(tmp_path, 0.5, 0, 0, 0.5, 0, 0.5)
-    assert result.repeated == 2
+def test_a_disturbed_run_is_repeated_only_once(tmp_path: Path) -> None:
+    """The machine is quiet before the repetition, but becomes busy again during it."""
+    result = measured(tmp_path, 0.5, 0, 0, 0.5)
+    assert result.repeated == 1
     assert re.match("No answer: .*busy.* 1 of 2 runs", answer(result))
+
+
+def test_nothing_is_repeated_if_most_runs_were_disturbed(tmp_path: Path) -> None:
+    assert measured(tmp_path, 0.5, 0.5).repeated == 0
+
+
+def test_only_disturbed_figures_are_marked_in_the_table_and_the_chart(tmp_path: Path) -> None:
+    result = measured(tmp_path, 0, 0)
+    result.others["double"] = [0.5]
+    report_pages.write(tmp_path, [result])
+    assert [row[1] for row in report_pages.table(result)[1:]] == ["1", "2†"]
+    chart = (tmp_path / "mine.svg").read_text()
+    assert "double†" in chart
+    assert "single†" not in chart
+    assert "more than 10% of the CPU" in chart
+
+
+@pytest.mark.parametrize(
+    ("load_now", "wrong", "is_reused"),
+    [(0.5, False, True), (0, False, False), (0, True, True)],
+    ids=["still busy", "quiet", "a wrong count must not be hidden"],
+)
+def test_a_report_measures_a_disturbed_result_again_only_on_a_quiet_machine(
+    tmp_path: Path, load_now: float, wrong: bool, is_reused: bool
+) -> None:
+    @experiment()
+    def mine(_: LabCluster) -> Arms:
+        """Does it?"""
+        return {}
+
+    result = measured(tmp_path, 0.5, 0.5, wrong=wrong)
+    plan = Plan(tmp_path, quick=True, runs=1, seed=1)
+    assert experiment_runner.is_reusable(result, mine, plan, ScriptedMeter(load_now)) == is_reused
 
 
 def test_the_answer_is_withheld_until_the_disturbed_run_has_been_repeated(
@@ -167,7 +200,7 @@ def test_the_answer_is_withheld_until_the_disturbed_run_has_been_repeated(
 ) -> None:
     result = measured(tmp_path, 0.62, 0, 0.5)
     page = " ".join(" ".join(report_pages.markdown([result])).split())
-    assert re.search("No answer: .*busy.* 1 of 2 runs.* up to 62%.*command again", page)
+    assert re.search("No answer: .*busy.* 1 of 2 runs.* up to 62%.*experiment again", page)
     assert "ratio" not in report_pages.table(result)[0]
     stored = json.loads((tmp_path / "mine.json").read_text())
     assert (stored["disturbed"], stored["agrees"]) == (1, None)
