@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 import secrets
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -45,7 +45,7 @@ class Report(TypedDict):
     experiment compares.
     """
 
-    #: The path of the HTML report.
+    #: The path of the HTML report. With `lab`, this is the report of that lab alone.
     page: str
     #: The result of each experiment, with these keys:
     #:
@@ -94,7 +94,7 @@ def experiment(name: str, plan: Plan, listener: Listener) -> Outcome[dict[str, A
     results, failed = _run([selected], measured, plan, listener, again=True)
     for error in failed.values():
         raise error
-    _write_page(plan.folder, measured)
+    _write_reports(plan.folder, measured, [selected], failed)
     files = (
         f"Wrote {plan.folder}/report.html and report.md, along with {selected.name}.png, .svg and "
         ".json."
@@ -147,21 +147,19 @@ def report(plan: Plan, listener: Listener, lab: int | None = None) -> Outcome[Re
         reason = min(skipped.values())
         raise UsageError(f"No experiment of lab {lab} can measure your solution. {reason}")
     results, failed = _run(selected, measured, plan, listener, again=False)
-    unanswered = [f"{item.lab}: {item.question} {reason}" for item, reason in skipped.items()]
-    unanswered += [
-        f"{i.lab}: {i.question} It failed: {failed[i.name]}" for i in selected if i.name in failed
-    ]
-    only = [] if lab is None else [item.name for item in selected]
-    _write_page(plan.folder, measured, only, unanswered)
+    _write_reports(plan.folder, measured, selected, failed)
     for name, error in failed.items():
         listener.warn(f"The {name} experiment failed: {error}")
     if failed:
         listener.warn("Run the same command again to retry the failed experiments.")
-    page = f"{plan.folder}/report.html"
+    page_name = "report" if lab is None else _page_name(f"Lab {lab}")
+    page = f"{plan.folder}/{page_name}.html"
     lines = [report_pages.whose_code(measured.code)]
     lines += ["\n  ".join(_summary(result)) for result in results]
     lines += [f"Skipped: {item.question} {reason}" for item, reason in skipped.items()]
-    lines.append(f"Wrote the report to {page} and {plan.folder}/report.md.")
+    lines.append(f"Wrote the report to {page} and {plan.folder}/{page_name}.md.")
+    if lab is not None:
+        lines.append(f"{plan.folder}/report.html has the results of all labs so far.")
     facts = Report(
         page=page,
         results=[as_dict(result) for result in results],
@@ -209,18 +207,57 @@ def _run(
     return results, failed
 
 
-def _write_page(
-    folder: Path, measured: Subject, only: Sequence[str] = (), skipped: Sequence[str] = ()
+def _write_reports(
+    folder: Path,
+    measured: Subject,
+    selected: Sequence[Experiment],
+    failed: Mapping[str, CommandError],
 ) -> None:
-    """Write a report of the completed experiments, or only of the named ones.
+    """Write a report of all results so far, and one for the lab of each selected experiment.
 
-    The built-in experiments come first. Results for any other code are left out.
+    The other labs' reports are left alone, because they may describe an earlier solution.
     """
-    names = measured.experiments
-    others = sorted(path.stem for path in folder.glob("*.json") if path.stem not in names)
-    results = [stored(folder, name) for name in only or (*names, *others)]
-    shown = [one for one in results if one and one.complete and one.code == measured.code]
-    report_pages.write(folder, shown, skipped)
+    results = _completed(folder, measured)
+    selected_labs = {item.lab for item in selected if not item.file}
+    report_pages.write(folder, results, _unanswered(measured, failed))
+    for lab in selected_labs:
+        of_lab = [result for result in results if result.lab == lab and not result.file]
+        unanswered = _unanswered(measured, failed, lab)
+        report_pages.write_pages(folder, _page_name(lab), of_lab, unanswered)
+
+
+def _page_name(lab: str) -> str:
+    """Return the file name of a lab's report without its suffix, such as `lab-3`."""
+    return lab.lower().replace(" ", "-")
+
+
+def _completed(folder: Path, measured: Subject) -> list[Result]:
+    """Return the complete results for the measured code, with the built-in experiments first."""
+    built_in = measured.experiments
+    custom = sorted(path.stem for path in folder.glob("*.json") if path.stem not in built_in)
+    results = []
+    for name in (*built_in, *custom):
+        try:
+            result = stored(folder, name)
+        except (ValueError, TypeError, AttributeError):  # the user keeps other JSON files here
+            continue
+        if result and result.complete and result.code == measured.code:
+            results.append(result)
+    return results
+
+
+def _unanswered(
+    measured: Subject, failed: Mapping[str, CommandError], lab: str | None = None
+) -> list[str]:
+    """List the skipped and failed questions of one lab, or of all labs, with the reasons."""
+    causes = dict(measured.skipped)
+    for name, error in failed.items():
+        causes[measured.experiments[name]] = f"It failed: {error}"
+    return [
+        f"{item.lab}: {item.question} {cause}"
+        for item, cause in causes.items()
+        if lab is None or item.lab == lab
+    ]
 
 
 def _show(show: Callable[[str], None], place: str, text: str) -> None:

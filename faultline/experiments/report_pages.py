@@ -42,9 +42,14 @@ def write(folder: Path, results: Sequence[Result], skipped: Sequence[str] = ()) 
 
     for result in results:
         plots.draw(result, folder)
-    (folder / "report.md").write_text("\n".join(markdown(results, skipped)), "utf-8")
+    write_pages(folder, "report", results, skipped)
+
+
+def write_pages(folder: Path, name: str, results: Sequence[Result], skipped: Sequence[str]) -> None:
+    """Write NAME.html and NAME.md, using the charts that `write` has drawn."""
+    (folder / f"{name}.md").write_text("\n".join(markdown(results, skipped)), "utf-8")
     body = "\n".join(_html(folder, results, skipped))
-    (folder / "report.html").write_text(PAGE.format(title=TITLE, body=body), "utf-8")
+    (folder / f"{name}.html").write_text(PAGE.format(title=TITLE, body=body), "utf-8")
 
 
 def whose_code(code: str) -> str:

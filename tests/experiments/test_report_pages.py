@@ -73,17 +73,23 @@ def fab_report(folder: Path, lab: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
 
 
-def test_the_report_of_one_lab_leaves_out_the_stored_results_of_the_others(tmp_path: Path) -> None:
+def test_the_report_of_a_second_lab_does_not_replace_the_first(tmp_path: Path) -> None:
     done = replace(CRASHES, figures={"1 worker": [1, 1, 1], "2 workers": [2, 2, 2]}, wrong=[])
-    for one in all_experiments().values():
-        save(
-            tmp_path, replace(done, name=one.name, lab=one.lab, question=one.question, yes=one.yes)
-        )
-    save(tmp_path, replace(done, name="mine", lab="Your own questions"))
-    results = json.loads(fab_report(tmp_path, "0").stdout)["results"]
-    assert {result["lab"] for result in results} == {"Lab 0"}
-    assert re.findall("<h2>(.*)</h2>", (tmp_path / "report.html").read_text()) == ["Lab 0"]
-    assert re.findall("(?m)^## (.*)", (tmp_path / "report.md").read_text()) == ["Lab 0"]
+    for item in all_experiments(["lab0"]).values():
+        result = replace(done, name=item.name, lab=item.lab, question=item.question, yes=item.yes)
+        save(tmp_path, result)
+    save(tmp_path, replace(done, name="crashes", lab="Lab 2"))
+    (tmp_path / "lab-2.html").write_text("the first report")
+    (tmp_path / "config.json").write_text('{"not": "a result"}')
+
+    report = json.loads(fab_report(tmp_path, "0").stdout)
+
+    assert {result["lab"] for result in report["results"]} == {"Lab 0"}
+    assert report["page"] == f"{tmp_path}/lab-0.html"
+    assert (tmp_path / "lab-2.html").read_text() == "the first report"
+    for name, labs in {"lab-0": ["Lab 0"], "report": ["Lab 0", "Lab 2"]}.items():
+        assert re.findall("<h2>(.*)</h2>", (tmp_path / f"{name}.html").read_text()) == labs
+        assert re.findall("(?m)^## (.*)", (tmp_path / f"{name}.md").read_text()) == labs
 
 
 @pytest.mark.parametrize("lab", ["6", "mapreduce", ""])
