@@ -32,14 +32,21 @@ def foreign_keys(cluster: Hosts, host: Host) -> ForeignKeys:
 
 
 def primary(cluster: Hosts, hosts: Sequence[Host]) -> str:
-    """Return the current primary or Raft leader, according to the first host that responds.
+    """Return the current primary or Raft leader, preferably according to the majority.
 
     Raises ConnectorError if no host can identify it.
     """
     errors = []
+    minority_answers = []
     for host in hosts:
         try:
-            return str(ask(cluster, host, "primary")["primary"])
+            reply = ask(cluster, host, "primary")
         except ConnectorError as error:
             errors.append(error)
+            continue
+        if not reply.get("minority"):
+            return str(reply["primary"])
+        minority_answers.append(str(reply["primary"]))
+    if minority_answers:
+        return minority_answers[0]
     raise errors[-1]

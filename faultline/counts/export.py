@@ -17,7 +17,8 @@ from faultline.counts.words import Counts, heading, host_states, with_job_state
 from faultline.jobs.input_guard import require_not_input
 from faultline.jobs.progress.job_state import facts_of, job_state
 from faultline.jobs.progress.top_words import WordStream, tsv_stream, word_stream
-from faultline.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
+from faultline.wc_client.job_hosts import HostError, OutdatedHost
+from faultline.wc_client.replica_reader import ReplicaReader
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.formats import format_size
 from faultline_common.reporting.output import BROKEN_PIPE
@@ -62,7 +63,7 @@ def export(
     Raises CommandError if the words cannot be read or written, leaving an existing file unchanged.
     """
     file_format = _check(output, listener)
-    with JobHosts(inventory) as cluster, ExitStack() as stack:
+    with ReplicaReader(inventory) as cluster, ExitStack() as stack:
         # A spinner would be drawn over the rows, or over the output of the next command in a pipe.
         is_quiet = output == STDOUT and sys.stderr.isatty() and not sys.stdout.seekable()
         show = stack.enter_context((Listener() if is_quiet else listener).activity(2))

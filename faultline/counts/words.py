@@ -14,6 +14,7 @@ from faultline.jobs.progress.job_state import JobState, ask, format_wait, job_st
 from faultline.jobs.progress.top_words import ask_top, counts_of, groups_of, plain_rows, table
 from faultline.replicas.repair_report import Repair, repair_lines
 from faultline.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline.wc_client.replica_reader import ReplicaReader
 from faultline_common.reporting.formats import format_list, quote_word
 from faultline_common.reporting.result import Result, reasons
 from faultline_common.wording import plural
@@ -61,7 +62,7 @@ def top(
 
     If ``each`` is true, show every host's counts side by side. A limit of 0 returns all words.
     """
-    with JobHosts(inventory) as cluster:
+    with ReplicaReader(inventory) as cluster:
         name, states = host_states(cluster, job)
         words = ask_top(cluster, name, limit, hosts, repair=repair)
         if repair:
@@ -76,7 +77,7 @@ def count(
     inventory: Inventory, job: str, words: Sequence[str], hosts: Sequence[Host], *, each: bool
 ) -> Result[Counts]:
     """Look up the counts of specific words. ``hosts`` and ``each`` work as in `top`."""
-    with JobHosts(inventory) as cluster:
+    with ReplicaReader(inventory) as cluster:
         name, states = host_states(cluster, job)
         request = CountWords(job=name, words=list(words))
         answer = with_job_state(cluster.call_first(hosts, request), job_state(name, states))

@@ -17,7 +17,8 @@ from faultline.observe.drift_explanation import explain
 from faultline.observe.timeline_chart import colour
 from faultline.runs.seconds import merged, percentiles
 from faultline.wc_client.drift import latest_repair_text
-from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline.wc_client.job_hosts import HostError
+from faultline.wc_client.replica_reader import ReplicaReader
 from faultline.wc_client.split_rows import SplitRows
 from faultline_common.reporting.output import with_program_name
 from provision.connect.contract import ConnectorError
@@ -29,8 +30,8 @@ SECONDS = 1.0
 #: How long a host can be silent before it is considered unreachable, and how long to wait before
 #: reconnecting to it.
 SILENCE_SECONDS, RETRY_SECONDS = 5.0, 2.0
-#: The limit on silence with Raft, where a host looks for a leader before it sends its snapshot.
-RAFT_SILENCE_SECONDS = 30.0
+#: The limit on silence with Raft or Sentinel, where a host may first have to look for the leader.
+SHARED_SILENCE_SECONDS = 30.0
 #: How long a host can take to send its first snapshot before it is considered unreachable.
 FIRST_SECONDS = 30.0
 #: How many chart points and log lines to keep.
@@ -60,7 +61,7 @@ class Collector:
         self._is_raft = bool(inventory.replicas) and inventory.redis.replication == "raft"
         self._elections = Elections()
         self._started, self._closed = time.monotonic(), threading.Event()
-        self._cluster = JobHosts(inventory, may_only_run=True)
+        self._cluster = ReplicaReader(inventory, may_only_run=True)
         self._counts = ("", "")  # the latest job's name and replica digests
         self._top: dict[str, Any] = {}
         self._split_rows, self._composing = SplitRows(BOXES), threading.Lock()
@@ -145,19 +146,22 @@ class Collector:
         - "raft": the leader and the elections (see `Elections.summary`), or None without Raft.
         """
         now = time.monotonic()
+        is_shared = self.inventory.has_shared_replica
+        max_silence = SHARED_SILENCE_SECONDS if is_shared else SILENCE_SECONDS
         answers: dict[str, Any] = {}
         oldest, ages, latest = now, {}, dict(self._latest)
         for host in self.inventory.hosts:
             pending = HostError(host.name, "Waiting for the first response.")
             last, answer = latest.get(host.name, (now, pending))
-            if now - last > (RAFT_SILENCE_SECONDS if self._is_raft else SILENCE_SECONDS):
+            if now - last > max_silence:
                 answer = HostError(host.name, "The host is not responding.")
             elif isinstance(answer, dict) and answer["state"]["job"]:
                 oldest = min(oldest, last)
             answers[host.name], ages[host.name] = answer, now - last
         answers = {name: self._as_of(oldest, name, answer) for name, answer in answers.items()}
+        late = {name for name, seconds in ages.items() if seconds > SILENCE_SECONDS}
         with self._composing:  # requests to /metrics arrive in other threads
-            composed = compose(self.inventory, answers, self._split_rows)
+            composed = compose(self.inventory, answers, self._split_rows, late)
         status: dict[str, Any] = {**composed, "ages": ages, "word": self.word}
         is_starting = now - self._started < FIRST_SECONDS
         status["pending"] = [name for name in answers if is_starting and name not in latest]
@@ -183,7 +187,17 @@ class Collector:
             for name, facts in jobs.items()
             if "counts" in facts
         }
+        if is_shared:
+            self._use_same_reader(status)
         return status | {"lanes": _lanes(hosts), "bands": _bands(hosts)}
+
+    def _use_same_reader(self, status: dict[str, Any]) -> None:
+        """Take a shared replica's word counts from the host that has reported its splits."""
+        replica = self.inventory.replicas[0].name
+        reader = _reader(status, replica)
+        self._cluster.reader = self.inventory.host(reader)
+        if reader in status["counts"]:
+            status["counts"][replica] = status["counts"][reader]
 
     def _as_of(self, moment: float, host: str, answer: Any) -> Any:
         """Return a host's snapshot, with the splits that it had at ``moment`` as the earlier ones.
@@ -219,7 +233,8 @@ class Collector:
         counted = job.get("applied", 0)
         previous = self.points[-1] if self.points else None
         rate = None
-        is_current = any(status["ages"][name] <= SILENCE_SECONDS for name in applied)
+        ages = [status["ages"][_reader(status, name)] for name in applied]
+        is_current = any(age <= SILENCE_SECONDS for age in ages)
         if previous and previous["job"] == job.get("name") and is_current:
             increase = counted - previous["counted"]
             rate = max(0.0, increase / max(0.1, status["at"] - previous["at"]))
@@ -235,6 +250,11 @@ class Collector:
         if not previous or status["at"] - previous["at"] >= SECONDS / 2:
             self.points.append(figures)
         return figures
+
+
+def _reader(status: dict[str, Any], replica: str) -> str:
+    """Return the host whose snapshot describes a replica."""
+    return str(status["replicas"][replica].get("read_by", replica))
 
 
 def _lanes(hosts: dict[str, Any]) -> dict[str, list[tuple[float, float, int]]]:

@@ -10,6 +10,7 @@ from typing import TypedDict
 from faultline.jobs.job_lookup import JobError, require
 from faultline.jobs.progress.job_state import ENDED, JobState, job_state, state_label, unanswered
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline.wc_client.replica_reader import ReplicaReader
 from faultline_common.reporting.formats import format_age, format_size
 from faultline_common.reporting.result import Result, reasons
 from faultline_common.wording import plural
@@ -77,7 +78,7 @@ class Deleted(TypedDict):
 
 
 def jobs(inventory: Inventory) -> Result[Jobs]:
-    with JobHosts(inventory) as cluster:
+    with ReplicaReader(inventory) as cluster:
         listing = list_jobs(cluster)
     answer = Jobs(jobs=listing.jobs, unreachable=listing.unreachable)
     return Result(answer, _text(listing), failed=reasons(listing.unreachable))
@@ -107,7 +108,7 @@ def _answer(answer: JobsReply | HostError, job: ListedJob | None) -> HostState:
     """Convert a host's response for one job to the format that `job_state` expects."""
     if isinstance(answer, HostError):
         return unanswered(answer)
-    return {**blank_state(), "reachable": True, "job": job}
+    return {**blank_state(), "host": answer["host"], "reachable": True, "job": job}
 
 
 def _job(state: JobState, by_host: dict[str, ListedJob], now: float) -> JobRow:
@@ -116,7 +117,9 @@ def _job(state: JobState, by_host: dict[str, ListedJob], now: float) -> JobRow:
     inputs = {
         host: size for job in by_host.values() for host, size in job.get("former", {}).items()
     }
-    inputs |= {h: (job["files"], job["bytes"]) for h, job in by_host.items() if h in state.origins}
+    for host, job in by_host.items():
+        if host in state.origins and host not in state.cut_off:
+            inputs[host] = job["files"], job["bytes"]
     return {
         "name": state.name,
         "state": state.state,

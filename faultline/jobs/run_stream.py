@@ -25,6 +25,7 @@ from faultline.runs.run_folders import SHED
 from faultline.runs.seconds import Row
 from faultline.wc_client import drift
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline.wc_client.replica_reader import ReplicaReader
 from faultline_common.reporting.exit_codes import Interrupted
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result
@@ -211,7 +212,7 @@ def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
 
     Windows are merged from all replicas, because a partitioned replica may be missing some.
     """
-    with JobHosts(inventory) as cluster:
+    with ReplicaReader(inventory) as cluster:
         name = job_lookup.require(cluster, job).name
         results = cluster.call_reachable(inventory.replicas, ReadWindows(job=name))
     answers, _ = split_results(results)

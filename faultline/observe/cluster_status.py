@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Generator, Iterable, Mapping, Sequence
+from collections.abc import Container, Generator, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any, NotRequired, TypedDict
 
@@ -25,6 +25,7 @@ from faultline.jobs.progress.job_state import (
 )
 from faultline.wc_client import drift, old_hosts
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline.wc_client.replica_reader import best_reader
 from faultline.wc_client.split_rows import Rows, SplitRows, holes
 from faultline_common.reporting.formats import short_digest
 from provision.agent.programs.ready import AwaitReady
@@ -77,6 +78,9 @@ class ReplicaStatus(TypedDict):
 
     #: True if the replica's Redis responded.
     reachable: bool
+    #: With Raft or Sentinel, the host that read the replica. Only present if the first host, after
+    #: which the replica is named, is down or cannot reach the majority.
+    read_by: NotRequired[str]
     #: The number of the job's splits that this replica has.
     applied: int
     #: A checksum of the job's counts on this replica, or an empty string if it lacks the job.
@@ -286,19 +290,21 @@ def compose(
     inventory: Inventory,
     answers: Mapping[str, Snapshot | HostError],
     split_rows: SplitRows | None = None,
+    late: Container[str] = (),
 ) -> Status:
     """Combine the hosts' snapshots into the cluster's status.
 
-    Pass ``split_rows`` to lay out the replicas' rows for something other than a terminal.
+    Pass ``split_rows`` to lay out the replicas' rows for something other than a terminal. ``late``
+    has the hosts whose snapshots may be out of date.
     """
     snapshots, _ = split_results(answers)
     states = {
         name: unanswered(answer) if isinstance(answer, HostError) else answer["state"]
         for name, answer in answers.items()
     }
-    replica_hosts = inventory.replicas or inventory.solution_replicas
-    with_redis = {host.name: states[host.name] for host in replica_hosts}
-    newest = latest(states.values())
+    readers = _readers(inventory, states, late)
+    with_redis = {replica: states[reader] for replica, reader in readers.items()}
+    newest = latest((with_redis if inventory.has_shared_replica else states).values())
     reached = reachability.reached_by_host(
         {name: one["reaches"] for name, one in snapshots.items() if one["reaches"]}
     )
@@ -306,6 +312,9 @@ def compose(
     job = _job(newest, with_redis, split_rows, cuts)
     missing = job["missing"] if job else {}
     replicas = {n: _replica(state, newest, missing.get(n)) for n, state in with_redis.items()}
+    for name, reader in readers.items():
+        if reader != name:
+            replicas[name]["read_by"] = reader
     has_ended = not job or job["ended"]
     digests = {replica["digest"] for replica in replicas.values()}
     return {
@@ -347,6 +356,16 @@ def compose(
         ],
         "reachability": reached,
     }
+
+
+def _readers(
+    inventory: Inventory, states: Mapping[str, HostState], late: Container[str]
+) -> dict[str, str]:
+    """Return the host whose state describes each replica."""
+    if inventory.has_shared_replica:
+        in_order = {host.name: states[host.name] for host in inventory.redis_hosts}
+        return {inventory.replicas[0].name: best_reader(in_order, late)}
+    return {host.name: host.name for host in inventory.replicas or inventory.solution_replicas}
 
 
 def problems(states: Iterable[HostState]) -> list[str]:

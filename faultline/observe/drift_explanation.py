@@ -35,6 +35,9 @@ def explain(status: Status) -> str:
         sentences = [f"{_nothing_missing(status, job, rows)}{although}."]
     if is_cut and not job["ended"] and any(row["action"] == "adopted" for row in job["repairs"]):
         sentences.append("In a long partition, each side adopts and recounts the other's splits.")
+    for name, replica in status["replicas"].items():
+        if reader := replica.get("read_by"):
+            sentences.append(f"It was read from {reader}, because {name} is cut off or slow.")
     if unread := format_list(name for name in status["replicas"] if name not in rows):
         sentences.append(f"{unread} could not be read, and may hold other {status['unit']}s.")
     return " ".join(sentences)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, TextIO
 
 from faultline.jobs import job_lookup
 from faultline.observe.cluster_status import Status, gather, is_down
-from faultline.wc_client.job_hosts import JobHosts
+from faultline.wc_client.replica_reader import ReplicaReader
 from faultline_common.reporting.formats import format_not_ready
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
@@ -27,7 +27,7 @@ def status(
 
     If ``every`` is set, keep refreshing the display at that interval until the user presses Ctrl-C.
     """
-    with JobHosts(inventory, may_only_run=not job) as cluster:
+    with ReplicaReader(inventory, may_only_run=not job) as cluster:
         if job:
             job = job_lookup.require(cluster, job).name
         current = gather(cluster, job)

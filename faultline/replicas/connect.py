@@ -9,6 +9,7 @@ from typing import TypedDict
 
 from faultline.jobs import job_lookup
 from faultline.wc_client.job_hosts import HostError, JobHosts
+from faultline.wc_client.replica_reader import ReplicaReader
 from faultline_common.reporting.result import Listener, Result, Verbatim
 from provision.connect import ssh_config
 from provision.connect.contract import CommandFailed
@@ -49,7 +50,7 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Pl
     """
     folder = inventory.folder(target)
     socket, password_file = f"{folder}/redis/reader.sock", secret_path(folder, USER)
-    with JobHosts(inventory) as cluster:
+    with ReplicaReader(inventory) as cluster:
         for test, path in (("-s", password_file), ("-S", socket)):
             command = f"test {test} {shlex.quote(path)}"
             if cluster.connector(target).run(command, check=False).exit_code != 0:

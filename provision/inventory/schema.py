@@ -307,6 +307,11 @@ class Inventory:
         return self.redis_hosts if self.redis.replication == "crdt" else self.redis_hosts[:1]
 
     @property
+    def has_shared_replica(self) -> bool:
+        """Whether several Redis servers form one replica, as they do with Sentinel or Raft."""
+        return len(self.redis_hosts) > len(self.replicas)
+
+    @property
     def origins(self) -> tuple[Host, ...]:
         """The hosts that run a driver. There is one driver per replica."""
         return self.replicas

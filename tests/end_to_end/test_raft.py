@@ -7,6 +7,7 @@ import pytest
 import faultline
 from provision.build.cache import cache
 from tests.end_to_end import tls
+from tests.end_to_end.shared_replica import check_reads_without_the_first_host
 from tests.large import large
 from tests.netns import netns_cluster, ssh_cluster
 from tests.wc.support.raft_cluster import raft_settings, require_raft
@@ -70,6 +71,12 @@ def test_a_raft_cluster_survives_a_killed_leader_and_a_wiped_node(tmp_path, bibl
         assert "all 3 nodes connected" in cluster.fab("status").stdout
         assert cluster.fab("provision").stdout.count("changed=0 ") == 3
         assert cluster.json("verify")["verdict"] == "valid"
+
+
+def test_the_replica_is_read_from_the_majority_if_the_first_host_is_cut_off(tmp_path, folder, raft):
+    with netns_cluster(tmp_path, redis=raft, workers={"per_host": 1}) as cluster:
+        cluster.fab("provision")
+        check_reads_without_the_first_host(cluster, folder)
 
 
 @pytest.mark.needs("tcpdump")

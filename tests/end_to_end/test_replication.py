@@ -11,6 +11,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from tests.end_to_end import tls
+from tests.end_to_end.shared_replica import check_reads_without_the_first_host
 from tests.end_to_end.support import start
 from tests.large import large
 from tests.netns import netns_cluster, poll
@@ -132,6 +133,12 @@ def test_an_isolated_primary_is_replaced_and_rejoins_as_a_replica(cluster, folde
     assert await_primary(cluster) != primary
     assert cluster.json("verify")["verdict"] == "valid"
     assert cluster.json("top")["words"] == tls.COUNTS
+
+
+@large
+def test_the_replica_is_read_from_the_majority_if_the_first_host_is_cut_off(cluster, folder):
+    await_primary(cluster)
+    check_reads_without_the_first_host(cluster, folder)
 
 
 def interrupt_the_switch_to_tls(cluster, replica):

@@ -29,6 +29,7 @@ from wc.host import config as configuration
 from wc.host import host_program
 from wc.host.config import Config
 from wc.protocol.holdings import ForeignKeys
+from wc.protocol.replies import has_sentinel_majority
 
 POLL_SECONDS = 0.05
 
@@ -89,14 +90,16 @@ def restore(config: Config, redis_config: Path) -> dict[str, Any]:
 def primary(config: Config) -> dict[str, Any]:
     """Return the host that runs the Sentinel primary or Raft leader.
 
+    "minority" is true if this host reaches so few Sentinels that it may have missed a failover.
     Raises Unavailable if there is currently none.
     """
     replica = open_replicas(config, "admin")[0]
     if config.replication == "raft":
         return {"primary": replica.server()["raft"]["leader"]}
-    for server in replica.servers():
+    servers = replica.servers()
+    for server in servers:
         if server["role"] == "primary":
-            return {"primary": server["host"]}
+            return {"primary": server["host"], "minority": not has_sentinel_majority(servers)}
     raise Unavailable(config.host, "There is currently no primary server.")
 
 

@@ -188,6 +188,12 @@ class HostState(TypedDict):
     problems: NotRequired[dict[str, str]]
 
 
+def has_sentinel_majority(servers: list[dict[str, Any]]) -> bool:
+    """Return True if the host that listed these servers reached most of their Sentinels."""
+    reached = [server for server in servers if server["sentinel"]]
+    return len(reached) > len(servers) / 2
+
+
 def blank_state() -> HostState:
     """Return the state of a host about which nothing is known yet."""
     return {

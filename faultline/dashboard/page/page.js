@@ -207,8 +207,8 @@ function showLinks(status) {
   };
   const links = element("links");
   // Links are tested by connecting to Redis, so a server that is down says nothing about its links.
-  // Raft's one replica spans all hosts, so its state does not tell which servers are down.
-  const isRedisDown = (name) => (status.raft
+  // A shared replica spans all hosts, so its state does not tell which servers are down.
+  const isRedisDown = (name) => (hasSharedReplica(status)
     ? status.hosts[name].processes.some((one) => one.name === "redis" && one.state !== "RUNNING")
     : status.replicas[name]?.reachable === false && !status.hosts[name].error);
   const pairs = names.flatMap((from, first) => names.slice(first + 1).map((to) => [from, to]));
@@ -349,6 +349,11 @@ function showHost(name, status) {
   }
 }
 
+// With Raft or Sentinel, all servers form one replica.
+function hasSharedReplica(status) {
+  return Boolean(status.raft || status.servers?.length);
+}
+
 // A cluster without replicas runs only the user's programs, not the word count.
 function hasReplicas(status) {
   return Object.keys(status.replicas).length > 0;
@@ -376,8 +381,9 @@ function showState(status) {
   const isSilent = Object.values(status.replicas).some((replica) => !replica.reachable);
   const differ = status.in_step ? `the replicas are keeping up with new ${unit}s` : "the replicas differ";
   const unequal = isSilent ? "some replicas are unreachable" : differ;
-  // A host that cannot find the Raft leader keeps its last figures while it searches.
-  const isLate = status.raft && Object.keys(status.replicas).some((name) => age(status, name));
+  // A host that cannot find the leader or primary keeps its last figures while it searches.
+  const isLate = hasSharedReplica(status)
+    && Object.entries(status.replicas).some(([name, replica]) => age(status, replica.read_by ?? name));
   const isUnread = !isSilent && (isLate || !Object.values(status.replicas).every(isRead));
   const same = isUnread ? "some replicas could not be read" : status.converged ? "all replicas are identical" : unequal;
   const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");

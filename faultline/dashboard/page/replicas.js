@@ -54,7 +54,7 @@ function replicaRow(name, status) {
   const [row, replica] = [rows.replicas[name], status.replicas[name]];
   const node = make("tr");
   node.dataset.replica = name;
-  node.appendChild(make("th", name)).append(age(status, name));
+  node.appendChild(make("th", name)).append(age(status, replica.read_by ?? name));
   if (!row) {
     const reason = replica.error || `It did not report its ${unit}s. Run \`${program} provision\`.`;
     node.appendChild(message("td", `unknown: ${reason}`, "unknown bad")).colSpan = status.solution ? 6 : 5;

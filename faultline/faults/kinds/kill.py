@@ -74,7 +74,7 @@ def _keep_down(request: FaultCall) -> Result[KeptDown]:
 
 
 def _primary(inventory: Inventory) -> str:
-    """Return the current primary or Raft leader, according to the first host that responds.
+    """Return the current primary or Raft leader.
 
     Raises UsageError if the replication mode has no primary, or ConnectorError if no host can
     identify it.

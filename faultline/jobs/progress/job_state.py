@@ -80,6 +80,8 @@ class JobState:
     """True if the job cannot finish until the user runs read-repair (the first pending step)."""
     stream: StreamFacts | None = None
     saved: bool | None = None
+    cut_off: tuple[str, ...] = ()
+    """The hosts that cannot reach their replica, which another host has read in their place."""
 
     @property
     def headline(self) -> str:
@@ -203,16 +205,18 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
     unsent, is_revised = _not_enqueued(best), any(o["revision"] for o in best.values())
     if unsent and stream and not stream["stopped"] and not is_revised:
         unsent = [STREAM_END]
+    cut_off = tuple(host for host in jobs if answers[host]["host"] not in ("", host))
     steps: dict[Phase, list[str]] = {
         "enqueueing": unsent,
         "counting": _not_counted(best),
         "converging": _not_equal(jobs, best, unaware),
-        "publishing": _not_ended(jobs),
+        "publishing": _not_ended(jobs, cut_off),
     }
     for phase, pending in steps.items():
         if pending:
             state = phase
             reasons = [*pending, *silent_steps(silent), *_blocked_steps(answers, jobs, silent)]
+            reasons += [f"{host}, which runs the driver, to reach the replica" for host in cut_off]
             break
     missing = drift.missing(jobs)
     is_manual = any(job["manual_repair"] for job in jobs.values())
@@ -229,6 +233,7 @@ def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
         bool(manual_steps),
         stream,
         max((job["saved"] for job in jobs.values() if job["saved"] is not None), default=None),
+        cut_off,
     )
 
 
@@ -394,12 +399,17 @@ def _missing_from(name: str, origin: OriginFacts, best: OriginFacts) -> list[str
     return [f"{part} from {name}" for part in missing]
 
 
-def _not_ended(jobs: dict[str, JobFacts]) -> list[str]:
-    return [
-        f"the driver on {host} to finish the job" if job["published"] else f"{host} to publish"
-        for host, job in jobs.items()
-        if not job["published"] or (host in job["origins"] and not job["outcome"])
-    ]
+def _not_ended(jobs: dict[str, JobFacts], cut_off: Collection[str]) -> list[str]:
+    steps = []
+    for host, job in jobs.items():
+        # If a driver's outcome cannot be read, the published counts show that it has finished.
+        # That is not enough for a stream, because only its driver knows which files it dropped.
+        needs_outcome = host in job["origins"] and (host not in cut_off or job["stream"])
+        if not job["published"]:
+            steps.append(f"{host} to publish")
+        elif needs_outcome and not job["outcome"]:
+            steps.append(f"the driver on {host} to finish the job")
+    return steps
 
 
 def losses(hosts: Collection[JobFacts | Answer]) -> dict[str, int]:
