@@ -6,6 +6,7 @@ import time
 from functools import partial
 from typing import Any
 
+from faultline.experiments.conclusions import UNKNOWN
 from faultline.experiments.experiment_result import Result
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
@@ -18,6 +19,8 @@ from provision.named_inventory import open_inventory
 SINGLE: dict[str, Any] = {"replication": "single", "durability": "checkpoint"}
 FREQUENT_CHECKPOINTS = {**SINGLE, "checkpoint_seconds": 2}
 KILL = "kill-redis"
+#: How long Redis is killed repeatedly, at most, in a quick and in a full run.
+KILLING_SECONDS = 180, 600
 
 
 def majority() -> dict[str, Any]:
@@ -44,6 +47,18 @@ def _servers(redis: dict[str, Any]) -> str:
     if redis["replication"] == "raft":
         return "RedisRaft servers"
     return "servers (with Sentinel instead of Raft, until you run `fab install-raft`)"
+
+
+def seconds_under_kills(lab: LabCluster, pattern: str, options: str) -> float:
+    """Time a job while Redis is killed repeatedly, with ``options`` such as `--every 4`.
+
+    If the job outlasts the kills, the run does not show that it can finish in spite of them.
+    """
+    limit = lab.pick(*KILLING_SECONDS) * lab.scale
+    seconds = lab.seconds(pattern, faults=[f"{KILL} {options} --for {limit}"], heal=f"{KILL} --off")
+    if seconds > limit and not lab.wrong:
+        lab.wrong.append(f"{UNKNOWN}: The job was still running after {limit} s of kills.")
+    return seconds
 
 
 @experiment("Lab 4", yes="right")
@@ -127,20 +142,21 @@ def kills(lab: LabCluster) -> Arms:
         "lost splits are recounted. The job therefore makes progress whenever a checkpoint "
         "completes between two kills."
     )
+    # Between two kills, Redis needs time to restart, accept some commits and save them.
+    redis = SINGLE | {"checkpoint_seconds": 1}
+    intervals = lab.pick((4,), (8, 4))
 
-    def count(pattern: str, *faults: str) -> float:
-        lab.cluster(slow=True, redis=FREQUENT_CHECKPOINTS)
-        return lab.seconds(pattern, faults=faults, heal=f"{KILL} --off" if faults else "")
+    def count(pattern: str, interval: int) -> float:
+        lab.cluster(slow=True, redis=redis)
+        return seconds_under_kills(lab, pattern, f"--every {interval}")
 
-    every = {
-        f", every {seconds:g} s": f"{KILL} --every {seconds:g} --for 10m"
-        for seconds in lab.pick((2,), (8, 4))
-    }
-    return [
-        {name: partial(count, text)}
-        | {f"{name}{label}": partial(count, text, fault) for label, fault in every.items()}
-        for name, text in texts.items()
-    ]
+    groups = []
+    for name, text in texts.items():
+        arms = {name: lab.timed_job(text, slow=True, redis=redis)}
+        for interval in intervals:
+            arms[f"{name}, every {interval} s"] = partial(count, text, interval)
+        groups.append(arms)
+    return groups
 
 
 @experiment("Lab 4")
@@ -202,9 +218,13 @@ def servers_killed(lab: LabCluster) -> Arms:
         lab.cluster(slow=True, redis=three)
         return lab.seconds(text, faults=faults, heal=f"{KILL} --off")
 
+    def count_under_random_kills() -> float:
+        lab.cluster(slow=True, redis=three)
+        return seconds_under_kills(lab, text, "--random --every 5")
+
     return {
         "none": count,
         "the primary": partial(count, f"{KILL} --primary"),
         "two": partial(count, f"{KILL} --host h1", f"{KILL} --host h2"),
-        "one every 5 s": partial(count, f"{KILL} --random --every 5 --for 10m"),
+        "one every 5 s": count_under_random_kills,
     }
