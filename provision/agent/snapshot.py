@@ -14,7 +14,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
@@ -89,6 +89,9 @@ class Observer:
         self._starts: deque[str] = deque(maxlen=STARTS)
         self._log()  # count the restarts so far, without reporting their lines as new
         self._used: dict[int, tuple[float, float]] = {}  # process id -> time, CPU seconds
+        # The client of the last reading, and the configuration that it was opened with.
+        self._replica: Any = None
+        self._config: Any = None
 
     def snapshot(self) -> Snapshot:
         request, state = self._request, self._state()
@@ -96,7 +99,8 @@ class Observer:
         processes = [] if request.every else self._processes()
         again_at = time.time() + BETWEEN_SECONDS
         reaches = request.probe.run(folder := str(self._folder))
-        if (earlier := state["job"]) and not earlier["published"]:
+        has_sentinels = bool(state.get("servers"))  # slow to read, and there is only one replica
+        if (earlier := state["job"]) and not earlier["published"] and not has_sentinels:
             # Hosts are not read at exactly the same time, so take two readings. A split only counts
             # as missing if it is in one replica's first reading but not in another's second.
             again_at = max(again_at, time.time())
@@ -172,15 +176,39 @@ class Observer:
                 # For a single snapshot, the fork server is faster than importing the Redis client.
                 if not self._request.every and (line := self._ask_fork_server(path)):
                     return cast("HostState", json.loads(line))
-                from wc.backends.modes import own_replica
-
-                status = import_installed("wc.queries.host_status").status
                 config = import_installed("wc.host.config").load(path)
-                with closing(own_replica(config)) as replica:
-                    state: HostState = status(config, replica, self._request.job, *self._word_count)
-                    return state
+                return self._read_replica(config)
         except Exception as error:  # still report the processes, which may show what is wrong
             return cast("HostState", {"reachable": False, "error": str(error), "job": None})
+
+    def _read_replica(self, config: Any) -> HostState:
+        """Read the replica's state, and keep a Raft or Sentinel client for as long as it works.
+
+        A new client starts at the first host, and would time out each time if that host is cut off.
+        """
+        from wc.backends.modes import own_replica
+
+        status = import_installed("wc.queries.host_status").status
+        if config != self._config:
+            self._disconnect()
+            self._config = config
+        if self._replica is None:
+            self._replica = own_replica(config)
+
+        is_reusable = False
+        try:
+            state: HostState = status(config, self._replica, self._request.job, *self._word_count)
+            is_healthy = not (state.get("error") or state.get("refuses"))
+            is_reusable = is_healthy and config.replication in ("raft", "wait")
+            return state
+        finally:
+            if not is_reusable:
+                self._disconnect()
+
+    def _disconnect(self) -> None:
+        if self._replica is not None:
+            self._replica.close()
+            self._replica = None
 
     @cached_property
     def _word_count(self) -> list[Any]:

@@ -1,5 +1,8 @@
 """The snapshots that a host takes for `fab status` and the dashboard."""
 
+from types import SimpleNamespace
+from unittest.mock import Mock
+
 from provision.agent.probe import Probe
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.snapshot import LOG_LINES, Observer, TakeSnapshots
@@ -12,9 +15,11 @@ CHECKPOINT = """\
 """
 
 
-def observer_of(folder):
+def observer_of(folder, *, counting=False):
     probe = Probe(targets={}, seconds=1)
-    request = TakeSnapshots(counting=False, probe=probe, ready=AwaitReady(checks={}), every=1)
+    request = TakeSnapshots(
+        counting=counting, job="", probe=probe, ready=AwaitReady(checks={}), every=1
+    )
     return Observer(request, str(folder))
 
 
@@ -31,3 +36,26 @@ def test_successful_checkpoints_do_not_drown_out_other_log_lines(tmp_path):
     failure = "7:M 30 Dec 2026 00:04:03.000 # Background saving error"
     (tmp_path / "log/redis.log").write_text(f"{failure}\n{CHECKPOINT * LOG_LINES}")
     assert observer.snapshot()["log"] == [f"redis: {failure}"]
+
+
+def test_a_raft_client_is_kept_until_it_fails_so_that_it_remembers_the_leader(
+    tmp_path, monkeypatch
+):
+    errors = iter(["", "no leader", ""])
+    clients = []
+
+    def status(_config, client, _job):
+        clients.append(client)
+        return {"job": None, "error": next(errors)}
+
+    monkeypatch.setattr("wc.queries.host_status.status", status)
+    monkeypatch.setattr("wc.host.config.load", lambda _: SimpleNamespace(replication="raft"))
+    monkeypatch.setattr("wc.backends.modes.own_replica", lambda _: Mock())
+    observer = observer_of(tmp_path, counting=True)
+    for _ in range(3):
+        observer.snapshot()
+
+    first, second, third = clients
+    assert second is first
+    assert third is not first
+    first.close.assert_called_once()
