@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 from wc.backends.backend_types import Claim
+from wc.backends.modes import open_replicas
 from wc.backends.replica_set import ReplicaSet
 from wc.counts.delta import pack
 from wc.host.config import load
@@ -33,6 +34,10 @@ def main(file: str, job: str) -> None:
         began = time.monotonic()
         committer.commit(job, [claim], [delta], {}, config.write_quorum, Deltas(crash))
         seconds.append(time.monotonic() - began)
+
+    # Keys without a job would look like a user's own, which prevent a change of replication mode.
+    for replica in open_replicas(config, "driver"):
+        replica.registry.delete({job: [config.host]})
     print(1000 * statistics.median(seconds))
 
 

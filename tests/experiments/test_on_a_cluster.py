@@ -26,6 +26,8 @@ from faultline.experiments.lab import FaultMissed, LabCluster
 from faultline.history.operation import OK, read
 from faultline.history.recording import History
 from faultline_common.reporting.result import Listener
+from provision import redis_queries
+from provision.connect.hosts import Hosts
 from tests.browser import browser, dashboard  # noqa: F401 - a fixture
 from tests.end_to_end.support import holding
 from tests.environments import preinstall
@@ -171,6 +173,13 @@ def test_a_lab_raises_an_error_if_the_job_finished_before_the_fault(cluster, lab
     with pytest.raises(FaultMissed, match="finished before `fab kill-worker`"):
         lab.end("late")
     assert lab.wrong == []
+
+
+def test_timing_commits_leaves_no_keys_that_would_prevent_a_change_of_mode(cluster, lab):
+    lab.commit_ms("h2")
+    with Hosts(cluster.inventory) as hosts:
+        foreign = redis_queries.ask(hosts, cluster.inventory.host("h1"), "foreign-keys")
+    assert foreign["first"] == []
 
 
 def test_a_lab_records_a_failed_verification(cluster, lab):
