@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from math import ceil, comb, inf
 from typing import Literal, NamedTuple
 
-from faultline.experiments.experiment_result import BUSY, Result
+from faultline.experiments.experiment_result import BUSY, WORDS_COUNTED, Result
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural, sentence
 
@@ -19,8 +19,6 @@ UNKNOWN = "unknown"
 #: Ratios below MIN_RATIO are treated as no difference. If the whole confidence interval is above 1,
 #: the threshold drops to MIN_CLEAR_RATIO.
 MIN_RATIO, MIN_CLEAR_RATIO = 1.1, 1.05
-#: The unit for experiments that measure the counts themselves.
-WORDS_COUNTED = "counted words"
 #: The mark for figures with too much background load, and the footnote for tables and charts.
 BUSY_MARK = "†"
 BUSY_NOTE = f"{BUSY_MARK} Measured while other programs used more than {BUSY:.0%} of the CPU."

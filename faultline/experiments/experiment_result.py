@@ -17,6 +17,8 @@ from faultline.observe.timeline_chart import Timeline
 Yes = Literal["higher", "lower", "right"]
 #: A run is "disturbed" if other programs use more than this fraction of the CPU.
 BUSY = 0.1
+#: The unit for experiments that measure the counts themselves.
+WORDS_COUNTED = "counted words"
 #: For each experiment, regular expressions that match whole arm labels, and their replacements.
 ARMS = {
     "commits": {
@@ -204,6 +206,8 @@ class Result:
     @property
     def disturbed(self) -> list[tuple[int, str]]:
         """The runs that had too much background load, as (round, arm label) pairs."""
+        if self.unit == WORDS_COUNTED:  # load cannot skew a count
+            return []
         return [
             (number, label)
             for label, shares in self.others.items()

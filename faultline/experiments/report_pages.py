@@ -127,7 +127,7 @@ def table(result: Result) -> list[list[str]]:
             str(verdicts.get(label, "")),
             format_figure(statistics.median(values), is_disturbed=label in result.disturbed_arms),
             ", ".join(runs) if len(runs) > 1 else "",
-            format_ratio(item.ratio) if item else "",
+            _marked_ratio(result, item) if item else "",
             result.arm_name(item.base) if item else "",
             ", ".join("?" if share is None else format_share(share) for share in shares),
             "; ".join(met[-1]),
@@ -135,6 +135,11 @@ def table(result: Result) -> list[list[str]]:
         rows.append(row)
     kept = [number for number in range(len(rows[0])) if any(row[number] for row in rows[1:])]
     return [[row[number] for number in kept] for row in rows]
+
+
+def _marked_ratio(result: Result, comparison: conclusions.Comparison) -> str:
+    is_disturbed = result.disturbed_arms & {comparison.label, comparison.base}
+    return format_ratio(comparison.ratio) + (BUSY_MARK if is_disturbed else "")
 
 
 def method(result: Result) -> str:

@@ -18,7 +18,7 @@ from faultline.dispatch import command_process
 from faultline.experiments import experiment_runner, report_pages
 from faultline.experiments.background_load import Meter
 from faultline.experiments.conclusions import answer
-from faultline.experiments.experiment_result import Result, Yes
+from faultline.experiments.experiment_result import WORDS_COUNTED, Result, Yes
 from faultline.experiments.experiment_runner import Plan
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
@@ -219,6 +219,14 @@ def test_word_counts_are_verified_even_on_a_busy_machine(tmp_path: Path) -> None
     result = measured(tmp_path, 0.5, 0, wrong=True)
     assert result.repeated == 0
     assert "invalid: a word differs" in answer(result)
+
+
+def test_a_ratio_of_disturbed_times_is_marked_but_numbers_of_words_are_not(tmp_path: Path) -> None:
+    result = measured(tmp_path, 0.5, 0.5, yes="right")
+    assert "2.00†" in report_pages.table(result)[2]
+    result.unit = WORDS_COUNTED
+    assert "†" not in str(report_pages.table(result))
+    assert "not comparable" not in answer(result)
 
 
 def test_an_experiment_can_be_resumed_from_a_result_in_an_older_format(tmp_path: Path) -> None:

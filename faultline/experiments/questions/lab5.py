@@ -9,7 +9,8 @@ from functools import cache, lru_cache, partial
 from itertools import count as numbers
 from typing import Any
 
-from faultline.experiments.conclusions import UNKNOWN, WORDS_COUNTED
+from faultline.experiments.conclusions import UNKNOWN
+from faultline.experiments.experiment_result import WORDS_COUNTED
 from faultline.experiments.lab import HOSTS, LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import LOWER, figure, ratio
