@@ -19,5 +19,5 @@ def check_reads_without_the_first_host(cluster, folder):
         cluster.fab("heal")
 
     assert status["replicas"]["h1"]["read_by"] in ("h2", "h3")
-    assert status["job"]["complete"]
+    assert status["job"]["applied"] == status["job"]["total"] > 0
     assert top["words"] == tls.COUNTS

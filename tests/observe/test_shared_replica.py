@@ -75,10 +75,10 @@ def test_the_primary_is_named_by_the_majority_if_there_is_one(
     assert redis_queries.primary(None, SENTINEL.hosts) == primary
 
 
-def test_a_stream_is_not_called_complete_without_its_driver():
-    stream = {"passed": 9, "seconds": 5, "stopped": True}
-    status = compose(RAFT, {"h1": CUT_OFF, **majority(100, published=True, stream=stream)})
+def test_a_published_job_is_not_called_complete_without_its_driver():
+    status = compose(RAFT, {"h1": CUT_OFF, **majority(100, published=True)})
     assert not status["job"]["complete"]
+    assert "the driver on h1 to confirm" in status["job"]["waits_for"][0]
 
 
 def test_the_dashboard_does_not_wait_for_the_first_host_to_give_up(monkeypatch):
@@ -115,9 +115,9 @@ def first_host_cut_off(monkeypatch):
 
 def test_words_can_be_looked_up_without_the_first_host(first_host_cut_off):
     counts = words.count(RAFT, "", ["the"], RAFT.replicas, each=False).answer
-    assert (counts["state"], counts["words"]) == ("complete", [("the", 7)])
+    assert (counts["complete"], counts["words"]) == (False, [("the", 7)])
 
 
 def test_jobs_are_listed_without_the_input_that_only_the_first_host_knows(first_host_cut_off):
     (job,) = list_and_delete.jobs(RAFT).answer["jobs"]
-    assert (job["state"], job["without"]) == ("complete", ["h1"])
+    assert (job["state"], job["without"]) == ("publishing", ["h1"])

@@ -402,12 +402,12 @@ def _missing_from(name: str, origin: OriginFacts, best: OriginFacts) -> list[str
 def _not_ended(jobs: dict[str, JobFacts], cut_off: Collection[str]) -> list[str]:
     steps = []
     for host, job in jobs.items():
-        # If a driver's outcome cannot be read, the published counts show that it has finished.
-        # That is not enough for a stream, because only its driver knows which files it dropped.
-        needs_outcome = host in job["origins"] and (host not in cut_off or job["stream"])
         if not job["published"]:
             steps.append(f"{host} to publish")
-        elif needs_outcome and not job["outcome"]:
+        elif host in cut_off:
+            # Only the driver knows whether any files were left out, dropped or changed.
+            steps.append(f"the driver on {host} to confirm that the counts are complete")
+        elif host in job["origins"] and not job["outcome"]:
             steps.append(f"the driver on {host} to finish the job")
     return steps
 
