@@ -13,7 +13,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from faultline.api import COMMANDS
-from faultline.chaos import aftermath, scenario
+from faultline.chaos import aftermath, checkers, scenario
 from faultline.chaos.chaos_commands import SCENARIOS, rehearse
 from faultline.chaos.checkers import COUNTS, LEFTOVERS, OWN_PROGRAMS, SHRINKS, judge
 from faultline.chaos.scenario import Scenario, Step
@@ -287,7 +287,7 @@ def test_repeated_runs_generate_scenarios_from_consecutive_seeds() -> None:
     options = {"runs": 2, "seed": 7, "duration": 30, "workload": "stream", "faults": "partition"}
     with patch("faultline.chaos.chaos_commands.trials") as trials:
         play = trials.return_value.__enter__.return_value.play
-        play.return_value = {"verdict": "valid"}
+        play.return_value = checkers.judged("run", "") | {"verdict": "valid"}
         reply = COMMANDS["chaos"].reply("inventory.toml", options)
     assert (reply.code, [one["seed"] for one in reply.answer["runs"]]) == (0, [7, 8])
     settings = {"seconds": 30, "interval": 5, "intensity": 1}

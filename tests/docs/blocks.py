@@ -8,7 +8,7 @@ save a fenced block as a file.
 import re
 from dataclasses import dataclass
 
-NUMBER = re.compile(r"\d[\d,.]*( (?:B|kB|MB|GB|s|min|h|d)\b)?")
+NUMBER = re.compile(r"\d[\d,.]*( (?:B|kB|MB|GB|s|min \d+ s|min|h|d)\b)?")
 SAVED_FILE = re.compile(
     r"Save\sthis\sas\s`([^`]+)`:\n\n```\w*\n(.*?)^```", re.DOTALL | re.MULTILINE
 )

@@ -43,6 +43,7 @@ def public():
 def test_the_output_comparison_ignores_only_numbers_and_omitted_text():
     expected = "job big: started\n...\ndone, 42 splits in 1.5 s (2 MB/s)\n"
     assert matches("job big: started\ndone, 7 splits in 9 min (31.0 kB/s)", expected)
+    assert matches("job big: started\ndone, 7 splits in 1 min 03 s (31.0 kB/s)", expected)
     assert not matches("job big: started done, 7 parts in 9 min (31.0 kB/s)", expected)
     assert not matches("done, 7 splits in 9 min (31.0 kB/s) job big: started", expected)
     assert matches("h1: why", "h1: ...")
