@@ -12,5 +12,6 @@ Python's standard library, so the measurement starts there:
 4. `__main__.py` saves the total in `.coverage`, and has coverage.py report on it.
 
 The result is a lower bound. It leaves out processes that run with `python -S` or with another
-Python installation, and whatever a killed process did since it last waited.
+Python installation, audit hooks, threads that are started without `threading`, and whatever a
+killed process did since it last waited.
 """

@@ -27,6 +27,7 @@ from wc.jobs.spec import Stream
 from wc.requests.input_requests import ExamineFiles
 from wc.requests.local_host import LocalHost
 from wc.stream import arrivals
+from wc.verify import count_table
 
 pytestmark = pytest.mark.cluster
 
@@ -350,3 +351,38 @@ def test_each_watched_file_is_counted_once_despite_a_driver_restart(stepped, fol
     end_stream(stepped)
     assert final_counts(stepped) == {"kept": 1, "missed": 1, "new": 1, "text": 1}
     assert latest(stepped, "shed") == [0] * HOSTS, "a replaced file was reported as dropped"
+
+
+def test_a_replaced_host_catches_up_on_the_counts_and_windows_of_a_stream(stepped, files):
+    stepped.start()
+    start_stream(stepped, files, seconds=2, rate=6, window=0.5)
+    stepped.wait(JOB)
+    digest = stepped.statuses(JOB)[0].digest
+    expected_windows = windows(stepped, stepped.node("h1"))
+    assert expected_windows
+    for process in stepped.processes:
+        process.kill()  # otherwise, background repair could do the copying
+    stepped.replace_host("h3")
+
+    report = stepped.ask(stepped.node("h3"), "catch-up", stdin="{}")
+
+    assert JOB in report["copies"]
+    assert [status.digest for status in stepped.statuses(JOB)] == [digest] * HOSTS
+    assert windows(stepped, stepped.node("h3")) == expected_windows
+
+
+def test_a_recount_includes_each_batch_of_tweets_as_often_as_it_was_sent(stepped, tmp_path):
+    tweets = tmp_path / "tweets.csv"
+    tweets.write_text("id,text\n" + "".join(f"{number},all w{number}\n" for number in range(6)))
+    stepped.start()
+    stream = Stream(Schedule(stepped.now(), seconds=2, rate=6, batch=1, loop=True))
+    stepped.submit(JOB, str(tweets), tokenizer="tweets-csv", records=2, stream=stream)
+    counts = final_counts(stepped)
+    assert counts["all"] == 24  # 12 batches of 2 tweets
+
+    table = tmp_path / "table"
+    recounted = Counter()
+    for node in stepped.nodes:
+        stepped.ask(node, "recount", "--job", JOB, "--out", str(table), "--sum", node.name)
+        recounted += count_table.to_counter(count_table.columns(table.read_bytes().splitlines()))
+    assert recounted == counts
