@@ -10,6 +10,7 @@ import ssl
 import time
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from itertools import product
 from pathlib import Path
 
@@ -95,13 +96,21 @@ class Cluster:
         clients = {name: self.context(name, ssl.PROTOCOL_TLS_CLIENT, CLIENT_KEY) for name in ALL}
         servers = {name: self.context(name, ssl.PROTOCOL_TLS_SERVER, SERVER_KEY) for name in ALL}
         for source, target in product(self.inventory.hosts, repeat=2):
-            up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
-            client = clients[source.name].wrap_bio(down, up, server_hostname=target.address)
-            server = servers[target.name].wrap_bio(up, down, server_side=True)
-            for end in (client, server) * 3:
-                with suppress(ssl.SSLWantReadError):
-                    end.do_handshake()
-            assert server.getpeercert()["subjectAltName"] == (("IP Address", source.address),)
+            names = handshake(clients[source.name], servers[target.name], target.address)
+            assert names == (("IP Address", source.address),)
+
+
+@cache  # handshakes are slow, and hosts whose files have not changed keep their contexts
+def handshake(client_context, server_context, server_address):
+    """Complete a mutual handshake, and return the names in the client's certificate."""
+    up = ssl.MemoryBIO()
+    down = ssl.MemoryBIO()
+    client = client_context.wrap_bio(down, up, server_hostname=server_address)
+    server = server_context.wrap_bio(up, down, server_side=True)
+    for end in (client, server) * 3:
+        with suppress(ssl.SSLWantReadError):
+            end.do_handshake()
+    return server.getpeercert()["subjectAltName"]
 
 
 @pytest.fixture
