@@ -12,6 +12,7 @@ from unittest.mock import Mock, patch
 
 import pytest
 
+import faultline
 from faultline.api import COMMANDS
 from faultline.chaos import aftermath, checkers, scenario
 from faultline.chaos.chaos_commands import SCENARIOS, rehearse
@@ -177,6 +178,32 @@ def test_a_target_counts_as_hit_only_if_the_fault_was_injected() -> None:
     assert targets_hit({"killed": [], "errors": errors}) == []
     assert targets_hit({"faults": [h1, h2], "errors": errors}) == [h2]
     assert targets_hit({"faults": [h1], "dry_run": True}) == []
+
+
+@pytest.mark.parametrize(
+    ("changes", "changed_before", "verdict"),
+    [(0, [], "valid"), (1, [], "invalid"), (1, ["h1"], "unknown")],
+)
+def test_a_changed_host_is_only_a_violation_if_it_was_intact_before_the_run(
+    changes: int, changed_before: list[str], verdict: str
+) -> None:
+    cluster = Mock()
+    cluster.status.return_value = {"hosts": {}, "faults": []}
+    cluster.provision.return_value = {"hosts": {"h1": {"changed": changes}}}
+    history = History()
+    aftermath.look(cluster, history, changed_before)
+    assert judge(run(*READS, FINAL, *read(history.lines(), "history")))["verdict"] == verdict
+
+
+@pytest.mark.parametrize("check", [aftermath.look, aftermath.await_programs, aftermath.find_exits])
+def test_the_verdict_is_unknown_if_the_hosts_cannot_be_inspected_after_the_run(check) -> None:
+    unreachable = Mock(side_effect=faultline.Error("No route to h1."))
+    cluster = Mock(status=unreachable, wait_ready=unreachable, faults=unreachable)
+    history = History()
+    check(cluster, history, ["h1"])
+    judgement = judge(run(*READS, FINAL, *read(history.lines(), "history")))
+    assert judgement["verdict"] == "unknown"
+    assert "No route to h1" in judgement["reason"]
 
 
 def test_cleanup_deletes_only_the_jobs_of_its_own_run() -> None:

@@ -45,6 +45,14 @@ def test_restarting_a_worker_or_the_driver_does_not_erase_the_counts(hosts, twee
     assert "nothing to repair" in hosts.error("read-repair")
 
 
+def test_the_verdict_is_unknown_if_the_input_has_changed_since_the_job(hosts, public):
+    path = public / "changing.csv"
+    path.write_text("text\nsome tea\n")
+    assert hosts.call("start-job", "--input", str(path))["complete"]
+    path.write_text("text\nmore tea\n")
+    assert "changing.csv changed" in hosts.call("verify", code=2)["reason"]
+
+
 def test_latency_includes_the_time_that_files_wait_and_the_timeline_has_the_fault(hosts):
     name = hosts.call("stream", "--rate", "5", "--duration", "200", "--no-wait")["job"]
     assert "still arriving" in hosts.call("verify", code=2)["reason"]

@@ -7,7 +7,10 @@ import pytest
 
 from faultline.jobs.progress.job_state import job_state
 from tests.wc.support.sample_job import change, submit_job
+from wc.backends.redis.result_store import ResultStore
 from wc.driver import job_loop
+from wc.jobs.manifests.schedule import Schedule
+from wc.jobs.spec import Stream
 from wc.protocol import holdings
 from wc.transfer import saved_result
 
@@ -172,3 +175,40 @@ def test_a_new_host_publishes_a_result_from_the_saved_file_alone(host):
     saved_file(job).write_bytes(copy)
     host.driver("h1")
     job.wait_and_verify()
+
+
+def test_the_notes_about_a_jobs_input_survive_a_crash(host, tmp_path):
+    records = tmp_path / "records.jsonl"
+    records.write_text('{"text": "tea"}\n{"text": null}\n')
+    host.start()
+    host.submit("records", str(records), tokenizer="whitespace-3", by_field=True)
+    host.wait("records")
+    notes = ResultStore(host.client("h1"), "records").notes()
+    assert notes
+    records.unlink()
+
+    host.restart_redis("h1")
+
+    host.wait_until(lambda: host.counts("records") == [{"tea": 1}], "the counts are restored")
+    assert ResultStore(host.client("h1"), "records").notes() == notes
+
+
+def test_the_windows_of_a_finished_stream_survive_a_crash(host, tmp_path):
+    def windows():
+        return host.ask(host.node("h1"), "windows", "--job", "clicks")["windows"]
+
+    path = tmp_path / "clicks.txt"
+    path.write_text("tea")
+    host.start()
+    schedule = Schedule(host.now(), seconds=2, rate=6, batch=1, loop=True)
+    host.submit("clicks", str(path), stream=Stream(schedule, window=0.5))
+    host.wait("clicks")
+    expected = windows()
+    assert expected
+    path.unlink()
+
+    host.restart_redis("h1")
+
+    assert host.counts("clicks") == [{}]
+    host.wait_until(lambda: host.counts("clicks") == [{"tea": 12}], "the counts are restored")
+    assert windows() == expected

@@ -468,3 +468,23 @@ def test_the_import_command_rejects_a_file_in_another_format(stepped, tmp_path, 
     path.write_text('{"not": "a database"}')
     assert main(["import", "--config", str(config), "--file", str(path)]) == 1
     assert capsys.readouterr().err.startswith("This is not a state file")
+
+
+def test_an_export_does_not_overwrite_a_symlink_or_its_target(job, tmp_path) -> None:
+    fill(job, "deltas")
+    (tmp_path / "notes").write_text("precious")
+    link = tmp_path / "link"
+    link.symlink_to("notes")
+    with pytest.raises(StateError, match="symlink"):
+        export(job.replicas.by_name["h1"], "", link)
+    assert link.read_text() == "precious"
+
+
+def test_an_empty_replica_does_not_replace_an_earlier_backup(job) -> None:
+    fill(job, "deltas")
+    path = job.export("h1")
+    backup = path.read_bytes()
+    job.cluster.client("h1").flushall()
+    with pytest.raises(StateError, match="no jobs to export"):
+        job.export("h1")
+    assert path.read_bytes() == backup

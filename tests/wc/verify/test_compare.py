@@ -17,13 +17,13 @@ WORDS = Counter(" ".join(TEXTS).split())
 
 @pytest.fixture(scope="module")
 def counted(tmp_path_factory):
-    """A cluster with three finished jobs. The job named "top" publishes only "a", "b" and "d"."""
+    """A cluster with four finished jobs. The job named "top" publishes only "a", "b" and "d"."""
     folder = tmp_path_factory.mktemp("texts")
     for number, text in enumerate(TEXTS):
         (folder / f"{number}.txt").write_bytes(text.encode())
     with stepped_cluster() as cluster:
         cluster.start()
-        for name, publish in (("top", 3), ("all", 0), ("old", 0)):
+        for name, publish in (("top", 3), ("all", 0), ("old", 0), ("no-extent", 3)):
             cluster.submit(name, f"{folder}/*.txt", publish=publish)
             cluster.wait(name)
         for process in cluster.processes:
@@ -76,3 +76,14 @@ def test_the_compare_command_detects_a_wrong_tie_break_in_the_top_words(counted,
     options = ("--job", "top", "--expected", str(tmp_path / "table"), "--table")
     answer = counted.ask(counted.nodes[2], "compare", *options)
     assert answer["differences"] == [["published", "c", 0, 2], ["published", "d", 2, 0]]
+
+
+def test_an_extra_word_is_found_even_if_the_published_totals_are_right(counted, tmp_path):
+    """Older versions did not record the number of words, which would also reveal it."""
+    store = ResultStore(counted.client("h1"), "no-extent")
+    counted.client("h1").delete(store.keys.extent)
+    expected = WORDS - Counter("\xe9")
+    (tmp_path / "table").write_bytes(b"".join(count_table.lines(expected)))
+    options = ("--job", "no-extent", "--expected", str(tmp_path / "table"), "--table")
+    answer = counted.ask(counted.nodes[0], "compare", *options)
+    assert answer["differences"] == [["merged", "\xe9", 0, 1]]

@@ -6,6 +6,7 @@ from itertools import product
 
 import pytest
 
+from faultline.counts import uncounted_files
 from faultline_common.files.user_paths import escape
 from wc.inputs.expand import InputError, expand
 from wc.jobs.job_options import Reading
@@ -57,3 +58,15 @@ def test_a_file_is_only_missed_if_it_was_in_place_when_planning_began(tmp_path, 
         **dict.fromkeys(["a/missed", "b/missed"], "missed"),
         **dict.fromkeys(["a/new", "a/backdated", "a/renamed", "moved/old", "link/old"], "later"),
     }
+
+
+@pytest.mark.parametrize(
+    ("files", "verdict"),
+    [
+        ({"a": "later"}, "valid"),
+        ({"a": "later", "b": "unclear"}, "unknown"),
+        ({"b": "unclear", "c": "missed"}, "invalid"),
+    ],
+)
+def test_the_verdict_is_only_valid_if_every_uncounted_file_came_later(files, verdict):
+    assert uncounted_files.judge(uncounted_files.grouped(files))[0] == verdict
