@@ -90,8 +90,6 @@ def _matches(node: Any, keys: list[str]) -> list[Any]:
 
 def _items(value: Any) -> list[str]:
     match value:
-        case None:
-            return []
         case bool():
             return ["true" if value else "false"]
         case str():
