@@ -40,8 +40,10 @@ from provision import user_files
 #: The largest fraction of an experiment's runs that is repeated automatically.
 REPEATED_SHARE = 0.5
 #: How long to wait for the load to drop before repeating runs, as a fraction of the time spent
-#: measuring and as an upper limit in seconds.
-PATIENCE, PATIENCE_SECONDS = 0.1, 15.0
+#: measuring.
+PATIENCE = 0.1
+#: The upper limit of that wait.
+PATIENCE_SECONDS = 15.0
 #: How long the load must stay low for the machine to be considered idle.
 QUIET_SECONDS = 1.0
 Show = Callable[[str], None]
