@@ -28,7 +28,7 @@ from textwrap import indent
 from typing import Any
 
 from sphinx.application import Sphinx
-from sphinx.pycode import ModuleAnalyzer
+from sphinx.pycode.parser import Parser
 from sphinx.util import logging
 
 from faultline import results
@@ -74,14 +74,21 @@ def base_classes(owner: type) -> list[type]:
     return [attrgetter(base)(module) for base in names if base != "TypedDict"]
 
 
+@cache
+def attribute_comments(module: str) -> dict[tuple[str, str], str]:
+    """Return a module's `#:` comments, keyed by the names of the class and its attribute."""
+    parser = Parser(inspect.getsource(sys.modules[module]))
+    parser.parse_comments()
+    return parser.comments
+
+
 def comment(owner: type, name: str) -> str:
     """Return the `#:` comment of a class's attribute, which a base class may declare."""
     pending = [owner]
-    for one in pending:
-        comments = ModuleAnalyzer.for_module(one.__module__).find_attr_docs()
-        if lines := comments.get((one.__name__, name)):
-            return markdown("\n".join(lines))
-        pending += base_classes(one)
+    for candidate in pending:
+        if text := attribute_comments(candidate.__module__).get((candidate.__name__, name)):
+            return markdown(f"{text}\n")
+        pending += base_classes(candidate)
     LOG.warning("%s.%s.%s needs a `#:` comment.", owner.__module__, owner.__name__, name)
     return ""
 
