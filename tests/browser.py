@@ -35,7 +35,7 @@ MINIMAL = (
     # The pages are too short-lived to benefit from the optimizing JavaScript compilers.
     "--js-flags=--no-turbofan --no-maglev --single-threaded",
 )
-_BROWSER = pytest.StashKey[webdriver.Chrome]()
+_BROWSER: pytest.StashKey[webdriver.Chrome] = pytest.StashKey()
 
 
 def start_browser() -> webdriver.Chrome:

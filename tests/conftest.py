@@ -26,6 +26,7 @@ Report = pytest.TestReport | pytest.CollectReport
 #: Path prefixes of the slowest tests. They run first, so that the pytest processes all finish at
 #: about the same time.
 FIRST = (
+    "tests/chaos/test_planted",
     "tests/docs/test_guide",
     "tests/end_to_end",
     "tests/experiments",
@@ -34,9 +35,13 @@ FIRST = (
     "tests/provision",
     "tests/testing",
     "tests/wc/backends",
+    "tests/wc/counts",
+    "tests/wc/inputs",
     "tests/wc/mapreduce",
     "tests/wc/stepping",
     "tests/wc/stream",
+    "tests/wc/text",
+    "tests/wc/verify",
 )
 #: The groups that share clusters across the end-to-end tests. An idle cluster uses CPU time until
 #: its pytest process leaves the package, so these groups run after the package's other tests.

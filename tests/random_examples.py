@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import os
 
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, settings, strategies
 from hypothesis.internal.conjecture import providers
+
+#: Every character that UTF-8 can encode. This is also the default alphabet of `text()`, but
+#: Hypothesis takes seconds to work that one out in a new checkout.
+UNICODE = strategies.characters(exclude_categories=["Cs"])
 
 
 def configure() -> None:

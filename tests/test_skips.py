@@ -34,7 +34,7 @@ def test_only_deliberate_skips_are_allowed_if_skipping_is_forbidden(tmp_path):
     options = ["-p", "tests.conftest", "--continue-on-collection-errors", "--junitxml=out.xml"]
     variables = {"FAULTLINE_SKIP": "no", "FAULTLINE_LARGE": "", "PYTEST_ADDOPTS": ""}
     subprocess.run(
-        [sys.executable, "-P", "-m", "pytest", *options],
+        [sys.executable, "-P", "-m", "pytest", "--disable-plugin-autoload", *options],
         cwd=tmp_path,
         env={**os.environ, **variables, "PYTHONPATH": str(CHECKOUT)},
         check=False,

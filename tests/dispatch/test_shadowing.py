@@ -102,9 +102,10 @@ def test_an_old_module_name_can_be_a_programs_first_import(old: str, tmp_path: P
 
 
 def test_helper_processes_ignore_user_files_in_the_checkout(tmp_path: Path) -> None:
-    # Copy the checkout, and add a user's files to the root of the copy.
+    # Copy the checkout, and add a user's files to the root of the copy. Leave out the temporary
+    # bytecode files that other tests may be about to rename.
     for name in ("faultline", "faultline_common", *PACKAGES):
-        shutil.copytree(CHECKOUT / name, tmp_path / name, ignore=shutil.ignore_patterns("__pyc*"))
+        shutil.copytree(CHECKOUT / name, tmp_path / name, ignore=shutil.ignore_patterns("*.pyc.*"))
     for name in ("setup.py", "inventory.toml", "labs"):
         (tmp_path / name).symlink_to(CHECKOUT / name)
     add_decoys(tmp_path, *PACKAGES, *LIBRARIES)

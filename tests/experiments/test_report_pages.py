@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import json
 import re
-import subprocess
-import sys
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+import faultline
 from faultline.experiments import report_pages
 from faultline.experiments.experiment_result import Result
 from faultline.experiments.experiment_runner import Plan, answers, as_dict, save
 from faultline.experiments.model import all_experiments
-from tests.netns import CHECKOUT
 
 #: An experiment's result, in the format of an older version of faultline.
 CRASHES = Result.of({
@@ -67,12 +64,6 @@ def test_a_dollar_sign_in_a_label_is_drawn_literally(tmp_path: Path) -> None:
     assert "$a_b_c$" in (tmp_path / "crashes.svg").read_text()
 
 
-def fab_report(folder: Path, lab: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-c", "from faultline import program; program.run()", "report"]
-    command += ["--quick", "--json", "--folder", str(folder), "--lab", lab]
-    return subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=False)
-
-
 def test_the_report_of_a_second_lab_does_not_replace_the_first(tmp_path: Path) -> None:
     done = replace(CRASHES, figures={"1 worker": [1, 1, 1], "2 workers": [2, 2, 2]}, wrong=[])
     for item in all_experiments(["lab0"]).values():
@@ -82,7 +73,7 @@ def test_the_report_of_a_second_lab_does_not_replace_the_first(tmp_path: Path) -
     (tmp_path / "lab-2.html").write_text("the first report")
     (tmp_path / "config.json").write_text('{"not": "a result"}')
 
-    report = json.loads(fab_report(tmp_path, "0").stdout)
+    report = faultline.Cluster().report(quick=True, folder=tmp_path, lab=0)
 
     assert {result["lab"] for result in report["results"]} == {"Lab 0"}
     assert report["page"] == f"{tmp_path}/lab-0.html"
@@ -94,7 +85,7 @@ def test_the_report_of_a_second_lab_does_not_replace_the_first(tmp_path: Path) -
 
 @pytest.mark.parametrize("lab", ["6", "mapreduce", ""])
 def test_an_unknown_lab_is_refused_before_anything_is_written(tmp_path: Path, lab: str) -> None:
-    refused = fab_report(tmp_path / "report", lab)
-    assert refused.returncode == 2
-    assert "--lab must be an integer between 0 and 5" in refused.stdout
+    with pytest.raises(faultline.Error, match="must be an integer between 0 and 5") as refusal:
+        faultline.Cluster().report(quick=True, folder=tmp_path / "report", lab=lab)
+    assert refusal.value.exit_code == 2
     assert not (tmp_path / "report").exists()

@@ -3,6 +3,7 @@
 import gzip
 import json
 import os
+import shutil
 from collections import Counter
 
 import pytest
@@ -18,12 +19,29 @@ from wc.mapreduce.formats.counted_input import CountedInput
 from wc.verify import compare_output
 
 
+@pytest.fixture(autouse=True)
+def without_inventory(tmp_path, monkeypatch):
+    """Leave the checkout, whose inventory makes every command try out network namespaces."""
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture(scope="module")
+def small_job(tmp_path_factory):
+    """A directory with two input files and their counts, and a backup of it."""
+    directory = tmp_path_factory.mktemp("job")
+    (directory / "a.txt").write_text("the cat the\n")
+    (directory / "b.txt").write_text("the dog\n")
+    count(directory / "*.txt", directory / "out")
+    return directory, shutil.copytree(directory, directory.with_suffix(".backup"))
+
+
 @pytest.fixture
-def counted(tmp_path):
-    (tmp_path / "a.txt").write_text("the cat the\n")
-    (tmp_path / "b.txt").write_text("the dog\n")
-    count(tmp_path / "*.txt", tmp_path / "out")
-    return tmp_path / "out"
+def counted(small_job):
+    """The small job's output. It is restored in place, because it records the input's paths."""
+    directory, backup = small_job
+    shutil.rmtree(directory)
+    shutil.copytree(backup, directory)
+    return directory / "out"
 
 
 def test_the_parts_divide_the_words_between_them(tmp_path):
@@ -166,8 +184,7 @@ def test_options_that_need_a_cluster_are_refused_with_the_reason(tmp_path, optio
         ({"engine": "processes", "output": "out", "split_size": 1}, "--split-size"),
     ],
 )
-def test_unusable_options_are_refused_before_any_work(tmp_path, monkeypatch, options, expected):
-    monkeypatch.chdir(tmp_path)
+def test_unusable_options_are_refused_before_any_work(tmp_path, options, expected):
     (tmp_path / "in").write_text("word " * 30_000)
     reply = COMMANDS["start-job"].reply(None, {"input": ["in"], **options})
     assert (reply.code, os.listdir()) == (2, ["in"])
@@ -193,6 +210,7 @@ def test_verify_compares_an_output_that_does_not_fit_in_one_batch(tmp_path, monk
         ("the\t3\ndog\t1\ncat\t1\ncat\t1\n", [["cat", 0, 1]]),
         ("the\t2\nthe\t1\ndog\t1\ncat\t1\n", [["the", 0, 1], ["the", 3, 2]]),
         ("the\t3\ndog\t1\ncat", []),
+        ("the\t3\ndog\t1\ncat\t1\nox\t0\n", []),
     ],
 )
 def test_verify_finds_wrong_missing_extra_repeated_and_cut_rows(counted, rows, differences):

@@ -33,6 +33,10 @@ def test_latency_labels_in_the_image_do_not_overlap(
     boxes = []
 
     def measure_instead_of_saving(figure: Any, file: Any) -> None:
+        # The other ticks are slow to lay out. One on the time axis keeps the panels' heights.
+        figure.axes[-1].set_xticks([0])
+        for axes in figure.axes[:-1]:
+            axes.set_yticks([])
         figure.get_layout_engine().execute(figure)
         bottom, top = figure.axes[-1].get_ylim()
         for label in figure.axes[-1].get_yticklabels(which="both"):

@@ -16,10 +16,11 @@ from tests.provision.agent.supervised import supervising
 
 READY_SECONDS = 60
 ROUND_SECONDS = 25
-#: The worker uses CPU time until the test lets it finish starting.
+#: The worker uses CPU time while the file `busy` exists, and finishes starting once `go` does.
 WORKER = """
 [program:workers]
-command = sh -c 'until [ -e go ]; do :; done; touch jobs/.workers/worker-0; exec sleep 999'
+command = sh -c 'until [ -e go ]; do [ -e busy ] || sleep 0.1; done
+    touch jobs/.workers/worker-0; exec sleep 999'
 process_name = worker-0
 directory = {folder}
 startsecs = 0
@@ -61,7 +62,9 @@ class SlowHost:
     def let_worker_run(self):
         pid = self.worker().pid
         goal_ns = processes.cpu_ns(pid) + 110_000_000
+        (self.folder / "busy").touch()
         poll(lambda: processes.cpu_ns(pid) >= goal_ns)
+        (self.folder / "busy").unlink()
 
     def let_worker_finish(self):
         (self.folder / "go").touch()

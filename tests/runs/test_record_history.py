@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 import faultline
+from faultline.api import COMMANDS
 from faultline.history.checker import judge
 from faultline.history.operation import OK, UNKNOWN, Operation
 from faultline.runs.record_history import client_events, keep_history, seconds
@@ -39,6 +40,13 @@ def rebooted(inventory: Path) -> Iterator[None]:
     directory.mkdir(parents=True)
     yield
     directory.rmdir()
+
+
+def timeline(inventory: Path):
+    """Draw the latest run in this process, because a new one would import Matplotlib again."""
+    reply = COMMANDS["timeline"].reply(str(inventory), {})
+    assert reply.code == 0, reply.reason
+    return reply.answer
 
 
 @needs_root
@@ -78,7 +86,7 @@ def test_an_invalid_history_is_recorded_even_if_its_hosts_are_unreachable(
     assert (recorded["verdict"], list(recorded["missing"])) == ("invalid", ["h1", "h2", "h3"])
     assert [step["value"] for step in recorded["witness"]] == [1, None]
     assert cluster.run("check", codes=[1]) | {"missing": recorded["missing"]} == recorded
-    assert Path(cluster.timeline()["png"]).exists()
+    assert Path(timeline(inventory)["png"]).exists()
     with pytest.raises(faultline.Error, match=r">>> .* read 'x': None"):
         cluster.check()
 
@@ -114,7 +122,7 @@ def test_the_verdict_is_unknown_if_the_faults_cannot_be_read_from_the_hosts(
     cluster = faultline.Cluster(inventory)
     assert cluster.record_history(file)["reason"].endswith("not be read from h1, h2 and h3")
     assert cluster.run("check", codes=[2])["verdict"] == "unknown"
-    assert Path(cluster.timeline()["html"]).stat().st_size < 10e6
+    assert Path(timeline(inventory)["html"]).stat().st_size < 10e6
 
 
 def test_the_timeline_shows_when_acknowledged_writes_were_lost(inventory: Path) -> None:
@@ -141,6 +149,6 @@ def test_the_timeline_shows_when_acknowledged_writes_were_lost(inventory: Path) 
     assert [float(row["lost"]) for row in rows] == [0, 10, 10, 0]
     cluster = faultline.Cluster(inventory)
     assert cluster.run("check", codes=[1])["evidence"] == verdict.as_json()["evidence"]
-    page = Path(cluster.timeline()["html"]).read_text()
+    page = Path(timeline(inventory)["html"]).read_text()
     assert "20 acknowledged, then lost" in page
     assert "'s' lost 20 of 80 acknowledged elements" in page

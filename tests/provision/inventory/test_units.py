@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory import units
+from tests.random_examples import UNICODE
 
 NAMES = st.sampled_from(sorted(units.SIZES))
 CASES = st.sampled_from([str.lower, str.upper, str.title])
@@ -72,7 +73,7 @@ def test_the_error_gives_the_required_value_if_the_minimum_equals_the_maximum() 
         units.count(1, 1).option("--many", "2")
 
 
-@given(st.text())
+@given(st.text(UNICODE))
 def test_arbitrary_text_is_either_rejected_or_parsed_to_a_value_within_limits(text: str) -> None:
     for quantity in (units.size(), units.duration(0.1, 10), units.percent(1, 9), units.share()):
         with suppress(ValueError):

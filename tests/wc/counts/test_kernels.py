@@ -16,6 +16,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.random_examples import UNICODE
 from tests.wc.support import strategies
 from wc.counts import delta, python_kernel
 from wc.text.utf8_stream import BadEncoding
@@ -44,7 +45,7 @@ def test_the_kernels_agree_on_arbitrary_bytes(
     assert outcome(compiled, data, size, tokenizer, errors) == reference
 
 
-@given(st.text(max_size=300), strategies.sizes, TEXT_TOKENIZERS)
+@given(st.text(UNICODE, max_size=300), strategies.sizes, TEXT_TOKENIZERS)
 def test_the_kernels_agree_on_arbitrary_text(
     compiled: ModuleType, text: str, size: int, tokenizer: str
 ) -> None:
@@ -119,7 +120,7 @@ def test_very_long_words_are_lowercased(compiled: ModuleType) -> None:
         assert compiled.count(strategies.cut(data, size), "letters") == expected
 
 
-@given(st.lists(st.text(max_size=20), max_size=50), st.integers(1, 2**40))
+@given(st.lists(st.text(UNICODE, max_size=20), max_size=50), st.integers(1, 2**40))
 def test_the_c_hash_table_can_count_a_list_of_arbitrary_words(
     compiled: ModuleType, words: list[str], times: int
 ) -> None:
@@ -325,10 +326,10 @@ def test_a_word_may_reach_the_length_limit_but_not_exceed_it(
     compiled: ModuleType, tokenizer: str, character: str
 ) -> None:
     word = character.encode() * (LONGEST_WORD // len(character.encode()))
-    expected = {"a": 1, word.decode(): 2, "b": 1}
+    expected = delta.pack({"a": 1, word.decode(): 2, "b": 1})
     for kernel in (compiled, python_kernel):
         pieces = strategies.cut(b"a " + word + b" " + word + b" b", 65_536)
-        assert delta.unpack(kernel.count(pieces, tokenizer)) == expected
+        assert kernel.count(pieces, tokenizer) == expected
         for text in (word + character.encode(), word + character.encode() + b" b"):
             with pytest.raises(WordTooLong):
                 kernel.count(strategies.cut(b"a " + text, 65_536), tokenizer)

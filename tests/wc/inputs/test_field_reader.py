@@ -315,7 +315,7 @@ def test_json_that_is_counted_as_plain_text_is_noticed(save, content, is_json):
 @pytest.mark.usefixtures("either_kernel")
 @pytest.mark.parametrize("reading", [FIELD, TWEETS], ids=["field", "tweets"])
 @pytest.mark.parametrize("writer", ["postgresql", "mysql", "pipes", "spark"])
-def test_exports_with_backslashes_are_read_as_they_were_written(save, reading, writer):
+def test_exports_with_backslashes_are_read_as_they_were_written(save, reading, writer, request):
     separator = {"pipes": "|", "spark": ","}.get(writer, "\t")
     escapes = {"\\": "\\\\", separator: f"\\{separator}", "\n": "\\\n", "\0": r"\0"}
     if writer != "mysql":
@@ -327,9 +327,10 @@ def test_exports_with_backslashes_are_read_as_they_were_written(save, reading, w
         quoted = '"' + re.sub(r'(["\\])', r"\\\1", value) + '"'
         return quoted if re.search('[",\r\n]', value) else value
 
-    rng, alphabet = random.Random(1), "nNé ,|'\"\\\\\\\n\t\r\b\0"
+    rng = random.Random(request.node.callspec.id)  # each variant tries different files
+    alphabet = "nNé ,|'\"\\\\\\\n\t\r\b\0"
     reading = reading._replace(quoting="spark" if writer == "spark" else "escaped")
-    for _ in range(40):
+    for _ in range(10):
         rows = [
             ["".join(rng.choices(alphabet, k=rng.randrange(6))) for _ in "ab"] for _ in range(8)
         ]

@@ -9,12 +9,13 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from tests.random_examples import UNICODE
 from wc.mapreduce.ordered_encoding import NotEncodable, decode, encode
 
 INTEGERS = st.integers() | st.integers(-(2**70), 2**70)
 FLOATS = st.floats(allow_nan=False)
 NUMBERS = INTEGERS | FLOATS | st.integers(-3, 3) | st.integers(-6, 6).map(lambda n: n / 2)
-SCALARS = st.text() | st.binary() | INTEGERS | FLOATS
+SCALARS = st.text(UNICODE) | st.binary() | INTEGERS | FLOATS
 VALUES = st.recursive(SCALARS, lambda inner: st.lists(inner, max_size=4).map(tuple))
 
 
@@ -25,7 +26,7 @@ def test_decoding_returns_the_original_value(value: Any) -> None:
     assert repr(found) == repr(value)
 
 
-@given(st.one_of(*(st.tuples(kind, kind) for kind in (st.text(), st.binary(), NUMBERS))))
+@given(st.one_of(*(st.tuples(kind, kind) for kind in (st.text(UNICODE), st.binary(), NUMBERS))))
 def test_encoding_preserves_the_order_of_values(pair: tuple[Any, Any]) -> None:
     one, other = pair
     if one != other:  # equal values can have different encodings, such as 0.0 and -0.0

@@ -2,7 +2,10 @@
 
 from hypothesis import strategies as st
 
-SPACES = [chr(c) for c in range(0x110000) if chr(c).isspace()]
+from tests.random_examples import UNICODE
+
+# All of Unicode's whitespace is in the Basic Multilingual Plane.
+SPACES = [chr(c) for c in range(0x10000) if chr(c).isspace()]
 
 # Unusual characters, truncated UTF-8 sequences and invalid bytes.
 _NASTY = [
@@ -27,7 +30,7 @@ nasty_text = st.lists(
 sizes = st.integers(min_value=1, max_value=12)
 piece_sizes = st.one_of(sizes, st.just(65536))  # tiny pieces, or the whole input at once
 
-words = st.text(st.characters(exclude_categories=["Cs"]), max_size=6)
+words = st.text(UNICODE, max_size=6)
 counts = st.dictionaries(words, st.integers(1, 2**40), max_size=12)
 
 

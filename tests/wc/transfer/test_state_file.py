@@ -14,6 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.random_examples import UNICODE
 from wc.counts import delta
 from wc.counts.compressed import compress
 from wc.crdt import bitmap
@@ -89,7 +90,7 @@ bitmaps = st.binary(max_size=40)
 few_words = st.sampled_from(["", "a", "the", "é"])
 packed_counts = st.dictionaries(few_words, st.integers(1, 2**40), max_size=3).map(delta.pack)
 digests = st.text("0123456789abcdef", min_size=40, max_size=40)
-errors = st.text(max_size=20).map(lambda error: json.dumps({"error": error}))
+errors = st.text(UNICODE, max_size=20).map(lambda error: json.dumps({"error": error}))
 rows = st.one_of(
     st.builds(Seal, st.just("books"), origins, *[st.integers(0, 10**6)] * 3),
     st.just(ManifestCopy("books", "h2", PACKED)),

@@ -14,6 +14,7 @@ import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 
+from tests.random_examples import UNICODE
 from tests.wc.support import csv_truth, strategies
 from tests.wc.support.recount import count_file, count_parts
 from wc.counts import delta, kernel
@@ -58,7 +59,9 @@ def test_the_letters_tokenizer_agrees_with_the_kernel(tmp_path, data):
 
 
 @on_disk
-@given(st.text(), st.sampled_from(["whitespace-2", "letters-2", "whitespace-3", "letters-3"]))
+@given(
+    st.text(UNICODE), st.sampled_from(["whitespace-2", "letters-2", "whitespace-3", "letters-3"])
+)
 @example("e\u0301 \ufeffa\u200d\ufeff \u0301b\u0301\u200c", "letters-2")
 @example("e\u0301 \ufeffa\u200d\ufeff \u0301b\u0301\u200c", "whitespace-2")
 @example("\u03a3 A\u03a3 A\u03a3\u0301 \u0130\u03a3A a\U00031350b", "letters-3")
@@ -198,3 +201,21 @@ def test_a_compressed_file_is_read_completely_if_it_expands_to_several_chunks(tm
     path = tmp_path / "input"
     path.write_bytes(module.compress(b"a " * 2 * file_text.CHUNK) * 2)
     assert count_file(str(path)) == {"a": 4 * file_text.CHUNK}
+
+
+@pytest.mark.parametrize("compress", [gzip.compress, bz2.compress, lzma.compress])
+def test_a_truncated_file_is_an_error_rather_than_a_smaller_count(tmp_path, compress):
+    path = tmp_path / "cut"
+    path.write_bytes(compress(b"some tea " * 100)[:-4])
+    with pytest.raises(ValueError, match="is truncated"):
+        count_file(str(path))
+
+
+def test_a_job_with_the_first_csv_rules_needs_the_exact_column_name(tmp_path):
+    path = tmp_path / "tweets.csv"
+    path.write_text("id,text\n1,some tea\n2,tea\n")
+    assert count_file(str(path), "tweets-csv") == {"some": 1, "tea": 2}
+
+    path.write_text("id,Text\n1,tea\n")
+    with pytest.raises(ValueError, match="no 'text' column"):
+        count_file(str(path), "tweets-csv")

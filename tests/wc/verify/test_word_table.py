@@ -18,9 +18,13 @@ def either_table(request, monkeypatch):
         monkeypatch.setattr(word_table, "_extension", None)
 
 
+@pytest.fixture(scope="module")
+def characters():
+    return "a".join(chr(point) for point in range(0x110000) if not 0xD800 <= point < 0xE000)
+
+
 @pytest.mark.parametrize("separator", [None, " "])
-def test_every_character_is_treated_as_str_split_treats_it(separator):
-    characters = "a".join(chr(point) for point in range(0x110000) if not 0xD800 <= point < 0xE000)
+def test_every_character_is_treated_as_str_split_treats_it(characters, separator):
     texts = [characters, "", " ", "a  b\0 \0", " ".join(f"é{n % 50_000} " for n in range(70_000))]
     expected = Counter(word for text in texts for word in text.split(separator))
     assert to_counter(word_table.count_words(texts, separator)) == expected

@@ -89,6 +89,8 @@ class Cluster:
             context.verify_mode, context.verify_flags = ssl.CERT_REQUIRED, ssl.VERIFY_X509_STRICT
             context.load_verify_locations(ca)
             context.load_cert_chain(certificate, private_key)
+            if protocol == ssl.PROTOCOL_TLS_SERVER:
+                context.num_tickets = 0  # session tickets are slow to create, and never used here
         return self.contexts[content]
 
     def assert_trust(self) -> None:
