@@ -39,6 +39,10 @@ dispositions: dict[str, CFileDisposition] = {}
 tracers: list[CTracer] = []
 
 
+class MainStack:
+    """Stands for the call stack that a thread starts with. Each thread has its own tracer."""
+
+
 def read_source(filename: str) -> bytes:
     """Return the source of a module, or b"" if it is not available."""
     # An agent that the controller has sent along is in memory (see provision/connect/agent.py).
@@ -62,6 +66,17 @@ def should_trace(filename: str, frame: object) -> CFileDisposition:
     return disposition
 
 
+def current_stack() -> object:
+    """Return an object that identifies the running call stack within this thread.
+
+    The tracer keeps a weak reference to it, so it must not be a thread's main greenlet. That one
+    is freed in a pending call, where the reference's callback makes a traced Python 3.11 loop
+    forever if another thread ends at the same moment.
+    """
+    greenlet = current_greenlet()
+    return MainStack if greenlet.parent is None else greenlet
+
+
 def start_tracer() -> CTracer:
     """Trace the current thread."""
     tracer = CTracer()
@@ -69,7 +84,7 @@ def start_tracer() -> CTracer:
     tracer.trace_arcs = True
     tracer.should_trace = should_trace
     tracer.should_trace_cache = dispositions
-    tracer.concur_id_func = current_greenlet
+    tracer.concur_id_func = current_stack if current_greenlet else None
     tracer.should_start_context = None
     tracer.lock_data = lambda: None  # the GIL is enough, and a lock could be held across a fork
     tracer.unlock_data = lambda: None

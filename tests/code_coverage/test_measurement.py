@@ -54,3 +54,17 @@ def test_an_isolated_copy_of_a_program_is_measured_like_the_original(tmp_path, c
     assert measurement.exit_code == 3
     assert capfd.readouterr().err == ""
     assert measurement.arcs_by_path == {str(original): arcs_according_to_coverage(original)}
+
+
+#: Prints the weak references to a thread's main greenlet.
+WEAK_REFERENCES = """
+import greenlet, threading, weakref
+
+threading.Thread(target=lambda: print(weakref.getweakrefs(greenlet.getcurrent()))).start()
+"""
+
+
+def test_tracing_adds_no_callback_to_the_end_of_a_thread(capfd):
+    """A callback can hang the process. See `current_stack` in probe.py."""
+    measure([sys.executable, "-c", WEAK_REFERENCES], [])
+    assert capfd.readouterr().out == "[]\n"
