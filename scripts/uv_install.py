@@ -32,11 +32,23 @@ VARIABLES = {
     "cert": "SSL_CERT_FILE",
     "timeout": "UV_HTTP_TIMEOUT",
     "default-timeout": "UV_HTTP_TIMEOUT",
+    "retries": "UV_HTTP_RETRIES",
 }
 #: The settings that are lists, and the separator that uv expects in each.
 SEPARATORS = {"extra-index-url": " ", "find-links": ",", "constraint": " "}
 #: Settings that make no difference to what is installed in a virtual environment.
-IRRELEVANT = {"quiet", "disable-pip-version-check", "root-user-action", "break-system-packages"}
+IRRELEVANT = {
+    "break-system-packages",
+    "disable-pip-version-check",
+    "no-color",
+    "no-input",
+    "no-python-version-warning",
+    "no-warn-script-location",
+    "progress-bar",
+    "quiet",
+    "require-virtualenv",
+    "root-user-action",
+}
 
 
 def pip_settings(listing: str) -> dict[str, str]:
@@ -59,6 +71,10 @@ def uv_variables(settings: dict[str, str]) -> dict[str, str]:
             variables[VARIABLES[name]] = SEPARATORS[name].join(value.split())
         elif name in VARIABLES:
             variables[VARIABLES[name]] = value
+        elif name == "cache-dir":
+            variables["UV_CACHE_DIR"] = str(Path(value, "uv").expanduser())
+        elif name == "no-cache-dir":  # pip turns off its cache even if the value is "false"
+            variables["UV_NO_CACHE"] = "1"
         elif name not in IRRELEVANT:
             sys.exit(f"Cannot translate pip's {name} setting for uv. Use pip instead.")
     return variables

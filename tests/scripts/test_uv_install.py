@@ -22,6 +22,19 @@ def test_uv_gets_the_settings_that_pip_install_would_use():
     assert variables["UV_FIND_LINKS"] == "/wheels,/more"
 
 
+@pytest.mark.parametrize(
+    ("setting", "added"),
+    [
+        ({"cache-dir": "/scratch/pip"}, {"UV_CACHE_DIR": "/scratch/pip/uv"}),
+        ({"no-cache-dir": "false"}, {"UV_NO_CACHE": "1"}),
+        ({"retries": "10"}, {"UV_HTTP_RETRIES": "10"}),
+        ({"require-virtualenv": "true", "progress-bar": "off"}, {}),
+    ],
+)
+def test_uv_is_used_with_settings_that_do_not_affect_what_is_installed(setting, added):
+    assert uv_variables(setting) == uv_variables({}) | added
+
+
 @pytest.mark.parametrize("name", ["no-index", "proxy", "require-hashes"])
 def test_uv_is_not_used_if_it_would_ignore_a_setting(name):
     with pytest.raises(SystemExit, match=name):
