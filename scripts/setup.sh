@@ -70,12 +70,18 @@ let_services_up() {
     trap - EXIT
 }
 
+# missing_packages NAME...: Print the given Debian packages that are not installed, one per line.
+missing_packages() {
+    local name
+    for name in "$@"; do
+        dpkg-query -W -f '${Status}' "$name" 2>/dev/null | grep -q 'ok installed' || echo "$name"
+    done
+}
+
 # install_packages NAME...: Install any of the given Debian packages that are missing.
 install_packages() {
-    local missing=() name
-    for name in "$@"; do
-        dpkg-query -W -f '${Status}' "$name" 2>/dev/null | grep -q 'ok installed' || missing+=("$name")
-    done
+    local missing name
+    mapfile -t missing < <(missing_packages "$@")
     [ "${#missing[@]}" = 0 ] && return
     say "Installing Debian packages: ${missing[*]}"
     keep_services_down
