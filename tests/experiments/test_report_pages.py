@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import faultline
+from faultline.api import COMMANDS
 from faultline.experiments import report_pages
 from faultline.experiments.experiment_result import Result
 from faultline.experiments.experiment_runner import Plan, answers, as_dict, save
@@ -73,7 +74,8 @@ def test_the_report_of_a_second_lab_does_not_replace_the_first(tmp_path: Path) -
     (tmp_path / "lab-2.html").write_text("the first report")
     (tmp_path / "config.json").write_text('{"not": "a result"}')
 
-    report = faultline.Cluster().report(quick=True, folder=tmp_path, lab=0)
+    # Draw in this process, because a new one would import Matplotlib again.
+    report = COMMANDS["report"].reply(None, {"quick": True, "folder": tmp_path, "lab": 0}).answer
 
     assert {result["lab"] for result in report["results"]} == {"Lab 0"}
     assert report["page"] == f"{tmp_path}/lab-0.html"

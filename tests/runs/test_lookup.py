@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 import faultline
+from faultline.api import COMMANDS
 from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation
 from faultline.runs.record_history import keep_history
@@ -56,8 +57,9 @@ def test_fab_check_accepts_the_path_of_a_run(run: Path, monkeypatch: pytest.Monk
 def test_a_copied_run_can_be_plotted_and_deleted(run: Path, tmp_path: Path) -> None:
     copy = shutil.copytree(run, tmp_path / run.name)
     (tmp_path / "latest").symlink_to("there")  # an unrelated link, which must survive
-    cluster = faultline.Cluster()
-    assert cluster.timeline(run=f"../{run.name}")["png"] == str(copy / "timeline.png")
-    cluster.runs(delete=copy, yes=True)
+    # Draw in this process, because a new one would import Matplotlib again.
+    timeline = COMMANDS["timeline"].reply(None, {"run": f"../{run.name}"}).answer
+    assert timeline["png"] == str(copy / "timeline.png")
+    faultline.Cluster().runs(delete=copy, yes=True)
     assert sorted(os.listdir(tmp_path)) == ["here", "latest", "there"]
     assert Path("runs", run.name).exists()
