@@ -30,9 +30,8 @@ require_debian() {
 # install_programs PROGRAM...: Install the given programs and everything else that hosts need. If
 # the user cannot install packages, list what is missing, and exit if any of it is essential.
 install_programs() {
-    local table=(provision/system_programs.py --inventory "${FAULTLINE_INVENTORY:-inventory.toml}" "$@")
     local missing=python3
-    ! command -v python3 >/dev/null || ! missing=$(python3 -I -S "${table[@]}" --packages) || return 0
+    ! command -v python3 >/dev/null || ! missing=$(check_programs --packages "$@") || return 0
     if may_install; then
         # shellcheck disable=SC2086 # Split the list into package names.
         install_packages $missing
@@ -40,8 +39,14 @@ install_programs() {
     elif [ "$missing" = python3 ]; then
         die "python3 was not found. Install Python 3.11 or later."
     else
-        python3 -I -S "${table[@]}" >&2 || exit 2
+        check_programs "$@" >&2 || exit 2
     fi
+}
+
+# check_programs [--packages] PROGRAM...: Say which of the given programs, and of those that hosts
+# need, are missing. With --packages, print only the packages that provide them.
+check_programs() {
+    python3 -I -S provision/system_programs.py --inventory "${FAULTLINE_INVENTORY:-inventory.toml}" "$@"
 }
 
 may_install() { command -v apt-get >/dev/null && may_be_root; }
