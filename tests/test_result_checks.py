@@ -38,7 +38,9 @@ def test_every_command_declares_types_that_can_be_checked():
 
 def test_a_mismatch_fails_the_test_but_not_the_command(request, monkeypatch):
     monkeypatch.setattr("faultline.experiments.experiment_commands.experiments", lambda: Result({}))
-    assert faultline.Cluster().experiments() == {}
+    # Without root, `Cluster` would run the command in another process, which lacks the patch.
+    reply = COMMANDS["experiments"].reply(None, {})
+    assert (reply.code, reply.answer) == (0, {})
 
     teardown = result_checks.pytest_runtest_teardown(request.node)
     with pytest.raises(pytest.fail.Exception, match=r"`fab experiments`.*Questions"):
