@@ -4,9 +4,9 @@ Redis can lose a result in many ways: it rolls back after a crash, copies an out
 a failover, or starts empty after a change of mode. One mechanism covers them all. The result is
 kept in a state file (state_file.py), which the ordinary merge can apply to any replica at any time.
 
-A file is only ever replaced by one that contains all of its splits and retractions. It only
-counts as a copy after its checksums have been verified. A corrupt file is set aside and
-saved again.
+A file is only ever replaced by one that contains all of its splits and retractions. Compaction
+changes neither, so it does not cause the result to be saved again. A file only counts as a copy
+after its checksums have been verified. A corrupt file is set aside and saved again.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Summary(msgspec.Struct, frozen=True):
     version: Version
     state: str  # the digest
     dots: dict[str, tuple[bytes, bytes]]  # the applied and retracted bitmaps, by origin
-    is_compacted: bool
+    is_compacted: bool  # unused, but older versions cannot read a summary without it
     recounted: int  # how many splits the replica had discarded in order to recount them
     windows: int  # the number of a stream's time windows
 
@@ -188,12 +188,8 @@ class SavedResult:
                 partial.unlink(missing_ok=True)
 
     def _is_current(self, saved: Summary, status: JobStatus) -> bool:
-        """Return False if the result has changed, or if it would now take less space."""
-        return (
-            is_saved(self._jobs, self._spec, status)
-            and saved.is_compacted >= _is_compacted(status)
-            and saved.windows >= self._windows()
-        )
+        """Return False if the result has changed since it was saved."""
+        return is_saved(self._jobs, self._spec, status) and saved.windows >= self._windows()
 
     def _is_behind(self, saved: Summary, status: JobStatus) -> bool:
         """Return True if the replica is missing anything that the file has."""
@@ -225,7 +221,7 @@ class SavedResult:
             version=version,
             state=status.digest,
             dots={origin: (sets.applied, sets.retracted) for origin, sets in dots.items()},
-            is_compacted=_is_compacted(status),
+            is_compacted=all(o.through == o.applied for o in status.origins.values()),
             recounted=status.stats.get("recounted", 0),
             windows=len(windows),
         )
@@ -255,7 +251,3 @@ class SavedResult:
             self._retry_at = time.monotonic() + RETRY_SECONDS
             self.error = f"Cannot {verb} the result of job {self._spec.name}: {sentence(error)}"
             log.error("%s", self.error)
-
-
-def _is_compacted(status: JobStatus) -> bool:
-    return all(origin.through == origin.applied for origin in status.origins.values())

@@ -12,7 +12,6 @@ from wc.driver import job_loop
 from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import Stream
 from wc.protocol import holdings
-from wc.transfer import saved_result
 
 pytestmark = pytest.mark.cluster
 
@@ -81,10 +80,21 @@ def test_a_revision_survives_a_rollback_to_the_previous_one(host):
     job.wait_until(lambda: host.counts(job.name) == [expected], "the revision is restored")
 
 
-def test_a_compacted_job_is_saved_again_and_can_be_restored(make_stepped):
-    job = finished_job(make_stepped(nodes=1, saves_results=True, compact_after_seconds=1.0))
-    jobs = job.folder("h1").path.parent
-    job.wait_until(lambda: saved_result.summary_of(jobs, job.name).is_compacted, "it is saved")
+def test_a_job_is_not_saved_again_after_compaction_and_can_still_be_restored(make_stepped):
+    job = finished_job(make_stepped(nodes=1, saves_results=True, compact_after_seconds=5.0))
+    original = saved_file(job).read_bytes()
+    assert not job.cluster.is_compacted(job.name)
+
+    job.wait_until(lambda: job.cluster.is_compacted(job.name), "the job is compacted")
+    results(job.cluster, "--save")
+    assert saved_file(job).read_bytes() == original
+    crash_without_input(job)
+
+
+def test_a_result_that_was_saved_after_compaction_can_be_restored(make_stepped):
+    job = finished_job(make_stepped(nodes=1, compact_after_seconds=0.0))
+    job.wait_until(lambda: job.cluster.is_compacted(job.name), "the job is compacted")
+    results(job.cluster, "--save", "--force")
     crash_without_input(job)
 
 
