@@ -97,6 +97,11 @@ class JobStatus:
         return self.settled and len({origin.revision for origin in self.origins.values()}) == 1
 
     @property
+    def has_bases(self) -> bool:
+        """True if any splits have been compacted."""
+        return any(origin.through for origin in self.origins.values())
+
+    @property
     def unsettled(self) -> int:
         return sum(origin.unsettled for origin in self.origins.values())
 

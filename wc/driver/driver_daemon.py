@@ -10,7 +10,7 @@ that another replica or the saved result still has are copied rather than recoun
 saves the results (wc/transfer/saver.py).
 
 If the host loses its disk, the driver restores its jobs from the other replicas. Finished jobs are
-compacted once they have been idle for a while.
+compacted once they have been idle for a while (wc/driver/final_compaction.py).
 """
 
 from __future__ import annotations
@@ -29,9 +29,8 @@ from wc import plugins
 from wc.backends.replica_set import ReplicaSet
 from wc.counts import kernel
 from wc.counts.delta import DeltaError
-from wc.crdt import bitmap
-from wc.crdt.compaction import BaseChanged, BaseTooLarge, compact
-from wc.crdt.shared_compaction import SharedCompaction
+from wc.crdt.compaction import BaseChanged, BaseTooLarge
+from wc.driver.final_compaction import compact_finished_job
 from wc.driver.job_context import JobContext
 from wc.driver.job_loop import JobRun
 from wc.driver.publisher import publish_earlier_jobs
@@ -56,8 +55,6 @@ POLL_SECONDS, AUDIT_SECONDS = 0.5, 1.0
 AUDIT_JOBS = 20
 #: The fraction of CPU time that scans and audits may each use. Both get slower as jobs accumulate.
 CPU_FRACTION = 0.02
-#: Hosts take turns to compact deltas of at least this many bytes, and wait at most this long.
-TURN_BYTES, TURN_SECONDS = 32 << 20, 30.0
 
 
 @dataclass
@@ -314,43 +311,16 @@ class Driver:
         return is_old and not ended.compacted and not self._running
 
     def _compact(self, folder: JobFolder, ended: EndedJob) -> None:
+        """Do the next step of a finished job's compaction. Later audits continue it."""
         job = JobContext(ended.spec, folder, self.replicas, self.config)
-        statuses = job.counter.ask_all(lambda store: store.status(job.origins))
-        states = [status.digest for status in statuses.values()]
-        if states != [ended.state] * len(self.replicas.all):
-            return  # compaction needs every replica to be reachable and up to date
-        foldable = {o: bitmap.prefix(job.store.dot_sets(o).applied) for o in job.origins}
-        arguments = job.counter, job.host, job.origins
+        waited_seconds = time.monotonic() - ended.since - self.config.compact_after_seconds
         try:
-            if job.spec.stream or len(job.present) < len(job.origins):
-                folded = compact(*arguments, fills_gaps=bool(job.spec.stream))
-            else:
-                shared = SharedCompaction(*arguments)
-                shared.keep()
-                folded = shared.fold() if self._is_turn_to_compact(job, ended) else None
-        except (OSError, sqlite3.Error, DeltaError, BaseTooLarge, BaseChanged) as error:
-            if not isinstance(error, BaseChanged):
-                log.error("%s: compaction failed: %s", folder.path, error)
+            ended.compacted = compact_finished_job(job, ended.state, waited_seconds)
+        except BaseChanged:
             ended.since = time.monotonic()  # retry later
-            return
-        if folded is None:
-            return  # a replica is unreachable, the keeper is not ready, or it is not our turn
-        # The next audit tries again if a replica has lost dots, or another driver is late.
-        ended.compacted = all(job.store.dot_sets(o).through >= seq for o, seq in foldable.items())
-        if folded:
-            kernel.release_memory()
-            log.info("%s: compacted %s", folder.name, plural(folded, "split"))
-
-    def _is_turn_to_compact(self, job: JobContext, ended: EndedJob) -> bool:
-        """Return False while a host that comes earlier in the job has a lot left to compact.
-
-        Compaction needs more memory before it frees any, so the hosts take turns. The wait is
-        limited, because the other host may be unable to compact.
-        """
-        earlier = job.origins[: job.origins.index(job.host)]
-        waited = time.monotonic() - ended.since - self.config.compact_after_seconds
-        sizes = job.store.delta_bytes(earlier).values()
-        return waited > TURN_SECONDS or all(size < TURN_BYTES for size in sizes)
+        except (OSError, sqlite3.Error, DeltaError, BaseTooLarge) as error:
+            log.error("%s: compaction failed: %s", folder.path, error)
+            ended.since = time.monotonic()
 
 
 def _next_time(begun: float, seconds: float) -> float:

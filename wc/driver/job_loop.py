@@ -306,7 +306,9 @@ class JobRun:
         except Disputed:  # a stream cannot leave this until the end, which may never come
             self._convergence.repair_own_splits()
         fold_started = time.monotonic()
-        if self.publisher.leadership.is_leader() and not self._compaction.has_bases_ahead:
+        if self._compaction.has_bases_ahead:
+            self.publisher.release()  # the sum will have to start again from the next bases
+        elif self.publisher.leadership.is_leader():
             self.publisher.update_sum()  # incrementally, so that little is left at the end
             self._compaction.note_vocabulary(status, len(self.publisher.view.tally))
         self._work_seconds = time.monotonic() - work_started

@@ -1,6 +1,6 @@
 """Decide when to compact a job's counts while it is still running.
 
-Any remaining counts are compacted after the job finishes.
+Any remaining counts are left to final_compaction.py.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import sqlite3
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from functools import cached_property
 
 from faultline_common.wording import plural
 from wc.crdt.compaction import BaseChanged, BaseTooLarge, Disputed
@@ -33,11 +34,20 @@ MANY_WORDS = 100_000
 STEP_SECONDS, RETRY_SECONDS = 0.5, 5.0
 
 
+def bases_would_be_larger(distinct_words: int, delta_bytes: float) -> bool:
+    """Return True if compacting one origin's deltas for the first time would not save memory.
+
+    ``distinct_words`` is the size of the whole job's vocabulary, which a base cannot exceed.
+    """
+    return distinct_words >= MANY_WORDS and WORD_BYTES * distinct_words > delta_bytes
+
+
 class MidJobCompaction:
     """Performs one driver's share of the compaction while a job is running.
 
-    It runs when an origin's deltas exceed ``compact_bytes``, or sooner if Redis is short of memory.
-    A large base is expensive to rewrite, so it also waits until the deltas outgrow the base.
+    It runs when an origin's base and deltas together exceed ``compact_bytes``, or sooner if Redis
+    is short of memory. A large base is expensive to rewrite, so it also waits until the deltas have
+    grown in proportion to the base.
 
     If the input keeps bringing new words, even the first base would be larger than the compressed
     deltas that it replaces. The sum leader can tell from its running sum, and lets the others know.
@@ -45,6 +55,8 @@ class MidJobCompaction:
 
     #: An upper limit on ``compact_bytes``.
     byte_limit = math.inf
+    #: How large the deltas must be before a base is rewritten, as a fraction of the base's size.
+    base_fraction = 0.5
     #: How long to wait after a step that found nothing to compact.
     idle_seconds = STEP_SECONDS
 
@@ -52,8 +64,7 @@ class MidJobCompaction:
         self._job = job
         self._shared = SharedCompaction(job.counter, job.host, job.present)
         self._max_bytes = min(job.config.compact_bytes, self.byte_limit)
-        self._memory: int | None = None  # Redis's memory limit, or 0 if unlimited
-        self._mean = 0.0  # average delta size in bytes
+        self._mean_delta_bytes = 0.0
         self._has_waited = False  # a growing vocabulary has delayed the first base
         self._step_at = 0.0  # monotonic seconds
         #: True if another compaction is expected during the job, in which case summing should wait.
@@ -93,25 +104,30 @@ class MidJobCompaction:
         Raises Unavailable if the replica does not respond.
         """
         if words >= MANY_WORDS and self._awaits_first_base(status) and not status.settled:
+            is_growing = bases_would_be_larger(words, self._largest_backlog(status))
             with suppress(Rejected):  # Redis is probably full, so compaction should not wait
-                is_growing = WORD_BYTES * words > self._largest_backlog(status)
                 self._job.own.sum_offer(self._job.name).note_growing(is_growing)
 
     def release(self) -> None:
         """Free the memory held by the compaction in progress."""
         self._shared.release()
 
+    @cached_property
+    def _redis_bytes(self) -> float:
+        """The memory limit of the local replica, which may be infinite."""
+        return int(self._job.own.server().get("maxmemory", 0)) or math.inf
+
     def _awaits_first_base(self, status: JobStatus) -> bool:
-        return not any(o.through for o in status.origins.values())
+        return not status.has_bases
 
     def _largest_backlog(self, status: JobStatus) -> float:
         """Estimate the most bytes of deltas that any one host has to compact."""
-        return self._mean * max(map(_unfolded, status.origins.values()))
+        return self._mean_delta_bytes * max(map(_unfolded, status.origins.values()))
 
     def _fits_uncompacted(self, status: JobStatus) -> bool:
         """Return True if Redis is expected to have room for all of the job's deltas."""
         splits = sum(_unfolded(origin) + _remaining(origin) for origin in status.origins.values())
-        return not self._memory or self._mean * splits < GROWING_SHARE * self._memory
+        return self._mean_delta_bytes * splits < GROWING_SHARE * self._redis_bytes
 
     def _fold(self, status: JobStatus, limits: dict[str, int]) -> int | None:  # noqa: ARG002
         self.has_bases_ahead = bool(limits)
@@ -128,32 +144,56 @@ class MidJobCompaction:
         Hosts with too few splits to reach their limit are omitted. So are hosts that would reach it
         only near the end of the job, when compaction is no longer worthwhile.
         """
-        origins = status.origins
-        if self._memory is None:
-            self._memory = int(self._job.own.server().get("maxmemory", 0))
-        available = self._memory / (MEMORY_PARTS * len(origins)) or math.inf
-        max_bytes = min(self._max_bytes, available)
-        if unfolded := sum(map(_unfolded, origins.values())):
-            self._mean = sum(self._job.store.delta_bytes(list(origins)).values()) / unfolded
-        if max_bytes < available and self._awaits_first_base(status) and not self.has_bases_ahead:
-            if (backlog := self._largest_backlog(status)) < max_bytes:
-                return {}
-            if self._fits_uncompacted(status) and is_growing():
-                self._has_waited = True
-                return {}
-            if self._has_waited:  # catching up pays off only if much of the job remains
-                max_bytes = backlog
+        self._measure_deltas(status)
+        if not self._mean_delta_bytes:
+            return {}
+        max_bytes = self._threshold(status, is_growing)
+        if max_bytes is None:
+            return {}
+
+        most_remaining = max(map(_remaining, status.origins.values()))
         limits = {}
-        longest = max(map(_remaining, origins.values()))
-        for name, origin in origins.items() if self._mean else ():
+        for name, origin in status.origins.items():
             base_bytes = self._job.store.base_bytes(name) if origin.through else 0
-            limit = math.ceil(max(max_bytes, base_bytes) / self._mean)
-            # Deltas expected after the threshold. If this origin is done, use the slowest origin.
-            beyond = _unfolded(origin) + (_remaining(origin) or longest) - limit
-            reaches_limit = _unfolded(origin) + _remaining(origin) >= limit
-            if reaches_limit and 2 * min(beyond, longest) >= limit:
+            backlog_bytes = max(max_bytes - base_bytes, self.base_fraction * base_bytes)
+            limit = math.ceil(backlog_bytes / self._mean_delta_bytes)
+            if _reaches_limit_in_time(origin, limit, most_remaining):
                 limits[name] = limit
         return limits
+
+    def _measure_deltas(self, status: JobStatus) -> None:
+        if deltas := sum(map(_unfolded, status.origins.values())):
+            sizes = self._job.store.delta_bytes(list(status.origins))
+            self._mean_delta_bytes = sum(sizes.values()) / deltas
+
+    def _threshold(self, status: JobStatus, is_growing: Callable[[], bool]) -> float | None:
+        """Return the size in bytes at which an origin is compacted, or None if none should be."""
+        available_bytes = self._redis_bytes / (MEMORY_PARTS * len(status.origins))
+        if available_bytes <= self._max_bytes:
+            return available_bytes
+        if self.has_bases_ahead or not self._awaits_first_base(status):
+            return self._max_bytes
+
+        backlog_bytes = self._largest_backlog(status)
+        if backlog_bytes < self._max_bytes:
+            return None
+        if self._fits_uncompacted(status) and is_growing():
+            self._has_waited = True
+            return None
+        # After such a wait, catching up pays off only if much of the job remains.
+        return backlog_bytes if self._has_waited else self._max_bytes
+
+
+def _reaches_limit_in_time(origin: OriginStatus, limit: int, most_remaining: int) -> bool:
+    """Return True if an origin will have ``limit`` deltas well before the job ends.
+
+    ``most_remaining`` is the number of splits that the slowest origin has left.
+    """
+    if _unfolded(origin) + _remaining(origin) < limit:
+        return False
+    # If this origin is done, the slowest origin determines how much longer the job takes.
+    splits_after_limit = _unfolded(origin) + (_remaining(origin) or most_remaining) - limit
+    return min(splits_after_limit, most_remaining) >= limit / 2
 
 
 def _unfolded(origin: OriginStatus) -> int:

@@ -133,8 +133,7 @@ class Publisher:
         self.counted_at = time.time()
         is_current = self._job.store.status(self._job.origins).digest == status.digest
         # During compaction, a job can look small here and still look large on another replica.
-        is_compacted = any(origin.through for origin in status.origins.values())
-        if is_current and (is_compacted or self.leadership.is_large()):
+        if is_current and (status.has_bases or self.leadership.is_large()):
             with self.leadership.summing():
                 return self.leadership.offer(status.digest, self.view.tally, self._job.spec.publish)
         return Sum(self.view.tally, len(self.view.tally))

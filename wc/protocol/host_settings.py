@@ -35,7 +35,7 @@ class HostSettings:
     ] = "crdt"
     #: How many seconds to wait before compacting a finished job.
     compact_after_seconds: Annotated[float, Key("redis.compact_after", between=(0, 86400))] = 30
-    #: Compact a running job when one host's counts reach this size.
+    #: Compact a running job when one host's counts, compacted or not, reach this size.
     compact_bytes: Annotated[int, Key("redis.compact_bytes", min_bytes=1 << 20)] = 80 << 20
     #: How often, in seconds, each host compares the replicas. 0 turns background repair off.
     repair_interval_seconds: Annotated[

@@ -25,6 +25,7 @@ class StreamCompaction(MidJobCompaction):
 
     # A stream can run indefinitely, and every checkpoint has to save all of its deltas.
     byte_limit = 2 << 20
+    base_fraction = 1.0  # every host rebuilds every base, so rewriting one costs more
     idle_seconds = RETRY_SECONDS
 
     def _awaits_first_base(self, _: JobStatus) -> bool:

@@ -14,7 +14,7 @@ from wc.backends.backend_types import Commit
 from wc.backends.redis import result_store
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
-from wc.counts.delta import DeltaError
+from wc.counts.delta import DeltaError, pack
 from wc.crdt import compaction
 from wc.crdt.merged_view import View
 from wc.driver import mid_job_compaction
@@ -217,6 +217,28 @@ def test_a_running_job_is_compacted_only_if_that_saves_memory(
         compaction.note_vocabulary(status, distinct)
         compaction.run_if_due(status, own.sum_offer(spec.name).is_growing)
     assert store.dot_sets("h1").through == (20 if is_compacted else 0)
+
+
+def test_a_running_job_rewrites_a_base_once_the_deltas_are_half_its_size(
+    job, monkeypatch, tmp_path
+):
+    monkeypatch.setattr(mid_job_compaction, "STEP_SECONDS", 0)
+    monkeypatch.setattr(MidJobCompaction, "idle_seconds", 0)
+    spec = JobSpec(JOB, "", "whitespace", "strict", 1, 1, ("h1",), True, 0.0)
+    settings = replace(config.load(job.cluster.node("h1").config_path), compact_bytes=1)
+    compaction = MidJobCompaction(JobContext(spec, JobFolder(tmp_path), job.replicas, settings))
+    store = job.store("h1")
+
+    def compacted_after_adding(seqs):
+        deltas = [(seq, pack({f"{seq:03}-{word:04}": 1 for word in range(1000)})) for seq in seqs]
+        for replica in job.replicas.all:
+            replica.job(JOB).apply("h1", deltas)
+        compaction.run_if_due(store.status(spec.origins), lambda: False)
+        return store.dot_sets("h1").through
+
+    assert compacted_after_adding(range(1, 21)) == 20
+    assert compacted_after_adding(range(21, 26)) == 20
+    assert compacted_after_adding(range(26, 32)) == 31
 
 
 def test_drivers_compact_a_job_while_it_is_running(make_stepped, tmp_path):

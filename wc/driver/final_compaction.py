@@ -1,0 +1,90 @@
+"""Compact a job's counts after it has finished and the driver has become idle."""
+
+from __future__ import annotations
+
+import logging
+
+from faultline_common.wording import plural
+from wc.backends.replica_set import ReplicaSet
+from wc.counts import kernel
+from wc.crdt import bitmap
+from wc.crdt.compaction import compact
+from wc.crdt.shared_compaction import SharedCompaction
+from wc.driver.job_context import JobContext
+from wc.driver.mid_job_compaction import bases_would_be_larger
+from wc.jobs.spec import JobSpec
+
+log = logging.getLogger(__name__)
+
+#: Hosts take turns to compact deltas of at least this many bytes.
+TURN_BYTES = 32 << 20
+#: The longest time that a host waits for its turn, in seconds.
+TURN_SECONDS = 30.0
+
+
+def compact_finished_job(job: JobContext, digest: str, waited_seconds: float) -> bool:
+    """Do this host's share of the compaction. Return True once no host has anything left to do.
+
+    ``digest`` identifies the job's result, and ``waited_seconds`` is how long the compaction has
+    been due. Raises the same exceptions as `SharedCompaction`.
+    """
+    statuses = job.counter.ask_all(lambda store: store.status(job.origins))
+    if [status.digest for status in statuses.values()] != [digest] * len(job.replicas.all):
+        return False  # compaction needs every replica to be reachable and up to date
+
+    if is_smaller_uncompacted(job.spec, job.replicas):
+        log.info("%s: not compacting, because that would not save memory", job.name)
+        return True
+
+    last_splits = {
+        origin: bitmap.prefix(job.store.dot_sets(origin).applied) for origin in job.origins
+    }
+    splits = _compact(job, waited_seconds)
+    if splits is None:
+        return False
+    if splits:
+        kernel.release_memory()
+        log.info("%s: compacted %s", job.name, plural(splits, "split"))
+
+    # A replica may have lost some splits, or another driver may be late.
+    return all(job.store.dot_sets(origin).through >= last for origin, last in last_splits.items())
+
+
+def is_smaller_uncompacted(spec: JobSpec, replicas: ReplicaSet) -> bool:
+    """Return True if a finished job's deltas take less memory than its bases could.
+
+    This is only possible if the deltas are compressed, because a base never is.
+    """
+    if not spec.compressed:
+        return False
+    store = replicas.all[0].job(spec.name)
+    extent = store.extent()
+    if extent is None or store.status(spec.origins).has_bases:
+        return False
+
+    # Each replica estimates the sizes differently. Ask them all, so that the drivers agree.
+    answers = replicas.ask_all(lambda replica: replica.job(spec.name).delta_bytes(spec.origins))
+    sizes = [size for answer in answers.values() for size in answer.values()]
+    return bool(sizes) and bases_would_be_larger(extent.distinct, max(sizes))
+
+
+def _compact(job: JobContext, waited_seconds: float) -> int | None:
+    """Return the number of splits that were compacted, or None if this host has to wait."""
+    if job.spec.stream or len(job.present) < len(job.origins):
+        return compact(job.counter, job.host, job.origins, fills_gaps=bool(job.spec.stream))
+
+    shared = SharedCompaction(job.counter, job.host, job.origins)
+    shared.keep()
+    # The wait is limited, because the other host may be unable to compact.
+    if waited_seconds <= TURN_SECONDS and _is_another_hosts_turn(job):
+        return None
+    return shared.fold()
+
+
+def _is_another_hosts_turn(job: JobContext) -> bool:
+    """Return True while a host that comes earlier in the job has a lot left to compact.
+
+    Compaction needs more memory before it frees any, so the hosts take turns.
+    """
+    earlier_hosts = job.origins[: job.origins.index(job.host)]
+    return any(size >= TURN_BYTES for size in job.store.delta_bytes(earlier_hosts).values())
