@@ -5,11 +5,12 @@ Sampling memory takes some CPU time, so only the first run of each case includes
 
 from __future__ import annotations
 
+import statistics
 from functools import partial
 
 from bench.sections.exports import export_cases
 from bench.suite import systems
-from bench.suite.cases import OURS, Case, Goal, Table, first_then, verify_goal
+from bench.suite.cases import CPU, OURS, Case, Goal, Table, first_then, verify_goal
 from bench.suite.corpora import JSON_TWEETS, REAL, TWEETS, Corpus
 from bench.suite.jobs import Jobs
 from bench.suite.plan import MB, Plan
@@ -25,8 +26,11 @@ WORKLOADS = (
     ("one JSON Lines file of tweets", JSON_TWEETS, 1, 0.354, DUCKDB, 1),
     ("text", REAL, 100, 1, CLICKHOUSE, 1.2),
 )
-#: The goals for the speed of the export and for the memory used on text, relative to ClickHouse.
-EXPORT_GOAL, MEMORY_GOAL = 0.7, 1.3
+#: The goal for the speed of the export, relative to ClickHouse.
+EXPORT_GOAL = 0.7
+#: The limits for the peak memory on text, and for the CPU time until idle, relative to ClickHouse.
+MEMORY_GOAL = 1.2
+CPU_GOAL = 1.4
 #: Compact soon after the command has returned. All other settings are the defaults.
 REDIS = {"compact_after": 3}
 #: High enough for every case to get all of its runs.
@@ -53,24 +57,34 @@ def databases(plan: Plan) -> list[Table]:
         table = measure(title, _count_cases(plan, clusters, text), rival, target)
         plan.goals.append(verify_goal(table, OURS))
         if kind == REAL:
-            ours, theirs = table.megabytes(OURS), table.megabytes(rival)
-            plan.goals.append(
-                Goal(f"{title}: memory", ours, rival, theirs, MEMORY_GOAL, is_limit=True, unit="MB")
-            )
+            plan.goals += _cost_goals(table, rival)
     return tables
+
+
+def _cost_goals(table: Table, rival: str) -> list[Goal]:
+    """Return the goals for the peak memory, and for the CPU time until the cluster is idle."""
+    our_row = table.row(OURS)
+    their_row = table.row(rival)
+    our_cpu = statistics.median(our_row.more[CPU]) if our_row else 0.0
+    their_cpu = statistics.median(their_row.cpu) if their_row else 0.0
+    our_memory = table.megabytes(OURS)
+    their_memory = table.megabytes(rival)
+
+    limit = partial(Goal, is_limit=True)
+    return [
+        limit(f"{table.title}: CPU until idle", our_cpu, rival, their_cpu, CPU_GOAL),
+        limit(f"{table.title}: memory", our_memory, rival, their_memory, MEMORY_GOAL, unit="MB"),
+    ]
 
 
 def _count_cases(plan: Plan, clusters: dict[str, Jobs], text: Corpus) -> list[Case]:
     peers = list(plan.peers.values())
     if text.kind == JSON_TWEETS:
         peers = [peer for peer in peers if peer.title == DUCKDB]
-    calls = {
-        f"{prefix}{OURS}": first_then(
-            partial(cluster.count_until_idle, text, verify=True, save_now=True),
-            partial(cluster.count_and_verify, text),
-        )
-        for prefix, cluster in clusters.items()
-    }
+    calls = {}
+    for prefix, cluster in clusters.items():
+        count = partial(cluster.count_until_idle, text, verify=True, save_now=True)
+        calls[f"{prefix}{OURS}"] = first_then(count, partial(count, memory=False))
     for peer in peers:
         run = partial(systems.run, peer, text)
         calls[peer.title] = first_then(partial(run, memory=True), run)

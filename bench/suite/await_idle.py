@@ -16,9 +16,9 @@ from pathlib import Path
 
 from redis import RedisError
 
-from wc.backends.modes import open_replicas
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.replica import Replica, Unavailable
+from wc.backends.replica_set import ReplicaSet
 
 try:
     from wc.host import config
@@ -28,14 +28,23 @@ except ImportError:  # an older checkout
 POLL_SECONDS = 0.2
 
 
-def work_left(replicas: Sequence[Replica], job: str, save: bool) -> Iterator[str]:
+def will_be_compacted(replicas: ReplicaSet, job: str) -> bool:
+    try:
+        from wc.driver.final_compaction import is_smaller_uncompacted
+    except ImportError:  # an older checkout, which compacts every job
+        return True
+    spec = next(spec for spec in replicas.all[0].registry.jobs() if spec.name == job)
+    return not is_smaller_uncompacted(spec, replicas)
+
+
+def work_left(replicas: Sequence[Replica], job: str, compacts: bool, save: bool) -> Iterator[str]:
     """Yield a message for each compaction or checkpoint that has not finished yet.
 
     This assumes that every host with a replica also runs a driver.
     """
     origins = [replica.name for replica in replicas]
     try:
-        for replica in replicas:
+        for replica in replicas if compacts else ():
             for name, origin in replica.job(job).status(origins).origins.items():
                 if origin.through != origin.total or replica.client.hlen(JobKeys(job).deltas(name)):
                     yield f"{replica.name} has not finished compacting the counts from {name}."
@@ -52,9 +61,10 @@ def work_left(replicas: Sequence[Replica], job: str, save: bool) -> Iterator[str
 
 def main() -> None:
     path, job, limit, mode = sys.argv[1:]
-    replicas = open_replicas(config.load(Path(path)), "driver")
+    replicas = ReplicaSet(config.load(Path(path)), "driver")
+    compacts = will_be_compacted(replicas, job)
     deadline = time.monotonic() + float(limit)
-    while work := next(work_left(replicas, job, mode == "save"), ""):
+    while work := next(work_left(replicas.all, job, compacts, mode == "save"), ""):
         if time.monotonic() > deadline:
             sys.exit(f"The cluster is still busy after {limit} s. {work}")
         time.sleep(POLL_SECONDS)

@@ -41,6 +41,10 @@ WAITER = Path(__file__).with_name("await_idle.py")
 COMPLETE = re.compile(r"^job (\S+): complete", re.MULTILINE)
 #: How long to wait for all programs to start.
 START_SECONDS = 120
+#: How long a cluster must be quiet to be idle. This covers a round of the saver and of the audit.
+QUIET_SECONDS = 2.5
+#: The average CPU use of a quiet cluster's processes is below this fraction of a core.
+QUIET_CORES_PER_PROCESS = 0.007
 STOP = "{control} stop all"
 EMPTY = "for d in jobs redis; do find {}/$d -mindepth 1 -delete 2>/dev/null || true; done"
 COUNTED, PUBLISHED = "counted", "published"
@@ -92,16 +96,6 @@ class Jobs:
         """Time `fab start-job`, checking only its exit code."""
         return self._run(_start_job(corpus), lambda *_: None, memory=memory)
 
-    def count_and_verify(self, corpus: Corpus) -> RunResult:
-        """Time `fab start-job`, and then `fab verify` once the cluster is idle."""
-
-        def verify(result: RunResult, out: str) -> None:
-            if name := COMPLETE.search(out):
-                self._python(WAITER, name[1], str(LIMIT_SECONDS), "save")
-                time_verify(result, **self._bench.popen_options)
-
-        return self._run(_start_job(corpus), verify)
-
     def export(self, corpus: Corpus, output: Path, *, memory: bool) -> RunResult:
         """Time `fab top --output` on a job that has just finished, and measure its extra memory."""
         setup = [_start_job(corpus), ["checkpoint"]]
@@ -121,9 +115,9 @@ class Jobs:
         return self._run(_start_job(corpus), export)
 
     def count_until_idle(
-        self, corpus: Corpus, *, verify: bool, save_now: bool = False
+        self, corpus: Corpus, *, verify: bool, save_now: bool = False, memory: bool = True
     ) -> RunResult:
-        """Count a corpus and keep measuring memory and CPU time until the cluster is idle.
+        """Count a corpus and keep measuring until the cluster is idle.
 
         The total elapsed time and the CPU time are stored in the result's ``more`` field. If
         ``verify`` is set, the duration of `fab verify` is stored there too. ``save_now`` starts the
@@ -138,20 +132,22 @@ class Jobs:
             if verify:
                 time_verify(result, **self._bench.popen_options)
 
-        return self._run(_start_job(corpus), collect, memory=True)
+        return self._run(_start_job(corpus), collect, memory=memory)
 
     def _await_idle(self, result: RunResult, name: str, save_now: bool) -> dict[str, float]:
         """Wait for the cluster to become idle and return the elapsed time and CPU time.
 
-        This also records memory and disk usage in ``result``.
+        This also records the disk usage in ``result``, and the memory if it is being measured.
         """
-        began, used = time.perf_counter(), processor_seconds()
-        with sample(self._processes()) as peak:
+        began = time.perf_counter()
+        cpu_before = processor_seconds()
+        with sample(self._processes() if result.memory else list) as peak:
             mode = "save" if save_now else "wait"
-            waiter = float(self._python(WAITER, name, str(LIMIT_SECONDS), mode))
+            waiter_cpu = float(self._python(WAITER, name, str(LIMIT_SECONDS), mode))
+            _await_quiet(self._processes()())
             more = {
-                IDLE: result.seconds + time.perf_counter() - began,
-                CPU: result.processor_seconds + processor_seconds() - used - waiter,
+                IDLE: result.seconds + time.perf_counter() - began - QUIET_SECONDS,
+                CPU: result.processor_seconds + processor_seconds() - cpu_before - waiter_cpu,
             }
         result.memory = max(result.memory, peak.size)
         du = ["du", "-sB1", *(str(self._inventory.folder(host)) for host in self._inventory.hosts)]
@@ -281,6 +277,26 @@ def _await_start(processes: list[psutil.Process]) -> None:
                 "to start."
             )
         time.sleep(0.1)
+
+
+def _await_quiet(processes: list[psutil.Process]) -> None:
+    """Wait until the processes use almost no CPU time, because the result may still be saved."""
+
+    def cpu_seconds() -> float:
+        total = 0.0
+        for process in processes:
+            with suppress(psutil.NoSuchProcess):
+                times = process.cpu_times()
+                total += times.user + times.system
+        return total
+
+    deadline = time.monotonic() + LIMIT_SECONDS
+    while time.monotonic() < deadline:
+        cpu_before = cpu_seconds()
+        time.sleep(QUIET_SECONDS)
+        if cpu_seconds() - cpu_before < QUIET_SECONDS * QUIET_CORES_PER_PROCESS * len(processes):
+            return
+    raise RuntimeError(f"The cluster is still busy after {LIMIT_SECONDS} s.")
 
 
 @contextmanager
