@@ -346,9 +346,9 @@ class _Comparison:
     def _compare_all(self, table: Table) -> dict[str, ComparisonReply | HostError]:
         """Compare each replica with the expected counts in ``table``.
 
-        Replicas are normally identical, so the first is compared word by word while the others
-        compute a digest of their counts. If the first is correct, replicas with the same digest are
-        correct too. All remaining replicas are then compared word by word.
+        Replicas are normally identical, so only the first is compared word by word. If it is
+        correct, so is any replica that stores the same bytes or, failing that, whose counts add up
+        to the same digest. All remaining replicas are then compared word by word.
         """
         # Each request loads a whole replica into memory, so limit how many run on one machine.
         is_local = self.cluster.inventory.cluster.connection in LOCAL
@@ -358,16 +358,27 @@ class _Comparison:
             with turn:
                 return self._compare(host, table)
 
-        def digest(host: Host) -> str:
+        def digest(host: Host, *, as_stored: bool = False) -> str:
             with turn:
-                return self.cluster.call(host, DigestCounts(job=self.spec.name))["digest"]
+                request = DigestCounts(job=self.spec.name, as_stored=as_stored)
+                return self.cluster.call(host, request)["digest"]
 
         first, *others = self.hosts
-        replies = self.cluster.on_all(lambda h: compare(h) if h == first else digest(h), self.hosts)
+        stored_digest = partial(digest, as_stored=True)
+        replies = self.cluster.on_all(
+            lambda host: compare(host) if host == first else stored_digest(host), self.hosts
+        )
         result = cast(ComparisonReply | HostError, replies[first.name])
-        correct = None if isinstance(result, HostError) else result.get("digest")
-        different = [host for host in others if replies[host.name] != correct]
-        return dict.fromkeys(replies, result) | self.cluster.on_all(compare, different)
+
+        if others and not isinstance(result, HostError) and "digest" in result:
+            # This comes after the comparison, so it cannot describe a fault that was then repaired.
+            with suppress(HostError):  # an outdated host can only add up its counts
+                correct = stored_digest(first)
+                others = [host for host in others if replies[host.name] != correct]
+            digests = self.cluster.on_all(digest, others)
+            others = [host for host in others if digests[host.name] != result["digest"]]
+
+        return dict.fromkeys(replies, result) | self.cluster.on_all(compare, others)
 
     def _compare(self, host: Host, table: Table) -> ComparisonReply:
         """Compare one replica. A host that cannot read tables is sent the counts as JSON."""

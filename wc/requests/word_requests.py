@@ -195,10 +195,15 @@ class DigestCounts(WordCountRequest[DigestReply], command="digest-counts", timeo
     """Add up this replica's counts, and report a SHA-256 of them and of the published words."""
 
     job: JobOrLatest = ""
+    as_stored: Annotated[
+        bool, "Hash the counts without adding them up. This is faster, but compaction changes it."
+    ] = False
 
     def run(self, host: "LocalHost") -> DigestReply:
         from wc.verify import compare
 
+        if self.as_stored:
+            return {"digest": compare.stored_digest(*host.job(self.job))}
         return {"digest": compare.digest(*host.job(self.job))}
 
 

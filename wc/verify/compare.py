@@ -13,16 +13,20 @@ import heapq
 import json
 from collections import Counter
 from collections.abc import Iterable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
+from xxhash import xxh3_128_digest
 
 from faultline_common.files.redaction import printable
 from faultline_common.wording import sentence
 from wc.backends.backend_types import Extent
 from wc.backends.redis.result_store import ResultStore
 from wc.counts.tally import Tally
+from wc.crdt import bitmap
+from wc.crdt.batching import Fetch, batches
 from wc.crdt.merged_view import View
 from wc.errors import WordCountError
 from wc.inputs import storage
@@ -98,8 +102,8 @@ def _recount(
             once = all_cores.count(group, spec.reading, folder, progress)
             for words, numbers in drain(once):
                 counts.add(words, [times * number for number in numbers])
-        for path, batches in records.items():
-            tweets = _count_batches(path, batches, spec)
+        for path, ranges in records.items():
+            tweets = _count_batches(path, ranges, spec)
             counts.add([*tweets], [*tweets.values()])
     except (OSError, ValueError) as error:
         raise NotVerifiable(all_cores.reason(error)) from None
@@ -220,6 +224,27 @@ def digest(store: ResultStore, spec: JobSpec) -> str:
     """Return a SHA-256 of every word and count that `compare` would read from a replica."""
     merged = _merged(store, spec) if spec.has_deltas else None
     return _digest(merged, dict(store.published()), store.extent())
+
+
+def stored_digest(store: ResultStore, spec: JobSpec) -> str:
+    """Return a SHA-256 of the data from which `compare` would compute a replica's counts.
+
+    Replicas with the same digest have the same counts. The reverse is not true, because one of them
+    may have been compacted further.
+    """
+    state = hashlib.sha256(msgspec.json.encode([dict(store.published()), store.extent()]))
+    for origin in spec.origins:
+        dots, base = store.base(origin)
+        deltas = _checksums(store.delta_seqs(origin), partial(store.stored_deltas, origin))
+        retracted = list(bitmap.members(dots.retracted))
+        negatives = _checksums(retracted, partial(store.negatives, origin))
+        state.update(msgspec.json.encode([dots, xxh3_128_digest(base or b""), deltas, negatives]))
+    return state.hexdigest()
+
+
+def _checksums(seqs: list[int], fetch: Fetch) -> dict[int, bytes]:
+    """Hash the deltas that the replica has, rather than trusting the checksums in their headers."""
+    return {seq: xxh3_128_digest(delta) for batch in batches(seqs, fetch) for seq, delta in batch}
 
 
 def _digest(merged: Tally | None, published: Mapping[str, float], extent: Extent | None) -> str:

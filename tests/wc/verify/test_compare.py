@@ -17,13 +17,14 @@ WORDS = Counter(" ".join(TEXTS).split())
 
 @pytest.fixture(scope="module")
 def counted(tmp_path_factory):
-    """A cluster with four finished jobs. The job named "top" publishes only "a", "b" and "d"."""
+    """A cluster with five finished jobs. The job named "top" publishes only "a", "b" and "d"."""
     folder = tmp_path_factory.mktemp("texts")
     for number, text in enumerate(TEXTS):
         (folder / f"{number}.txt").write_bytes(text.encode())
     with stepped_cluster() as cluster:
         cluster.start()
-        for name, publish in (("top", 3), ("all", 0), ("old", 0), ("no-extent", 3)):
+        jobs = {"top": 3, "all": 0, "old": 0, "no-extent": 3, "changed": 0}
+        for name, publish in jobs.items():
             cluster.submit(name, f"{folder}/*.txt", publish=publish)
             cluster.wait(name)
         for process in cluster.processes:
@@ -87,3 +88,30 @@ def test_an_extra_word_is_found_even_if_the_published_totals_are_right(counted, 
     options = ("--job", "no-extent", "--expected", str(tmp_path / "table"), "--table")
     answer = counted.ask(counted.nodes[0], "compare", *options)
     assert answer["differences"] == [["merged", "\xe9", 0, 1]]
+
+
+def test_the_digest_of_the_stored_data_covers_everything_that_affects_the_counts(counted):
+    def digest(host):
+        options = ("--job", "changed", "--as-stored")
+        return counted.ask(counted.node(host), "digest-counts", *options)["digest"]
+
+    assert digest("h1") == digest("h2") == digest("h3")
+
+    keys = ResultStore(counted.client("h3"), "changed").keys
+    changes = [
+        ("SET", keys.base("h2"), "counts"),
+        ("HSET", keys.bases, "h3", f"2 {'0' * 40}"),
+        ("HSET", keys.deltas("h1"), 1, "other counts"),
+        ("HDEL", keys.deltas("h2"), 1),
+        ("SETBIT", keys.applied("h1"), 2, 1),
+        ("SETBIT", keys.retracted("h1"), 1, 1),
+        ("HSET", keys.negatives("h1"), 1, "counts"),
+        ("SETBIT", keys.taken("h1"), 1, 1),
+        ("ZINCRBY", keys.counts, 1, "word"),
+        ("HINCRBY", keys.extent, "distinct", 1),
+    ]
+    earlier_digests = [digest("h3")]
+    for command in changes:
+        counted.client("h3").execute_command(*command)
+        assert digest("h3") not in earlier_digests, command
+        earlier_digests.append(digest("h3"))
