@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness import REPOSITORY, cluster, folder
-from bench.sections import databases, engines, growth, histories, kernels, scale, tls
+from bench.sections import databases, engines, growth, histories, kernels, provisioning, scale, tls
 from bench.suite import systems
 from bench.suite.cases import (
     BEFORE,
@@ -174,6 +174,7 @@ SECTIONS = {
     "scale": scale.scale,
     "histories": histories.histories,
     "tls": tls.tls,
+    "provisioning": provisioning.provisioning,
 }
 
 

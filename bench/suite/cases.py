@@ -169,14 +169,15 @@ def measure(
             slow = row.seconds and row.seconds[0] > slow_seconds
             if row.error or (slow and number > slow_runs):
                 continue
-            _add(row, case.call(), case.unchecked)
+            add_result(row, case.call(), unchecked=case.unchecked)
             result = row.error or f"{row.seconds[-1]:.2f} s"
             position = f", {case.at:,.0f} {axis}" if axis else ""
             say(f"  {title} (run {number}), {case.system}{position}: {result}")
     return Table(title, rows, axis)
 
 
-def _add(row: Row, result: RunResult, unchecked: bool) -> None:
+def add_result(row: Row, result: RunResult, *, unchecked: bool = False) -> None:
+    """Add a run to a row. Unless ``unchecked`` is set, its answer must match the earlier runs."""
     if result.error:
         row.error = result.error
         return

@@ -38,6 +38,11 @@ INTRODUCTION = {
     "workers. It is sampled during the timed runs, which costs at most 5% of a core. Redis usage "
     "is the total across all servers after the job. Generated words are 7 characters long and "
     "equally frequent, which is the worst case because repeats are as far apart as possible.",
+    "provisioning": "Each command is timed from start to finish, on SSH hosts that share this "
+    "machine's cores. In each run, a system starts with blank hosts and takes all three steps. "
+    "After each step, a job must pass `fab verify`. Ansible and pyinfra copy the files that "
+    "faultline generated. A ratio above 1 means that faultline is faster. For Ansible and for 12 "
+    "hosts, --slow-runs sets the number of runs.",
     "scale": f"{DEFAULT_INTRODUCTION} The cluster uses the default settings, except for "
     "`compact_after = 0`. Each input is a prefix of the same text, whose vocabulary keeps "
     "growing. On each job's first run, measurement continues until the cluster is idle, meaning "
@@ -59,15 +64,18 @@ TIMINGS = {
 WORKLOAD_COLUMNS = {
     "databases": ["CPU until idle (s)", "memory (MB)", "verify (s)"],
     "engines": ["memory (MB)", "largest process (MB)", "verify (s)"],
+    "provisioning": [],
 }
 
 
 def heading(section: Section) -> str:
     before, after = section.load
+    runs = str(section.runs)
+    if section.slow_seconds:
+        runs += f" (fewer for cases that take over {section.slow_seconds:g} s)"
     return (
         f"Measured with `bench/run --only {section.name}` ({section.machine}). The load average "
-        f"was {before} at the start and {after} at the end. Interleaved runs per case: "
-        f"{section.runs} (fewer for cases that take over {section.slow_seconds:g} s)."
+        f"was {before} at the start and {after} at the end. Interleaved runs per case: {runs}."
     )
 
 

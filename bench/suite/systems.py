@@ -37,13 +37,14 @@ class Peer:
     """A system to compare against.
 
     ``script`` is its entry point in bench/peers. ``module`` and ``program`` are the Python module
-    and executable that it requires, if any.
+    and executable that it requires, if any. ``remedy`` says how to install the executable.
     """
 
     title: str
     script: str
     module: str = ""
     program: str = ""
+    remedy: str = ""
 
     def missing(self) -> str:
         """Return the name of a missing requirement, or an empty string if there is none."""
@@ -52,7 +53,7 @@ class Peer:
         return self.program if self.program and shutil.which(self.program) is None else ""
 
 
-#: All systems, keyed by their name in --peers.
+#: All systems that count words, keyed by their name in --peers.
 ALL = {
     "labs": Peer("labs' way: ZINCRBY per word", "labs_redis", program="redis-server"),
     "counter": Peer("multiprocessing + Counter", "pool_counter"),
@@ -64,6 +65,24 @@ ALL = {
     "dask-dataframe": Peer("Dask DataFrame", "dask_dataframe_words", "dask"),
     "spark": Peer("Spark SQL", "spark_words", "pyspark", "java"),
 }
+#: The systems that provision hosts. They are run from the PATH, so that they can have their own
+#: virtual environments, in which their requirements cannot conflict with Fabric's.
+PROVISIONERS = {
+    "ansible": Peer(
+        "Ansible",
+        "ansible_playbook",
+        program="ansible-playbook",
+        remedy="Run `pipx install 'ansible-core==2.19.*'`.",
+    ),
+    "pyinfra": Peer(
+        "pyinfra",
+        "pyinfra_deploy",
+        program="pyinfra",
+        remedy="Run `pipx install 'pyinfra==3.10.*'`.",
+    ),
+}
+#: Every system that --peers accepts.
+CHOICES = ALL | PROVISIONERS
 PLAIN = Peer("plain script, one process", "plain_script")
 
 
@@ -93,21 +112,26 @@ class RunResult:
 
 def choose(names: list[str]) -> tuple[dict[str, Peer], list[str]]:
     """Select the named systems, skipping any that are not installed. Return (systems, warnings)."""
-    available, lines = {}, []
+    available = {}
+    warnings = []
     for name in names:
-        missing = ALL[name].missing()
-        if not missing:
-            available[name] = ALL[name]
-        elif missing == "wc.counts._kernel":
-            lines.append(
-                f"Skipping {name} because the C extension has not been built. "
-                "Run `.venv/bin/python -m provision.build.extension` to build it."
-            )
-        elif missing == ALL[name].module:
-            lines.append(f"Skipping {name} because {missing} is not installed. Run `{INSTALL}`.")
+        peer = CHOICES[name]
+        if missing := peer.missing():
+            warnings.append(f"Skipping {name} because {_explain_missing(peer, missing)}")
         else:
-            lines.append(f"Skipping {name} because {missing} is not installed.")
-    return available, lines
+            available[name] = peer
+    return available, warnings
+
+
+def _explain_missing(peer: Peer, missing: str) -> str:
+    if missing == "wc.counts._kernel":
+        return (
+            "the C extension has not been built. "
+            "Run `.venv/bin/python -m provision.build.extension` to build it."
+        )
+    if missing == peer.module:
+        return f"{missing} is not installed. Run `{INSTALL}`."
+    return f"{missing} is not installed. {peer.remedy}".strip()
 
 
 def run(peer: Peer, corpus: Corpus, workers: int = 2, *, memory: bool = False) -> RunResult:

@@ -1,0 +1,199 @@
+"""Compare `fab provision` with Ansible and pyinfra on SSH hosts.
+
+In each run, a system gets blank hosts and goes through all the steps. The peers copy the files
+that faultline generated in its first run.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from bench.harness import REPOSITORY, Bench, cluster
+from bench.suite import host_state
+from bench.suite.cases import INVALID, OURS, Goal, Row, Table, add_result
+from bench.suite.corpora import ZIPF, Corpus
+from bench.suite.plan import Plan
+from bench.suite.ssh_hosts import SSHD, SshHosts, ssh_hosts
+from bench.suite.systems import PEERS, PROVISIONERS, RunResult, time_command
+from provision.agent.programs import supervisord
+from provision.host.layout import program_names
+from provision.inventory.schema import Inventory
+
+ANSIBLE = PROVISIONERS["ansible"].title
+PYINFRA = PROVISIONERS["pyinfra"].title
+HOSTS = 3
+#: The size of a second cluster, on which only faultline is measured.
+MANY_HOSTS = 12
+#: The size of each input file of the job that checks a cluster.
+FILE_BYTES = 20_000
+
+
+@dataclass(frozen=True)
+class Step:
+    """One provisioning of the hosts. ``goal`` is the speedup over pyinfra that we aim for."""
+
+    title: str
+    per_host: int
+    goal: float
+
+
+STEPS = (
+    Step("first run", per_host=2, goal=1.3),
+    Step("nothing to change", per_host=2, goal=3),
+    Step("`per_host` from 2 to 3", per_host=3, goal=2),
+)
+
+
+@dataclass(frozen=True)
+class System:
+    """A tool that provisions hosts. ``checkout`` has the `fab` that runs a job on them."""
+
+    title: str
+    provision: Callable[[SshHosts, Step], RunResult]
+    runs: int
+    checkout: Path = REPOSITORY
+
+
+def provisioning(plan: Plan) -> list[Table]:
+    if not Path(SSHD).exists():
+        plan.notes.append(f"Not measured, because {SSHD} is missing. Install openssh-server.")
+        return []
+
+    plan.slow_seconds = 0
+    for checkout in plan.checkouts.values():
+        _fill_caches(checkout)
+    text = plan.corpus(MANY_HOSTS, FILE_BYTES, ZIPF, words=1000)
+    tables = _measure(plan, HOSTS, [*_checkouts(plan, plan.runs), *_peers(plan)], text)
+    for step, table in zip(STEPS, tables, strict=True):
+        title = f"provisioning, {step.title}: speed"
+        ours = table.seconds(OURS)
+        plan.goals.append(Goal(title, ours, PYINFRA, table.seconds(PYINFRA), step.goal))
+    slow_runs = min(plan.runs, plan.slow_runs)
+    return tables + _measure(plan, MANY_HOSTS, _checkouts(plan, slow_runs), text)
+
+
+def _fill_caches(checkout: Path) -> None:
+    """Download and build what the hosts need, because their network has no package index."""
+    with cluster(1, folder=checkout):
+        pass
+
+
+def _checkouts(plan: Plan, runs: int) -> list[System]:
+    return [
+        System(f"{prefix}{OURS}", partial(_run_fab, checkout), runs, checkout)
+        for prefix, checkout in plan.checkouts.items()
+    ]
+
+
+def _peers(plan: Plan) -> list[System]:
+    systems = {
+        "pyinfra": System(PYINFRA, _run_pyinfra, plan.runs),
+        "ansible": System(ANSIBLE, _run_ansible, min(plan.runs, plan.slow_runs)),
+    }
+    return [system for name, system in systems.items() if name in plan.peers]
+
+
+def _measure(plan: Plan, number: int, systems: list[System], text: Corpus) -> list[Table]:
+    """Let the systems take turns on ``number`` hosts, and return a table for each step."""
+    rows = {system: [Row(system.title, 0, 0, 1) for _ in STEPS] for system in systems}
+    titles = [f"{step.title}, {number} hosts" for step in STEPS]
+    with ssh_hosts(number) as hosts:
+        for run in range(1, plan.runs + 1):
+            for system in systems:
+                if run > system.runs or any(row.error for row in rows[system]):
+                    continue
+                results = _run_steps(system, hosts, text)
+                for title, row, result in zip(titles, rows[system], results, strict=True):
+                    add_result(row, result)
+                    outcome = result.error or f"{result.seconds:.2f} s"
+                    plan.say(f"  {title} (run {run}), {system.title}: {outcome}")
+    return [
+        Table(title, [rows[system][index] for system in systems], base=OURS)
+        for index, title in enumerate(titles)
+    ]
+
+
+def _run_steps(system: System, hosts: SshHosts, text: Corpus) -> list[RunResult]:
+    """Time each step, starting from blank hosts, and check the cluster after each one."""
+    results: list[RunResult] = []
+    with hosts.running():
+        for step in STEPS:
+            if results and results[-1].error:
+                results.append(RunResult(error="An earlier step failed."))
+            else:
+                results.append(_run_step(system, hosts, step, text))
+    return results
+
+
+def _run_step(system: System, hosts: SshHosts, step: Step, text: Corpus) -> RunResult:
+    inventory = hosts.write_inventory(step.per_host)
+    result = system.provision(hosts, step)
+    if result.error:
+        return result
+
+    if system.title == OURS and not _record_of(hosts, step).exists():
+        host_state.record(hosts, inventory, _record_of(hosts, step))
+    if system.checkout == REPOSITORY:  # an older checkout may have other programs
+        result.error = next(_missing_programs(hosts, inventory), "")
+    result.error = result.error or _job_error(system.checkout, hosts, text)
+    return result
+
+
+def _record_of(hosts: SshHosts, step: Step) -> Path:
+    """Return the directory with the files that faultline generated for a step."""
+    return hosts.folder / f"per-host-{step.per_host}"
+
+
+def _run_fab(checkout: Path, hosts: SshHosts, _step: Step) -> RunResult:
+    return _fab(checkout, hosts, "provision")[0]
+
+
+def _run_pyinfra(hosts: SshHosts, step: Step) -> RunResult:
+    # --yes also skips the preview of the changes, which would gather every fact twice.
+    command = hosts.on_network("pyinfra", "--yes", "pyinfra_inventory.py", "pyinfra_deploy.py")
+    environment = {**os.environ, "HOSTS_JSON": str(_record_of(hosts, step) / "hosts.json")}
+    return time_command(command, cwd=PEERS, env=environment)[0]
+
+
+def _run_ansible(hosts: SshHosts, step: Step) -> RunResult:
+    inventory = _record_of(hosts, step) / "hosts.json"
+    command = hosts.on_network("ansible-playbook", "-i", str(inventory), "ansible_playbook.yml")
+    environment = {
+        **os.environ,
+        "ANSIBLE_HOME": str(hosts.folder / "ansible"),
+        "ANSIBLE_SSH_CONTROL_PATH_DIR": str(hosts.folder / "ansible"),
+        "ANSIBLE_DISPLAY_FAILED_STDERR": "true",
+    }
+    return time_command(command, cwd=PEERS, env=environment, stdin=subprocess.DEVNULL)[0]
+
+
+def _fab(checkout: Path, hosts: SshHosts, *words: str) -> tuple[RunResult, str]:
+    bench = Bench(hosts.inventory_file, checkout)
+    return time_command(hosts.on_network(*bench.command(*words)), **bench.popen_options)
+
+
+def _missing_programs(hosts: SshHosts, inventory: Inventory) -> Iterator[str]:
+    """Yield an error for each program that has no process. A job would not notice a lost worker."""
+    for host in inventory.hosts:
+        programs = supervisord.programs(str(hosts.path(host, inventory.folder(host))))
+        running = [supervisord.full_name(program) for program in programs if program["pid"]]
+        for name in program_names(inventory, host):
+            if name not in running:
+                yield f"{name} is not running on {host.name}."
+
+
+def _job_error(checkout: Path, hosts: SshHosts, text: Corpus) -> str:
+    """Run a job and verify it. Return an error message, or "" if its counts are correct."""
+    job, _ = _fab(checkout, hosts, "start-job", "--input", text.pattern)
+    if job.error:
+        return job.error
+
+    verification, output = _fab(checkout, hosts, "verify", "--json")
+    is_invalid = json.loads(output or "{}").get("verdict") == "invalid"
+    return INVALID if is_invalid else verification.error
