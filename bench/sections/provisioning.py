@@ -132,6 +132,10 @@ def _run_steps(system: System, hosts: SshHosts, text: Corpus) -> list[RunResult]
 
 
 def _run_step(system: System, hosts: SshHosts, step: Step, text: Corpus) -> RunResult:
+    is_peer = system.title in (ANSIBLE, PYINFRA)
+    if is_peer and not _record_of(hosts, step).exists():
+        return RunResult(error="There are no files to copy, because faultline failed.")
+
     inventory = hosts.write_inventory(step.per_host)
     result = system.provision(hosts, step)
     if result.error:
@@ -190,10 +194,10 @@ def _missing_programs(hosts: SshHosts, inventory: Inventory) -> Iterator[str]:
 
 def _job_error(checkout: Path, hosts: SshHosts, text: Corpus) -> str:
     """Run a job and verify it. Return an error message, or "" if its counts are correct."""
-    job, _ = _fab(checkout, hosts, "start-job", "--input", text.pattern)
-    if job.error:
-        return job.error
+    result, _ = _fab(checkout, hosts, "start-job", "--input", text.pattern, "verify")
+    if not result.error:
+        return ""
 
-    verification, output = _fab(checkout, hosts, "verify", "--json")
+    _, output = _fab(checkout, hosts, "verify", "--json")
     is_invalid = json.loads(output or "{}").get("verdict") == "invalid"
-    return INVALID if is_invalid else verification.error
+    return INVALID if is_invalid else result.error

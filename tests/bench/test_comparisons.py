@@ -12,7 +12,7 @@ import pytest
 from bench.sections.exports import read_rows, summary
 from bench.suite import report
 from bench.suite.cases import Case, Goal, measure
-from bench.suite.systems import RunResult
+from bench.suite.systems import RunResult, choose
 from bench.texts.tweets import tweet_files
 
 
@@ -45,6 +45,15 @@ def test_a_slow_case_runs_less_often_and_is_compared_with_the_median_of_its_base
     table = measure("work", cases, runs=3, slow_runs=1, say=print)
     lines = cells(report.workloads([table], []))
     assert [(line["runs"], line["ratio"]) for line in lines] == [("3", ""), ("1", "20.00")]
+
+
+def test_a_missing_peer_is_skipped_with_the_command_that_installs_it(tmp_path, monkeypatch):
+    (tmp_path / "pyinfra").touch(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    available, (warning,) = choose(["ansible", "pyinfra"])
+    assert list(available) == ["pyinfra"]
+    assert "Skipping ansible" in warning
+    assert "pipx install 'ansible-core" in warning
 
 
 def test_rows_are_compared_regardless_of_order_and_quoting(tmp_path):
