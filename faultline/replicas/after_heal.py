@@ -4,14 +4,15 @@ import time
 
 from faultline.faults.answers import Healed
 from faultline.faults.injection import FaultReport
-from faultline.jobs.progress.job_state import ask, job_state, latest, recheck
+from faultline.jobs.progress.job_state import JobState, ask, ask_once, job_state, latest, recheck
 from faultline.wc_client.drift import missing_text
-from faultline.wc_client.job_hosts import JobHosts
+from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.formats import format_list
 from provision.inventory.schema import Inventory
+from wc.requests.replica_requests import AnnounceHeal
 
-#: Workers skip a replica until its circuit breaker probes it again (wc/backends/breaker.py). With
-#: manual repair we wait this long, or the replicas could diverge again right after a read repair.
+#: How long a worker that is not told of the heal may go on skipping a replica, in seconds. That is
+#: the time between two probes of its circuit breaker (wc/backends/breaker.py).
 PROBE_SECONDS = 3.0
 
 
@@ -20,13 +21,7 @@ def report_drift(inventory: Inventory, report: FaultReport[Healed]) -> None:
     if not report.answer.get("reachable") or len(inventory.replicas) < 2 or report.mismatch:
         return
     with JobHosts(inventory) as cluster:
-        answers = ask(cluster, "")
-        job = job_state(latest(answers.values()), answers)
-        if job and job.manual_repair and not job.ended and report.answer["healed"]:
-            time.sleep(PROBE_SECONDS)
-            job = job_state(job.name, ask(cluster, job.name))
-        elif job and any(job.missing.values()) and not job.needs_repair:
-            job = job_state(job.name, recheck(cluster, answers))
+        job = settled_job(cluster, has_healed=bool(report.answer["healed"]))
     if job is None:
         return
     report.answer |= {"job": job.name, "missing": job.missing, "needs_repair": job.needs_repair}
@@ -47,3 +42,28 @@ def report_drift(inventory: Inventory, report: FaultReport[Healed]) -> None:
             f"Could not check {format_list(unknown)} for missing splits. Run"
             " `fab read-repair --check` to try again."
         )
+
+
+def settled_job(cluster: JobHosts, *, has_healed: bool) -> JobState | None:
+    """Return the latest job's state, once no worker skips a replica because of a healed partition.
+
+    With manual repair, such a worker would make the replicas differ again after a read repair.
+    """
+    may_skip_replicas = has_healed and not _announce_heal(cluster)
+    answers = ask_once(cluster, "", cluster.inventory.replicas)
+    job = job_state(latest(answers.values()), answers)
+    if job is None:
+        return None
+
+    if may_skip_replicas and job.manual_repair and not job.ended:
+        time.sleep(PROBE_SECONDS)
+        return job_state(job.name, ask(cluster, job.name))
+    if any(job.missing.values()):
+        return job_state(job.name, recheck(cluster, answers))
+    return job
+
+
+def _announce_heal(cluster: JobHosts) -> bool:
+    """Tell the workers of the heal. Return False if a host is down or runs an older version."""
+    replies = cluster.call_each(cluster.inventory.replicas, AnnounceHeal())
+    return not any(isinstance(reply, HostError) for reply in replies.values())

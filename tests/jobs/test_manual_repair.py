@@ -1,8 +1,12 @@
 """In a job with --repair manual, only `fab read-repair` copies splits or reassigns them."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from faultline.jobs.progress.job_state import ask, job_state
+from faultline.replicas import after_heal
+from faultline.replicas.after_heal import PROBE_SECONDS, settled_job
 from faultline.replicas.read_repair_command import repair_replicas
 from faultline.wc_client import drift
 from tests.wc.support.texts import write_files
@@ -51,6 +55,35 @@ def test_replicas_do_not_converge_after_a_partition_until_read_repair_is_run(
     assert read_repair(controller)["copied"] == 4
     stepped.wait("job")
     assert stepped.counts("job") == [expected] * 3
+
+
+def test_a_split_that_is_committed_right_after_a_heal_reaches_every_replica(
+    stepped, controller, tmp_path
+):
+    write_files(tmp_path / "in", files=3, repeat=3)
+    stepped.submit("job", f"{tmp_path}/in/*.txt", manual_repair=True)
+    stepped.driver("h1").turn()
+    worker = stepped.worker("h1")
+    stepped.network.partition("h3")
+    with stepped.hold("h1", "before-commit") as held:
+        held.wait()
+        stepped.run(LONG_WAIT, tick=1.0)  # the worker's circuit breaker for h3 opens
+        stepped.network.heal()
+        settled_job(controller, has_healed=True)
+    worker.commit()
+
+    assert [status.origins["h1"].applied for status in stepped.statuses("job")] == [1, 1, 1]
+
+
+def test_heal_waits_for_the_workers_of_a_host_that_cannot_be_told(
+    stepped, controller, expected, monkeypatch
+):
+    pauses = []
+    (stepped.node("h2").folder / "jobs/.healed").mkdir()
+    monkeypatch.setattr(after_heal, "time", SimpleNamespace(sleep=pauses.append))
+    stepped.wait_until(lambda: state(controller), "the job is registered")
+    settled_job(controller, has_healed=True)
+    assert pauses == [PROBE_SECONDS]
 
 
 def test_splits_are_recounted_if_their_only_copy_is_lost(stepped, controller, expected):

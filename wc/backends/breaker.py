@@ -1,6 +1,9 @@
 """A circuit breaker that blocks calls to a failed replica until a probe succeeds.
 
 Probes run in the background, so callers never wait for them. See Nygard, Release It!, 2007.
+
+A failure from before `fab heal` says nothing about the healed network. An open breaker therefore
+lets calls through from then on, unless a later probe fails.
 """
 
 from __future__ import annotations
@@ -9,8 +12,13 @@ import threading
 import time
 from collections.abc import Callable
 
+from faultline_common import host_speed
+from wc.backends.heal_notice import HealNotice
+
 #: The initial and default maximum delay between probes, in seconds. It doubles after each failure.
 SHORTEST_PAUSE, LONGEST_PAUSE = 0.1, 2.0
+#: How long before its failure a call may have been sent: the timeouts for connecting and replying.
+CALL_SECONDS = 5.0
 
 
 class Breaker:
@@ -26,11 +34,21 @@ class Breaker:
         self._probe = probe
         self._longest_pause = longest_pause
         self._name = name
-        #: The most recent error message, or an empty string if the breaker is closed.
-        self.reason = ""
+        #: If set, failures from before this notice do not block calls.
+        self.heal_notice: HealNotice | None = None
+        self._error = ""
+        self._attempted_at = 0.0  # the earliest Unix time at which the failed call can have begun
         self._opened_at = 0.0
         self._ended = threading.Event()
         self._lock = threading.Lock()
+
+    @property
+    def reason(self) -> str:
+        """The most recent error message, or an empty string if calls are allowed through."""
+        error = self._error
+        if error and self.heal_notice and self.heal_notice.is_newer_than(self._attempted_at):
+            return ""
+        return error
 
     @property
     def closed(self) -> bool:
@@ -44,10 +62,11 @@ class Breaker:
     def failed(self, reason: str) -> None:
         """Open the breaker and start probing. ``reason`` must not be empty."""
         with self._lock:
-            if self.reason or self._ended.is_set():
+            if self._error or self._ended.is_set():
                 return
             self._opened_at = time.monotonic()
-            self.reason = reason
+            self._attempted_at = time.time() - host_speed.timeout(CALL_SECONDS)
+            self._error = reason
             threading.Thread(target=self._watch, name=f"probe-{self._name}", daemon=True).start()
 
     def end(self) -> None:
@@ -57,7 +76,11 @@ class Breaker:
     def _watch(self) -> None:
         pause = SHORTEST_PAUSE
         while not self._ended.wait(pause):
-            self.reason = reason = self._probe()
-            if not reason:
+            began = time.time()
+            error = self._probe()
+            if not error:
+                self._error = ""
                 return
+            self._attempted_at = began
+            self._error = error
             pause = min(self._longest_pause, pause * 2)

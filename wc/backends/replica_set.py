@@ -16,6 +16,7 @@ from typing import TypeVar
 
 from faultline_common import host_speed
 from wc.backends.error_counts import ErrorFile
+from wc.backends.heal_notice import HealNotice
 from wc.backends.modes import open_replicas
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
@@ -70,6 +71,8 @@ class ReplicaSet:
 
         This is meant for long-running processes. ``process`` is the name of the calling process.
         """
+        for replica in self.all:
+            replica._breaker.heal_notice = HealNotice(self.jobs)
         errors = ErrorFile(self.jobs, process)
         watch = threading.Thread(
             target=self._watch, args=(errors,), name="watch-replicas", daemon=True

@@ -51,6 +51,30 @@ class AllowAdoption(WordCountRequest[AdoptionReply], command="allow-adoption"):
         return {"jobs": allowed}
 
 
+class HealReply(TypedDict):
+    """The running jobs that use manual repair. If there are none, nothing was announced."""
+
+    jobs: list[str]
+
+
+class AnnounceHeal(WordCountRequest[HealReply], command="announce-heal"):
+    """Make this host's processes stop skipping the replicas that a partition had cut off.
+
+    Only jobs with manual repair need this. For other jobs, the circuit breakers stay in charge.
+    """
+
+    def run(self, host: "LocalHost") -> HealReply:
+        from wc.backends.heal_notice import HealNotice
+        from wc.jobs import job_folder
+
+        folders = job_folder.folders(host.config.jobs)
+        specs = [folder.spec() for folder in folders if not folder.outcome()]
+        manual = [spec.name for spec in specs if spec and spec.manual_repair]
+        if manual:
+            HealNotice(host.config.jobs).post()
+        return {"jobs": manual}
+
+
 class ExportState(WordCountRequest[ExportReply], command="export", timeout=None):
     """Write this replica's state to a file."""
 

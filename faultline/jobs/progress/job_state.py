@@ -133,10 +133,15 @@ def format_wait(step: str) -> str:
     return f"waiting for {step}"
 
 
+def is_wait_for_replica(step: str, host: str) -> bool:
+    """Return True if a pending step reports that drivers cannot use the replica on ``host``."""
+    return step.startswith(f"replica {host}: ")
+
+
 def ask(cluster: JobHosts, name: str, hosts: Iterable[Host] | None = None) -> dict[str, HostState]:
     """Fetch a job's state from the given hosts, or from all replica hosts by default."""
     selected = list(cluster.inventory.replicas if hosts is None else hosts)
-    answers = _ask(cluster, name, selected)
+    answers = ask_once(cluster, name, selected)
     state = job_state(name or latest(answers.values()), answers)
     return recheck(cluster, answers) if state and state.needs_repair else answers
 
@@ -147,16 +152,18 @@ def recheck(cluster: JobHosts, answers: Mapping[str, HostState]) -> dict[str, Ho
     Hosts are not read at the same moment, so a replica can seem to be behind just because it was
     read first. A split only counts as missing if it is still absent from the second reading.
     """
-    name, later = latest(answers.values()), dict(answers)
+    name = latest(answers.values())
+    later = dict(answers)
     earlier = facts_of(name, answers)
-    later |= _ask(cluster, name, map(cluster.inventory.host, earlier))
+    later |= ask_once(cluster, name, map(cluster.inventory.host, earlier))
     for host, job in facts_of(name, later).items():
         job["earlier_dots"] = earlier[host].get("dots", {})
     return later
 
 
-def _ask(cluster: JobHosts, name: str, selected: Iterable[Host]) -> dict[str, HostState]:
-    results = cluster.call_each(selected, ReadState(job=name))
+def ask_once(cluster: JobHosts, name: str, hosts: Iterable[Host]) -> dict[str, HostState]:
+    """Fetch a job's state from each host. Commits that are in flight may appear to be missing."""
+    results = cluster.call_each(hosts, ReadState(job=name))
     return {
         host: unanswered(answer) if isinstance(answer, HostError) else answer
         for host, answer in results.items()
