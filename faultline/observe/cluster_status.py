@@ -42,8 +42,13 @@ from wc.protocol.versions import FORMAT
 
 #: The connection timeout when streaming snapshots. Slower links are reported as blocked.
 PROBE_SECONDS = 0.4
+#: The connection timeout in a single snapshot. A silent link gets a second, longer try unless a
+#: partition blocks it.
+QUICK_PROBE_SECONDS = 0.25
 #: How long a solution may take to read its counts for the dashboard, which reads them every second.
 SOLUTION_SECONDS = 3.0
+#: The details of a fault that the status includes.
+FAULT_KEYS = ("id", "fault", "target", "text", "seconds_left", "stale", "host")
 
 
 class HostStatus(TypedDict):
@@ -213,14 +218,38 @@ def gather(cluster: JobHosts, job: str = "") -> Status:
     """Fetch the cluster's status, including the given job or the latest job."""
     inventory = cluster.inventory
     answers = cluster.on_all(lambda host: take_snapshot(cluster.connector(host), inventory, job))
+    snapshots, _ = split_results(answers)
+    _retry_silent_links(cluster, snapshots)
     status = compose(inventory, answers)
     if status["job"] and any(status["job"]["missing"].values()) and inventory.replicas:
-        found, _ = split_results(answers)
-        states = {name: one["state"] for name, one in found.items() if name in status["replicas"]}
-        for name, state in recheck(cluster, states).items():
-            found[name]["state"] = state
+        _reread_replicas(cluster, snapshots, status["replicas"])
         return compose(inventory, answers)
     return status
+
+
+def _retry_silent_links(cluster: JobHosts, snapshots: Mapping[str, Snapshot]) -> None:
+    """Update the snapshots with a patient probe of the links that may only be slow or lossy."""
+    inventory = cluster.inventory
+    faults = {name: snapshot["faults"] for name, snapshot in snapshots.items()}
+    sources = []
+    for name, snapshot in snapshots.items():
+        host = inventory.host(name)
+        if reachability.has_unexplained_silence(inventory, host, snapshot["reaches"], faults):
+            sources.append(host)
+
+    replies = cluster.on_all(lambda host: reachability.measure_row(cluster, host), sources)
+    rows, _ = split_results(replies)
+    for name, row in rows.items():
+        snapshots[name]["reaches"] = row
+
+
+def _reread_replicas(
+    cluster: JobHosts, snapshots: Mapping[str, Snapshot], replicas: Container[str]
+) -> None:
+    """Update the snapshots with a second reading, in which commits in flight have arrived."""
+    states = {name: snapshot["state"] for name, snapshot in snapshots.items() if name in replicas}
+    for name, state in recheck(cluster, states).items():
+        snapshots[name]["state"] = state
 
 
 def take_snapshot(connector: Connector, inventory: Inventory, job: str) -> Snapshot:
@@ -256,7 +285,7 @@ def follow_snapshots(
 
 
 def _request(inventory: Inventory, host: Host, job: str, every: float) -> TakeSnapshots:
-    seconds = PROBE_SECONDS if every else reachability.ANSWER_SECONDS
+    seconds = PROBE_SECONDS if every else QUICK_PROBE_SECONDS
     request = TakeSnapshots(
         counting=inventory.cluster.counting,
         format=FORMAT,
@@ -274,13 +303,12 @@ def _request(inventory: Inventory, host: Host, job: str, every: float) -> TakeSn
 
 
 def _parse(inventory: Inventory, host: Host, raw: Snapshot) -> Snapshot:
-    keys = ("id", "fault", "target", "text", "seconds_left", "stale")
     return {
         **raw,
         "processes": [
             asdict(process) for process in parse_processes(raw["processes"], raw["starts"])
         ],
-        "faults": [{key: one[key] for key in keys} | {"host": host.name} for one in raw["faults"]],
+        "faults": [fault | {"host": host.name} for fault in raw["faults"]],
         "reaches": reachability.of_probe(inventory, raw["reaches"], faults=raw["faults"]),
         "state": old_hosts.upgrade("state", dict(raw["state"])),
     }
@@ -347,7 +375,11 @@ def compose(
         "unreadable": {j: w for s in states.values() for j, w in s["unreadable"].items()},
         "planning": max(state["planning"] or 0 for state in states.values()) or None,
         "errors": _errors(states.values()),
-        "faults": [fault for snapshot in snapshots.values() for fault in snapshot["faults"]],
+        "faults": [
+            {key: fault[key] for key in FAULT_KEYS}
+            for snapshot in snapshots.values()
+            for fault in snapshot["faults"]
+        ],
         "vanished": [
             {"id": one["id"], "host": name, "text": one["text"], "reason": gone["reason"]}
             for name, snapshot in snapshots.items()

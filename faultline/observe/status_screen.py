@@ -14,8 +14,8 @@ from rich.console import Group, RenderableType
 from rich.text import Text
 
 from faultline.jobs.progress import workers
-from faultline.jobs.progress.job_state import events, format_wait
-from faultline.observe.cluster_status import HostStatus, ReplicaStatus, Status, is_down
+from faultline.jobs.progress.job_state import STREAM_END, events, format_wait, is_wait_for_replica
+from faultline.observe.cluster_status import HostStatus, JobStatus, ReplicaStatus, Status, is_down
 from faultline.observe.drift_explanation import explain
 from faultline.wc_client import split_rows
 from faultline.wc_client.drift import latest_repair_text, repair_texts
@@ -103,9 +103,7 @@ def _job(status: Status, is_short: bool) -> list[Text]:
     if status["planning"]:
         lines.append(_line(f"planning a job: {status['planning']:,} files so far"))
     if job := status["job"]:
-        # The explanation under the replicas already says which splits need a read repair.
-        is_explained = job["needs_repair"] and any(job["missing"].values())
-        steps = [_line(f"  {format_wait(step)}") for step in job["waits_for"][is_explained:]]
+        steps = [_line(f"  {format_wait(step)}") for step in _unexplained_steps(status, job)]
         dead = [
             _line(f"  split {s} failed: {why['error']}", "red") for s, why in job["dead"].items()
         ]
@@ -115,6 +113,28 @@ def _job(status: Status, is_short: bool) -> list[Text]:
         past = ("; ".join(adoptions), events(job["stats"], job["losses"]))
         lines += [_line(f"  {text}") for text in past if text]
     return lines
+
+
+def _unexplained_steps(status: Status, job: JobStatus) -> list[str]:
+    """Return the job's pending steps, except for those that the rest of the screen explains."""
+    steps = job["waits_for"]
+    if job["needs_repair"] and any(job["missing"].values()):
+        steps = steps[1:]  # the explanation says which splits need a read repair
+    if STREAM_END in steps and job["stream"] and job["stream"]["seconds"]:
+        steps = [step for step in steps if step != STREAM_END]  # the headline says when it ends
+    for _, destination in _blocked_links(status):
+        steps = [step for step in steps if not is_wait_for_replica(step, destination)]
+    return steps
+
+
+def _blocked_links(status: Status) -> list[tuple[str, str]]:
+    """Return the source and destination of each connection that failed."""
+    return [
+        (source, destination)
+        for source, row in status["reachability"].items()
+        for destination, is_reached in row.items()
+        if not is_reached
+    ]
 
 
 def _headline(status: Status) -> Text:
@@ -247,8 +267,7 @@ def _faults(status: Status) -> list[Text]:
         _line(f"{one['host']}: {one['id']} ended early: {one['reason']}", "red")
         for one in status["vanished"]
     ]
-    matrix = status["reachability"].items()
-    cuts = [f"{a} to {b}" for a, row in matrix for b, reached in row.items() if not reached]
+    cuts = [f"{source} to {destination}" for source, destination in _blocked_links(status)]
     links = [_line(f"blocked or very slow links: {', '.join(cuts)}", "red")] if cuts else []
     return ended + links + active
 

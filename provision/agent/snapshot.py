@@ -94,21 +94,21 @@ class Observer:
         self._config: Any = None
 
     def snapshot(self) -> Snapshot:
-        request, state = self._request, self._state()
+        request = self._request
+        folder = str(self._folder)
+        state = self._state()
         # CPU usage is measured between two listings, so a single snapshot needs an extra one.
         processes = [] if request.every else self._processes()
         again_at = time.time() + BETWEEN_SECONDS
-        reaches = request.probe.run(folder := str(self._folder))
+        reaches = request.probe.run(folder)
         has_sentinels = bool(state.get("servers"))  # slow to read, and there is only one replica
-        if (earlier := state["job"]) and not earlier["published"] and not has_sentinels:
-            # Hosts are not read at exactly the same time, so take two readings. A split only counts
-            # as missing if it is in one replica's first reading but not in another's second.
-            again_at = max(again_at, time.time())
-            again_at += -again_at % BETWEEN_SECONDS  # usually aligns the readings across hosts
+        if (job := state["job"]) and not job["published"] and not has_sentinels:
+            # Hosts are not read at exactly the same time, so a split only counts as missing if it
+            # is in one replica's first reading but not in another's second.
             time.sleep(max(0.0, again_at - time.time()))
-            processes, state = [], self._state()
-            if state["job"] and state["job"]["name"] == earlier["name"]:
-                state["job"]["earlier_dots"] = earlier.get("dots", {})
+            if request.every:  # otherwise, the controller takes the second reading if it needs one
+                state = self._second_reading(job)
+            processes = []
         processes = processes or self._processes()
         log = self._log()
         not_ready = request.ready.run(folder) if processes else {}
@@ -134,6 +134,14 @@ class Observer:
             "row": row,
             "log": log,
         }
+
+    def _second_reading(self, earlier: JobFacts) -> HostState:
+        """Read the replica again, and include the splits that it had in the `earlier` reading."""
+        time.sleep(-time.time() % BETWEEN_SECONDS)  # usually aligns the readings across hosts
+        state = self._state()
+        if state["job"] and state["job"]["name"] == earlier["name"]:
+            state["job"]["earlier_dots"] = earlier.get("dots", {})
+        return state
 
     def _processes(self) -> list[dict[str, Any]]:
         """Return supervisord's list of programs, adding a "usage" key to each entry.

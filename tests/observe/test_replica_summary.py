@@ -17,7 +17,8 @@ import pytest
 from faultline.counts.words import with_job_state
 from faultline.dashboard import metrics
 from faultline.dashboard.collector import FIRST_SECONDS, Collector
-from faultline.jobs.progress.job_state import job_state
+from faultline.faults.network import reachability
+from faultline.jobs.progress.job_state import STREAM_END, job_state
 from faultline.observe import cluster_status, show_status, status_screen
 from faultline.observe.drift_explanation import explain
 from faultline_common.reporting.printer import Printer
@@ -28,6 +29,7 @@ from wc.crdt import bitmap
 
 INVENTORY = load(CHECKOUT / "inventory.toml")
 WITHOUT_ROOT = replace(INVENTORY, cluster=replace(INVENTORY.cluster, connection="loopback"))
+WITH_FIREWALL = replace(INVENTORY, cluster=replace(INVENTORY.cluster, connection="netns"))
 HOSTS = ("h1", "h2", "h3")
 
 
@@ -145,6 +147,60 @@ def test_a_replica_is_not_shown_as_behind_just_because_it_was_read_first(monkeyp
         call_each=lambda hosts, _: {host.name: second[host.name]["state"] for host in hosts},
     )
     assert cluster_status.gather(cluster)["job"]["missing"] == {"h1": 0, "h2": 0, "h3": 15}
+
+
+@pytest.mark.parametrize(
+    ("blocks", "ports", "retried"),
+    [
+        (["198.18.0.1"], [], []),
+        (["198.18.0.2"], [], ["h1", "h3"]),
+        (["198.18.0.1"], [7000], ["h1", "h3"]),
+        ([], [], ["h1", "h3"]),
+    ],
+    ids=["blocked one way", "another link", "another port", "only slow or lossy"],
+)
+def test_a_silent_link_gets_a_longer_try_unless_a_partition_blocks_it(
+    monkeypatch, blocks, ports, retried
+):
+    connected = dict.fromkeys(HOSTS, "")
+    snapshots = {host: snapshot(10) | {"reaches": dict(connected)} for host in HOSTS}
+    snapshots["h1"]["reaches"]["h3"] = reachability.NO_ANSWER
+    snapshots["h3"]["reaches"]["h1"] = reachability.NO_ANSWER
+    fault = dict.fromkeys(cluster_status.FAULT_KEYS, "")
+    snapshots["h3"]["faults"] = [fault | {"blocks": blocks, "ports": ports}]
+    probed = []
+
+    def probe(host, request):
+        probed.append(host.name)
+        return dict.fromkeys(request.targets, "")
+
+    monkeypatch.setattr(cluster_status, "take_snapshot", lambda host, *_: snapshots[host.name])
+    cluster = SimpleNamespace(
+        inventory=WITH_FIREWALL,
+        connector=lambda host: host,
+        on_all=lambda work, hosts=INVENTORY.hosts: {host.name: work(host) for host in hosts},
+        call=probe,
+    )
+    assert cluster_status.gather(cluster)["reachability"]["h1"]["h3"] == bool(retried)
+    assert probed == retried
+
+
+def test_the_summary_leaves_out_the_waits_that_it_explains_elsewhere():
+    behind = snapshot(4)
+    behind["state"]["job"]["troubles"] = {"replica h1": "timed out", "replica h2": "read-only"}
+    behind["reaches"] = {"h1": reachability.NO_ANSWER, "h2": "", "h3": ""}
+    status = status_of(snapshot(10), snapshot(10), behind)
+    status["job"]["waits_for"].append(STREAM_END)
+
+    def waits(seconds):
+        status["job"]["stream"] = {"passed": 1.0, "seconds": seconds, "stopped": False}
+        return " ".join(line.plain for line in status_screen.summary(status))
+
+    assert any("timed out" in step for step in status["job"]["waits_for"])
+    assert "timed out" not in waits(150)
+    assert "read-only" in waits(150)
+    assert "end-stream" not in waits(150)
+    assert "end-stream" in waits(0)  # nothing else says how an endless stream ends
 
 
 def test_the_dashboard_does_not_show_a_replica_as_behind_just_because_its_snapshot_is_late(

@@ -148,9 +148,12 @@ class _HostPlanner:
         self.queues: list[Queue] = []
         self.hold: Hold | None = None
         self.resets: list[str] = []
+        self.blocked: list[Host] = []
         self.descriptions: list[str] = []
 
     def finish(self) -> FaultPlan:
+        if self.blocked and self.spec.dead:  # older hosts would reject another argument
+            self.ruleset.rules[0]["blocks"] = [peer.address for peer in self.blocked]
         fault = Partition(
             cluster=self.inventory.cluster.name,
             rules=self.ruleset.rules,
@@ -168,6 +171,7 @@ class _HostPlanner:
             return
         for match in self._select("filter", "INPUT", self.senders, _port_conditions(self.ports)):
             self.ruleset.drop(match, self.spec.loss)
+        self.blocked = self.senders
         packets = f"{_on_ports('packets', self.ports)} from {_names(self.senders)}"
         self.descriptions.append(_dropped(self.spec, packets))
 
@@ -244,6 +248,7 @@ class _HostPlanner:
         else:
             for match in matches:
                 self.ruleset.drop(match, self.spec.loss)
+            self.blocked = replicas
             self.descriptions.append(_dropped(self.spec, f"packets {link}"))
 
     def _exempt_other_users(self, match: Match) -> None:

@@ -85,24 +85,47 @@ def of_probe(
 def is_reset(target: str, faults: Sequence[Mapping[str, Any]]) -> bool:
     """Return True if one of a host's faults refuses its connections to ADDRESS:PORT."""
     address, _, port = target.rpartition(":")
-    return any(
-        address in fault.get("resets", ()) and (not fault["ports"] or int(port) in fault["ports"])
-        for fault in faults
-    )
+    return any(address in fault.get("resets", ()) and _covers(fault, int(port)) for fault in faults)
+
+
+def has_unexplained_silence(
+    inventory: Inventory, source: Host, row: Row, faults: Mapping[str, Sequence[Mapping[str, Any]]]
+) -> bool:
+    """Return True if a host's probe got no answer on a link that no partition blocks.
+
+    Such a link may only be slow, or have lost a packet. `faults` has each host's active faults.
+    """
+    if not capabilities(inventory).has_firewall:  # nothing but a partition can silence these hosts
+        return False
+
+    def blocks(host: Host, peer: Host) -> bool:
+        return any(
+            peer.address in fault.get("blocks", ()) and _covers(fault, inventory.redis.port)
+            for fault in faults.get(host.name, ())
+        )
+
+    silent = [peer for peer in inventory.hosts if row.get(peer.name) == NO_ANSWER]
+    return not all(blocks(source, peer) or blocks(peer, source) for peer in silent)
+
+
+def _covers(fault: Mapping[str, Any], port: int) -> bool:
+    return not fault["ports"] or port in fault["ports"]
 
 
 def matrix(
     hosts: Hosts, seconds: float = ANSWER_SECONDS, ports: Sequence[int] = ()
 ) -> tuple[dict[str, Row], dict[str, Exception]]:
     """Measure the reachability matrix. Return its rows and any errors, both keyed by host."""
-    inventory = hosts.inventory
+    return split_results(hosts.each(lambda host: measure_row(hosts, host, seconds, ports)))
 
-    def row(host: Host) -> Row:
-        answers = hosts.call(host, probe(inventory, host, seconds, ports))
-        faults = hosts.call(host, ListFaults()) if "ECONNREFUSED" in answers.values() else []
-        return of_probe(inventory, answers, ports, faults)
 
-    return split_results(hosts.each(row))
+def measure_row(
+    hosts: Hosts, host: Host, seconds: float = ANSWER_SECONDS, ports: Sequence[int] = ()
+) -> Row:
+    """Measure which hosts one host can reach. Raises ConnectorError if it does not respond."""
+    answers = hosts.call(host, probe(hosts.inventory, host, seconds, ports))
+    faults = hosts.call(host, ListFaults()) if "ECONNREFUSED" in answers.values() else []
+    return of_probe(hosts.inventory, answers, ports, faults)
 
 
 def await_connectivity(

@@ -38,6 +38,7 @@ class ActiveFault(TypedDict):
     - `keeps_down`: the program that must stay stopped during the fault ("*" for all, "" for none).
     - `ports`: the affected ports, if the fault is a partition limited to specific ports.
     - `resets`: the addresses with which the fault refuses connections. Older hosts omit this.
+    - `blocks`: the addresses with which it drops all packets in a direction. Older hosts omit this.
     """
 
     id: str
@@ -49,6 +50,7 @@ class ActiveFault(TypedDict):
     keeps_down: str
     ports: list[int]
     resets: NotRequired[list[str]]
+    blocks: NotRequired[list[str]]
 
 
 class Ending(TypedDict):
@@ -331,6 +333,8 @@ def _in_effect(folder: str, records: list[Record]) -> list[ActiveFault]:
 
 
 def _describe(folder: str, record: Record) -> ActiveFault:
+    arguments = record.effect["arguments"]
+    rules = arguments.get("rules", [])
     return ActiveFault(
         id=record.id,
         fault=record.fault,
@@ -339,6 +343,7 @@ def _describe(folder: str, record: Record) -> ActiveFault:
         seconds_left=round(record.seconds_left, 1),
         stale=not (record.seconds_left and Records(folder).timer(record.id)),
         keeps_down=lifecycle.kept_down_by(record),
-        ports=record.effect["arguments"].get("ports", []),
-        resets=record.effect["arguments"].get("resets", []),
+        ports=arguments.get("ports", []),
+        resets=arguments.get("resets", []),
+        blocks=rules[0].get("blocks", []) if rules else [],
     )

@@ -12,6 +12,7 @@ import pytest
 
 import faultline
 from faultline.faults.network import topology
+from provision.agent.faults.engine import ListFaults
 from tests.faults.commands import errors_of, kill_controller, run
 from tests.faults.network.wires import (
     PORT,
@@ -36,6 +37,12 @@ def unreachable(reachability):
     return {(a, b) for a, b in product(HOSTS, HOSTS) if not reachability[a][b]}
 
 
+def blocked_addresses(cluster, host):
+    """Return the addresses for which `fab status` accepts a quick probe's silence."""
+    (fault,) = ListFaults().run(str(cluster.folder(host)))
+    return fault["blocks"]
+
+
 def connect_to_redis(cluster, source, destination):
     """Open a TCP connection as root, rather than as the workers' user."""
     address = cluster.inventory.host(destination).address, cluster.inventory.redis.port
@@ -50,6 +57,7 @@ def test_a_one_way_partition_blocks_only_the_named_directions(cluster):
     assert_open_links(cluster, ALL_LINKS - cuts)
     # A connection needs both directions, so no two hosts can connect.
     assert unreachable(answer["reachability"]) == ALL_LINKS
+    assert blocked_addresses(cluster, "h2") == [cluster.inventory.host("h1").address]
 
     healed = heal(cluster)
     assert {one["id"] for one in healed["healed"]} == {answer["id"]}
@@ -118,6 +126,7 @@ def assert_lossless(cluster, source, destination):
 
 def test_a_lossy_link_drops_a_fraction_of_the_packets_in_one_direction(cluster):
     partition(cluster, one_way="h1:h2", loss="60")
+    assert blocked_addresses(cluster, "h2") == []
     assert 100 < count_delivered(cluster, "h1", "h2") < 220  # the mean is 160; allow six sigma
     assert_lossless(cluster, "h1", "h3")
     assert_lossless(cluster, "h2", "h1")
