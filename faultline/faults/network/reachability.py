@@ -71,15 +71,15 @@ def of_probe(
 ) -> Row:
     """Convert a host's probe results and active faults into a row of the reachability matrix."""
     hosts = {host.address: host for host in inventory.hosts}
-    found: Row = {}
+    row: Row = {}
     for target, answer in answers.items():
         address, _, port = target.rpartition(":")
         name = column(inventory, hosts[address].name, int(port) if ports else inventory.redis.port)
         has_redis = hosts[address] in inventory.redis_hosts and name == hosts[address].name
-        if found.get(name) != "":
+        if row.get(name) != "":
             is_ours = answer == "ECONNREFUSED" and is_reset(target, faults)
-            found[name] = RESET if is_ours else _reason(answer, has_redis)
-    return found
+            row[name] = RESET if is_ours else _reason(answer, has_redis)
+    return row
 
 
 def is_reset(target: str, faults: Sequence[Mapping[str, Any]]) -> bool:
@@ -99,13 +99,16 @@ def has_unexplained_silence(
         return False
 
     def blocks(host: Host, peer: Host) -> bool:
-        return any(
-            peer.address in fault.get("blocks", ()) and _covers(fault, inventory.redis.port)
-            for fault in faults.get(host.name, ())
-        )
+        for fault in faults.get(host.name, ()):
+            if peer.address in fault.get("blocks", ()) and _covers(fault, inventory.redis.port):
+                return True
+        return False
 
-    silent = [peer for peer in inventory.hosts if row.get(peer.name) == NO_ANSWER]
-    return not all(blocks(source, peer) or blocks(peer, source) for peer in silent)
+    for peer in inventory.hosts:
+        is_blocked = blocks(source, peer) or blocks(peer, source)
+        if row.get(peer.name) == NO_ANSWER and not is_blocked:
+            return True
+    return False
 
 
 def _covers(fault: Mapping[str, Any], port: int) -> bool:
