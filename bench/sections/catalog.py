@@ -175,6 +175,7 @@ SECTIONS = {
     "histories": histories.histories,
     "tls": tls.tls,
     "provisioning": provisioning.provisioning,
+    "many-hosts": provisioning.many_hosts,
 }
 
 

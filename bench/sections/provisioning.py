@@ -19,7 +19,7 @@ from bench.suite import host_state
 from bench.suite.cases import INVALID, OURS, Goal, Row, Table, add_result
 from bench.suite.corpora import ZIPF, Corpus
 from bench.suite.plan import Plan
-from bench.suite.ssh_hosts import SSHD, SshHosts, ssh_hosts
+from bench.suite.ssh_hosts import SshHosts, ssh_hosts
 from bench.suite.systems import PEERS, PROVISIONERS, RunResult, time_command
 from provision.agent.programs import supervisord
 from provision.host.layout import program_names
@@ -28,7 +28,7 @@ from provision.inventory.schema import Inventory
 ANSIBLE = PROVISIONERS["ansible"].title
 PYINFRA = PROVISIONERS["pyinfra"].title
 HOSTS = 3
-#: The size of a second cluster, on which only faultline is measured.
+#: The size of the cluster in the many-hosts section, which only measures faultline.
 MANY_HOSTS = 12
 #: The size of each input file of the job that checks a cluster.
 FILE_BYTES = 20_000
@@ -61,21 +61,17 @@ class System:
 
 
 def provisioning(plan: Plan) -> list[Table]:
-    if not Path(SSHD).exists():
-        plan.notes.append(f"Not measured, because {SSHD} is missing. Install openssh-server.")
-        return []
-
-    plan.slow_seconds = 0
-    for checkout in plan.checkouts.values():
-        _fill_caches(checkout)
-    text = plan.corpus(MANY_HOSTS, FILE_BYTES, ZIPF, words=1000)
-    tables = _measure(plan, HOSTS, [*_checkouts(plan, plan.runs), *_peers(plan)], text)
+    tables = _measure(plan, HOSTS, [*_checkouts(plan), *_peers(plan)])
     for step, table in zip(STEPS, tables, strict=True):
         title = f"provisioning, {step.title}: speed"
         ours = table.seconds(OURS)
         plan.goals.append(Goal(title, ours, PYINFRA, table.seconds(PYINFRA), step.goal))
-    slow_runs = min(plan.runs, plan.slow_runs)
-    return tables + _measure(plan, MANY_HOSTS, _checkouts(plan, slow_runs), text)
+    return tables
+
+
+def many_hosts(plan: Plan) -> list[Table]:
+    plan.runs = min(plan.runs, plan.slow_runs)
+    return _measure(plan, MANY_HOSTS, _checkouts(plan))
 
 
 def _fill_caches(checkout: Path) -> None:
@@ -84,9 +80,9 @@ def _fill_caches(checkout: Path) -> None:
         pass
 
 
-def _checkouts(plan: Plan, runs: int) -> list[System]:
+def _checkouts(plan: Plan) -> list[System]:
     return [
-        System(f"{prefix}{OURS}", partial(_run_fab, checkout), runs, checkout)
+        System(f"{prefix}{OURS}", partial(_run_fab, checkout), plan.runs, checkout)
         for prefix, checkout in plan.checkouts.items()
     ]
 
@@ -94,16 +90,20 @@ def _checkouts(plan: Plan, runs: int) -> list[System]:
 def _peers(plan: Plan) -> list[System]:
     systems = {
         "pyinfra": System(PYINFRA, _run_pyinfra, plan.runs),
-        "ansible": System(ANSIBLE, _run_ansible, min(plan.runs, plan.slow_runs)),
+        "ansible": System(ANSIBLE, _run_ansible, plan.slow_runs),
     }
     return [system for name, system in systems.items() if name in plan.peers]
 
 
-def _measure(plan: Plan, number: int, systems: list[System], text: Corpus) -> list[Table]:
+def _measure(plan: Plan, number: int, systems: list[System]) -> list[Table]:
     """Let the systems take turns on ``number`` hosts, and return a table for each step."""
-    rows = {system: [Row(system.title, 0, 0, 1) for _ in STEPS] for system in systems}
+    plan.slow_seconds = 0  # each system has a fixed number of runs
+    rows = {system: [Row(system.title, at=0, size=0, files=0) for _ in STEPS] for system in systems}
     titles = [f"{step.title}, {number} hosts" for step in STEPS]
     with ssh_hosts(number) as hosts:
+        for checkout in plan.checkouts.values():
+            _fill_caches(checkout)
+        text = plan.corpus(number, FILE_BYTES, ZIPF, words=1000)
         for run in range(1, plan.runs + 1):
             for system in systems:
                 if run > system.runs or any(row.error for row in rows[system]):

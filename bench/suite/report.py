@@ -41,8 +41,10 @@ INTRODUCTION = {
     "provisioning": "Each command is timed from start to finish, on SSH hosts that share this "
     "machine's cores. In each run, a system starts with blank hosts and takes all three steps. "
     "After each step, a job must pass `fab verify`. Ansible and pyinfra copy the files that "
-    "faultline generated. A ratio above 1 means that faultline is faster. For Ansible and for 12 "
-    "hosts, --slow-runs sets the number of runs.",
+    "faultline generated. A ratio above 1 means that faultline is faster. For Ansible, "
+    "--slow-runs sets the number of runs.",
+    "many-hosts": "`fab provision` is timed from start to finish, on SSH hosts that share this "
+    "machine's cores. After each step, a job must pass `fab verify`.",
     "scale": f"{DEFAULT_INTRODUCTION} The cluster uses the default settings, except for "
     "`compact_after = 0`. Each input is a prefix of the same text, whose vocabulary keeps "
     "growing. On each job's first run, measurement continues until the cluster is idle, meaning "
@@ -65,6 +67,7 @@ WORKLOAD_COLUMNS = {
     "databases": ["CPU until idle (s)", "memory (MB)", "verify (s)"],
     "engines": ["memory (MB)", "largest process (MB)", "verify (s)"],
     "provisioning": [],
+    "many-hosts": [],
 }
 
 

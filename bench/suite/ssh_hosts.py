@@ -131,6 +131,9 @@ class SshHosts:
 @contextmanager
 def ssh_hosts(number: int) -> Iterator[SshHosts]:
     """Yield ``number`` hosts that are not running yet, with their files in a private directory."""
+    if not Path(SSHD).exists():
+        raise RuntimeError(f"{SSHD} is missing. Install openssh-server.")
+
     with tempfile.TemporaryDirectory(prefix="faultline-bench-", dir="/var/tmp") as folder:
         yield SshHosts(Path(folder), number)
 
