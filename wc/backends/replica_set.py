@@ -72,7 +72,7 @@ class ReplicaSet:
         This is meant for long-running processes. ``process`` is the name of the calling process.
         """
         for replica in self.all:
-            replica._breaker.heal_notice = HealNotice(self.jobs)
+            replica.breaker.heal_notice = HealNotice(self.jobs)
         errors = ErrorFile(self.jobs, process)
         watch = threading.Thread(
             target=self._watch, args=(errors,), name="watch-replicas", daemon=True

@@ -118,11 +118,11 @@ class RaftReplica(Replica):
         return RaftJobRegistry(self.client)
 
     def check(self) -> None:
-        if self._breaker.closed:
+        if self.breaker.closed:
             try:
                 self.nodes.find_leader()
             except (redis.RedisError, OSError) as error:
-                self._breaker.failed(error_message(error))
+                self.breaker.failed(error_message(error))
 
     def server(self) -> dict[str, Any]:
         """Return the leader's INFO output, with the result of ``Nodes.cluster`` under "raft"."""

@@ -143,7 +143,7 @@ class Replica:
     def __init__(self, name: str, user: str, pools: Pools) -> None:
         self.name = name
         self._may_load = user == "driver"
-        self._breaker = Breaker(self.write_error, name, self.longest_pause)
+        self.breaker = Breaker(self.write_error, name, self.longest_pause)
         self._refusal, self._refused_at = "", 0.0
         self._rejecting = (0.0, -math.inf)  # the first and last in a series of rejected writes
         self._round_trips = (0.0, 0.0)  # durations of the last two checks or probes, in seconds
@@ -216,7 +216,7 @@ class Replica:
 
     def available(self) -> bool:
         """Return True unless the circuit breaker is blocking calls to this replica."""
-        return self._breaker.closed
+        return self.breaker.closed
 
     def unavailable_seconds(self) -> float:
         """Return how many seconds the replica has been unreachable or rejecting writes, or 0.
@@ -225,16 +225,16 @@ class Replica:
         every split. A successful probe therefore does not end a series of rejections.
         """
         first, last = self._rejecting
-        return max(self._breaker.open_for(), last - first if self._is_rejecting() else 0.0)
+        return max(self.breaker.open_for(), last - first if self._is_rejecting() else 0.0)
 
     def failure_reason(self) -> str:
         """Return the replica's most recent error, or an empty string if the replica is healthy."""
         recent = time.monotonic() - self._refused_at < REFUSAL_SECONDS
-        return self._breaker.reason or (self._refusal if recent else "")
+        return self.breaker.reason or (self._refusal if recent else "")
 
     def mark_slow(self) -> None:
         """Trip the circuit breaker because the replica is responding too slowly."""
-        self._breaker.failed("responding too slowly")
+        self.breaker.failed("responding too slowly")
 
     def round_trip_seconds(self) -> float:
         """Return the recent round-trip time, or 0 if it has not been measured yet.
@@ -245,18 +245,18 @@ class Replica:
 
     def check(self) -> None:
         """Ping the replica so that a failure is detected early."""
-        if not self._breaker.closed:
+        if not self.breaker.closed:
             return
         try:
             self._timed(self._watched.ping)
         except NO_ANSWER as error:
             self.errors.add(error, error_message(error))
-            self._breaker.failed(error_message(error))
+            self.breaker.failed(error_message(error))
         except redis.RedisError:
             return  # It responded. The next write will show whether it accepts writes.
 
     def close(self) -> None:
-        self._breaker.end()
+        self.breaker.end()
         self.client.close()
         self._watched.close()
 
@@ -287,19 +287,19 @@ class Replica:
         self._round_trips = self._round_trips[1], time.monotonic() - began
 
     def _guard(self, round_trip: Callable[[], T]) -> T:
-        if reason := self._breaker.reason:
+        if reason := self.breaker.reason:
             raise Unavailable(self.name, reason)
         try:
             return self._with_library(round_trip)
         except NO_ANSWER as error:
             self.errors.add(error, error_message(error))
-            self._breaker.failed(error_message(error))
+            self.breaker.failed(error_message(error))
             raise Unavailable(self.name, error_message(error)) from error
         except redis.RedisError as error:
             self._refusal, self._refused_at = error_message(error), time.monotonic()
             self.errors.add(error, self._refusal)
             if reason := self.write_error():
-                self._breaker.failed(reason)
+                self.breaker.failed(reason)
             elif "maxmemory" in self._refusal or USERS_CHANGED in self._refusal:
                 self._note_rejection()
             raise Rejected(self.name, self._refusal) from error
