@@ -12,7 +12,18 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness import REPOSITORY, cluster, folder
-from bench.sections import databases, engines, growth, histories, kernels, provisioning, scale, tls
+from bench.sections import (
+    copies,
+    databases,
+    during_faults,
+    engines,
+    growth,
+    histories,
+    kernels,
+    provisioning,
+    scale,
+    tls,
+)
 from bench.suite import systems
 from bench.suite.cases import (
     BEFORE,
@@ -172,6 +183,8 @@ SECTIONS = {
     "kernel": kernel,
     "growth": growth.growth,
     "scale": scale.scale,
+    "copies": copies.copies,
+    "during-faults": during_faults.during_faults,
     "histories": histories.histories,
     "tls": tls.tls,
     "provisioning": provisioning.provisioning,

@@ -19,9 +19,9 @@ DEFAULT_INTRODUCTION = (
 INTRODUCTION = {
     "databases": f"{DEFAULT_INTRODUCTION} faultline has three replicas. Times are medians, and a "
     "ratio above 1 means that faultline is faster. CPU time covers the whole machine except the "
-    "benchmark script. The first run also measures memory (the peak combined PSS), and continues "
-    "until every replica has compacted and saved its data. Each job is verified once the cluster "
-    "is idle. For faultline's export, memory is what the command adds to the running cluster.",
+    "benchmark script. The first run also measures memory (the peak combined PSS). Every run "
+    "continues until the cluster has compacted and saved its data and is idle, and then verifies "
+    "the job. For faultline's export, memory is what the command adds to the running cluster.",
     "engines": "Each command is timed from start to finish, including starting Dask or Spark, and "
     "writes all the counts to TSV files. The other systems use two threads. Times are medians, and "
     "a ratio above 1 means that the faultline engine above that row is faster. The first run also "
@@ -43,6 +43,9 @@ INTRODUCTION = {
     "After each step, a job must pass `fab verify`. Ansible and pyinfra copy the files that "
     "faultline generated. A ratio above 1 means that faultline is faster. For Ansible, "
     "--slow-runs sets the number of runs.",
+    "copies": "Each job is measured until the cluster is idle. Memory is the peak combined PSS of "
+    "all processes.",
+    "during-faults": "Each command is timed from start to finish.",
     "many-hosts": "`fab provision` is timed from start to finish, on SSH hosts that share this "
     "machine's cores. After each step, a job must pass `fab verify`.",
     "scale": f"{DEFAULT_INTRODUCTION} The cluster uses the default settings, except for "
