@@ -4,7 +4,7 @@
 
 This module is the bundle's __main__ and may only use the standard library. Hosts might not have
 pip, ensurepip or python3-venv, so it does pip's job: it unpacks the wheels and their metadata,
-writes the entry point scripts and compiles the modules.
+writes the entry point scripts and compiles any modules whose bytecode is not in the bundle.
 
 The caller must hold a lock. TARGET/.complete is written last, and a target without that marker is
 rebuilt from scratch. The marker lists the installed files, so that damage can be detected later.
@@ -38,6 +38,12 @@ LIST_FILES = (
     *("-type", "f", "-printf", "f %m %U %s %Ts %p\\n"),
     *("-o", "-printf", "%y %m %U %l %p\\n"),
 )
+#: The modification time of every installed module, which its bytecode must record to be valid.
+SOURCE_TIME = 1_700_000_000
+#: The prefix of the bundle's archives that contain bytecode (see wheel_bytecode.py).
+BYTECODE = "bytecode-"
+#: Matches the modules that are not worth compiling.
+TESTS = re.compile(r"/tests?/")
 
 
 def main(bundle: str, target: Path) -> int:
@@ -49,17 +55,21 @@ def main(bundle: str, target: Path) -> int:
     version = f"python{sys.version_info.major}.{sys.version_info.minor}"
     site = target / "lib" / version / "site-packages"
     with zipfile.ZipFile(bundle) as archive:
-        for name in archive.namelist():
-            if name.endswith(".whl"):
-                install(name, archive.read(name), site, target)
-    # Compile the modules now, because the environment is read-only for the users who run them.
-    skip_tests = re.compile(r"/tests?/")
-    try:
-        compileall.compile_dir(site, quiet=2, rx=skip_tests, workers=min(4, os.cpu_count() or 1))
-    except OSError:  # a process pool needs /dev/shm, which some containers lack
-        compileall.compile_dir(site, quiet=2, rx=skip_tests, workers=1)
+        wheels = [name for name in archive.namelist() if name.endswith(".whl")]
+        for name in wheels:
+            install(name, archive.read(name), site, target)
+    has_bytecode = any(name.startswith(f"wheels/{BYTECODE}") for name in wheels)
+    compile_modules(site, workers=1 if has_bytecode else min(4, os.cpu_count() or 1))
     mark_complete(target)
     return 0
+
+
+def compile_modules(site: Path, workers: int) -> None:
+    """Add any missing bytecode now, because the environment is read-only for its users."""
+    try:
+        compileall.compile_dir(site, quiet=2, rx=TESTS, workers=workers)
+    except OSError:  # a process pool needs /dev/shm, which some containers lack
+        compileall.compile_dir(site, quiet=2, rx=TESTS, workers=1)
 
 
 def mark_complete(target: Path) -> None:
@@ -114,6 +124,8 @@ def write(wheel: str, folder: Path, name: str, content: bytes, mode: int) -> Non
     path.unlink(missing_ok=True)  # Don't write through a symlink such as bin/python.
     path.write_bytes(content)
     path.chmod(mode)
+    if name.endswith(".py"):
+        os.utime(path, (SOURCE_TIME, SOURCE_TIME))
 
 
 if __name__ == "__main__":

@@ -40,7 +40,7 @@ def bundle(requirements: Sequence[str], platform: Platform) -> Bundle:
         wanted += sorted(missing)
     content = runnable({path.name: path.read_bytes() for path in wheels})
     key = hashlib.sha256(f"{platform}\n".encode() + content).hexdigest()[:16]
-    return Bundle(f"{PREFIX}{key}", content)
+    return Bundle(f"{PREFIX}{key}", lambda: content)
 
 
 def install_in_cache(requirements: Sequence[str], report: Callable[[str], None]) -> Path:

@@ -1,7 +1,8 @@
 """Bundle a host's Python environment into one file, so that hosts don't need a package index.
 
 A bundle is an executable zip file. It contains the project's wheel, the dependency wheels for the
-host's Python version and architecture, and `installer.py` as __main__.
+host's Python version and architecture, their bytecode if the controller can compile it, and
+`installer.py` as __main__.
 
 Bundles are named after a hash of their sources, so they are only uploaded and installed when
 something has changed. Every controller computes the same name, because requirements.txt pins the
@@ -11,6 +12,7 @@ dependencies and because we hash the C extension's source rather than the compil
 from __future__ import annotations
 
 import base64
+import functools
 import hashlib
 import io
 import os
@@ -20,10 +22,13 @@ import subprocess
 import sys
 import tempfile
 import zipfile
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, field
 from pathlib import Path
+from threading import Lock
 
 from provision.agent.old_modules import OLD_NAMES
+from provision.build import installer, wheel_bytecode
 from provision.build.cache import PACKAGES, cache, version
 from provision.build.extension import extension, kernel_sources
 
@@ -46,6 +51,8 @@ EPOCH = (1980, 1, 1, 0, 0, 0)  # A fixed timestamp makes the wheels reproducible
 #: because pip matches versioned tags exactly and only expands manylinux2014 to older ones.
 GLIBC_TAGS = (*(f"manylinux_2_{minor}" for minor in range(28, 4, -1)), "manylinux2014")
 
+_packing = Lock()
+
 
 class WheelError(Exception):
     """The wheels for a host cannot be downloaded."""
@@ -61,26 +68,45 @@ class Platform:
 
 @dataclass(frozen=True)
 class Bundle:
-    """A bundle's name and content."""
+    """A bundle's name, and a function that packs its content. Most runs only need the name."""
 
     name: str
-    content: bytes
+    pack: Callable[[], bytes] = field(compare=False)
+
+    @property
+    def content(self) -> bytes:
+        with _packing:  # the hosts' threads share the result
+            return self.pack()
 
 
 def bundle(platform: Platform) -> Bundle:
     """Return the runnable bundle for a platform. Raises WheelError if a download fails."""
     wheels = {path.name: path.read_bytes() for path in dependency_wheels(platform)}
     compiled = extension(platform.machine)
-    sources = {"installer": INSTALLER.read_bytes(), **wheels, **_sources()}
+    project = _sources()
+    sources = {"installer": INSTALLER.read_bytes(), **wheels, **project}
     if compiled is not None:
         sources |= {path.name: path.read_bytes() for path in kernel_sources()}
     python = ".".join(map(str, platform.python))
     key = hashlib.sha256(f"{python} {platform.machine} {version()}\n".encode())
     for name, data in sorted(sources.items()):
         key.update(f"{name} {hashlib.sha256(data).hexdigest()}\n".encode())
-    name, content = project_wheel(compiled)
-    wheels[name] = content
-    return Bundle(key.hexdigest()[:16], runnable(wheels))
+
+    @functools.cache
+    def pack() -> bytes:
+        name, content = project_wheel(project, compiled)
+        return runnable(_with_bytecode({**wheels, name: content}, platform))
+
+    return Bundle(key.hexdigest()[:16], pack)
+
+
+def _with_bytecode(wheels: dict[str, bytes], platform: Platform) -> dict[str, bytes]:
+    if not wheel_bytecode.suits(platform.python):
+        return wheels
+    return wheels | {
+        f"{installer.BYTECODE}{name}": wheel_bytecode.archive(name, wheel)
+        for name, wheel in wheels.items()
+    }
 
 
 def runnable(wheels: dict[str, bytes]) -> bytes:
@@ -106,13 +132,15 @@ def _sources() -> dict[str, bytes]:
     return sources | {"provision/__init__.py": b"", "faults/host/__init__.py": b""}
 
 
-def project_wheel(compiled: dict[str, bytes] | None) -> tuple[str, bytes]:
+def project_wheel(
+    sources: dict[str, bytes], compiled: dict[str, bytes] | None
+) -> tuple[str, bytes]:
     """Build the project's wheel and return its file name and contents.
 
     ``compiled`` has the C extensions to include, by path, or is None for a pure Python wheel.
     """
     label = f"faultline-{version()}"
-    members = _sources() | (compiled or {})
+    members = sources | (compiled or {})
     info = f"{label}.dist-info"
     # The dependencies are not listed, because the bundle already contains them.
     metadata = f"Metadata-Version: 2.1\nName: faultline\nVersion: {version()}\n"
@@ -192,5 +220,5 @@ def _zip(members: dict[str, bytes], method: int) -> bytes:
         for name, data in members.items():
             info = zipfile.ZipInfo(name, EPOCH)
             info.external_attr = 0o644 << 16
-            archive.writestr(info, data, method)
+            archive.writestr(info, data, method, compresslevel=1)
     return out.getvalue()

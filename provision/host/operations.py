@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from faultline_common.reporting.exit_codes import ProvisionError
 from provision import system_programs
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
+from provision.build.wheels import Bundle
 from provision.connect.placement import MARK
 from provision.host.facts import Facts, PathFact, unused_script
 from provision.host.integrity import INTACT, IS_INTACT
@@ -329,27 +330,28 @@ def quarantine_data(path: str) -> Iterator[Action]:
 
 
 def environment(
-    facts: Facts, name: str, content: bytes, folder: str, run: str, *, notify: tuple[str, ...] = ()
+    facts: Facts, bundle: Bundle, folder: str, run: str, *, notify: tuple[str, ...] = ()
 ) -> Iterator[Action]:
-    """Install a Python environment at `folder/name`, unless it is already there and intact.
+    """Install a Python environment below `folder`, unless it is already there and intact.
 
-    `content` is the installation bundle, which is first uploaded to the `run` directory.
+    The bundle is first uploaded to the `run` directory.
     """
+    name = bundle.name
     target = f"{folder}/{name}"
     if facts.environments.get(name) == INTACT:
         yield NoOp(f"{target} is installed")
         return
-    bundle = f"{run}/{name}.pyz"
-    yield WriteFile(f"upload the Python environment {name}", bundle, content)
+    upload = f"{run}/{name}.pyz"
+    yield WriteFile(f"upload the Python environment {name}", upload, bundle.content)
     # Another local host, or an interrupted run, may install it first and delete the bundle.
     script = f"""{IS_INTACT}
 set -e
 if ! is_intact {target}; then
     [ ! -e {target} ] || find {target} {shlex.join(UNLOCK_DIRECTORIES)}
     rm -rf {target}
-    {shlex.quote(facts.python_path)} -I {bundle} {target}
+    {shlex.quote(facts.python_path)} -I {upload} {target}
 fi
-rm -f {bundle}
+rm -f {upload}
 """
     reason = f"reinstall {target}" if name in facts.environments else f"install {target}"
     yield Command(reason, locked(script, f"flock {folder}"), notify=notify)

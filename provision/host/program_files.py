@@ -46,7 +46,7 @@ def install(
             # Create the link first, or another local host could remove the environment as unused.
             yield from operations.link(facts, paths.packages, python)
             yield from operations.environment(
-                facts, bundle.name, bundle.content, environments, f"{root}/run", notify=(name,)
+                facts, bundle, environments, f"{root}/run", notify=(name,)
             )
         elif paths.packages in facts.paths:
             yield Command(f"remove {paths.packages}", f"rm -f {paths.packages}")

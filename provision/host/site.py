@@ -206,8 +206,7 @@ class Site:
         is_in_use = environment in facts.programs_conf or bool(link and link.target == environment)
         yield from operations.environment(
             facts,
-            built.name,
-            built.content,
+            built,
             self.environments,
             f"{self.folder}/run",
             notify=(RELOAD,) if is_in_use else (),

@@ -31,6 +31,7 @@ def test_dependencies_are_resolved_for_the_hosts_python_version(
     # The bundle is cached, so it is available even after the wheels are deleted.
     for wheel in tmp_path.glob("*.whl"):
         wheel.unlink()
-    assert bundle(["top"], HOST) == built
+    again = bundle(["top"], HOST)
+    assert (again.name, again.content) == (built.name, built.content)
     with pytest.raises(WheelError, match="No matching distribution found for other"):
         bundle(["other"], HOST)

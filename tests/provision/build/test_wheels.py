@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import platform
 import re
+import subprocess
 import sys
 import tomllib
 import zipfile
@@ -54,6 +55,33 @@ def test_the_bundle_omits_the_c_kernel_if_there_is_no_compiler(
     with pytest.raises(extension.CannotBuild, match="No C compiler"):
         extension.build()
     assert "wc/counts/_kernel.abi3.so" not in project_files(bundle(this_machine()).content)
+
+
+@pytest.mark.usefixtures("no_dependencies")
+@pytest.mark.parametrize("host_python", [sys.version_info[:3], (3, 99, 0)], ids=["same", "other"])
+def test_modules_are_compiled_on_the_host_only_if_it_has_another_python(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host_python: tuple[int, ...]
+) -> None:
+    source = tmp_path / "wc/answer.py"
+    source.parent.mkdir()
+    source.write_text("print(42)\n")
+    monkeypatch.setattr(wheels, "PACKAGES", tmp_path)
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.setattr(sys, "pycache_prefix", None)
+    bundle_file = tmp_path / "bundle.pyz"
+    bundle_file.write_bytes(bundle(Platform(host_python, "no-kernel")).content)
+    main(str(bundle_file), tmp_path / "env")
+
+    (bytecode,) = tmp_path.glob("env/lib/*/site-packages/wc/__pycache__/answer.*.pyc")
+    is_compiled_on_host = bytes(tmp_path / "env") in bytecode.read_bytes()
+    assert is_compiled_on_host == (host_python != sys.version_info[:3])
+
+    command = [tmp_path / "env/bin/python", "-I", "-v", "-c", "import wc.answer"]
+    imported = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert f"{bytecode} matches" in imported.stderr
+
+    (bytecode.parents[1] / "answer.py").write_text("print(43)\n")
+    assert subprocess.run(command, capture_output=True, check=True).stdout == b"43\n"
 
 
 def test_the_c_extension_is_not_shipped_to_hosts_with_another_architecture() -> None:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from provision.build.wheels import Bundle
 from provision.host import operations
 from provision.host.facts import Facts
 from provision.host.operations import Command, WriteFile
@@ -82,7 +83,8 @@ def test_bundles_of_different_versions_do_not_overwrite_each_other(tmp_path: Pat
     install = b"import pathlib, sys; pathlib.Path(sys.argv[1]).mkdir()"
     commands = []
     for name in ("old", "new"):
-        put, command = operations.environment(Facts(), name, install, str(tmp_path), str(tmp_path))
+        bundle = Bundle(name, lambda: install)
+        put, command = operations.environment(Facts(), bundle, str(tmp_path), str(tmp_path))
         assert isinstance(put, WriteFile)
         assert isinstance(command, Command)
         Path(put.path).write_bytes(put.content)

@@ -3,7 +3,7 @@
 tests/data/operations/NAME.json has the cases for the operation NAME. Each case gives a host's facts
 and the operation's arguments, followed by the expected actions or error. A case lists only the
 fields that matter. JSON has no octal numbers or bytes, so "0o640" stands for a file mode and
-"b:text" for bytes.
+"b:text" for bytes. "bundle:NAME" is a bundle whose content is b"zip".
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from provision.build.wheels import Bundle
 from provision.host import operations, supervision
 from provision.host.facts import Facts, PathFact, UserFact
 from provision.host.operations import PreconditionError
@@ -31,6 +32,8 @@ def decode(value: Any) -> Any:
         return int(value, 8)
     if isinstance(value, str) and value.startswith("b:"):
         return value[2:].encode()
+    if isinstance(value, str) and value.startswith("bundle:"):
+        return Bundle(value.removeprefix("bundle:"), lambda: b"zip")
     return value
 
 
