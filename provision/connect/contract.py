@@ -247,21 +247,7 @@ class Connector(ABC):
         If a non-root user can write to the directory, pass that user as `user`. The file is then
         written and owned by that user, so root cannot be tricked into following a symlink.
         """
-        target = shlex.quote(path)
-        temporary = shlex.quote(f"{path}.{secrets.token_hex(4)}.new")
-        digest = hashlib.sha256(content).hexdigest()
-        chown = f"chown {shlex.quote(owner)}:{shlex.quote(group)} {temporary}"
-        own = "" if user else f"{{ [ $(id -u) != 0 ] || {chown}; }} &&"
-        command = f"""
-umask 077 && trap 'rm -f {temporary}' EXIT && cat >{temporary} || exit 1
-if [ "$(sha256sum <{temporary})" != '{digest}  -' ]; then
-    echo "The upload is incomplete or corrupt" \\
-        "(received $(wc -c <{temporary}) of {len(content)} bytes). Try again." >&2
-    exit 1
-fi
-{own} chmod {mode:o} {temporary} && sync {temporary} && mv -fT {temporary} {target} \\
-    && sync {shlex.quote(posixpath.dirname(path))}
-"""
+        command = put_command(content, path, owner=None if user else owner, group=group, mode=mode)
         self.run(command, user=user, stdin=content, timeout=timeout)
 
     def get(self, path: str, *, user: str | None = None, timeout: float | None = 120) -> bytes:
@@ -281,6 +267,30 @@ fi
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+
+def put_command(content: bytes, path: str, *, owner: str | None, group: str, mode: int) -> str:
+    """Return the script for `Connector.put`, which expects `content` as its input.
+
+    If `owner` is None, the file belongs to the user who runs the script.
+    """
+    target = shlex.quote(path)
+    temporary = shlex.quote(f"{path}.{secrets.token_hex(4)}.new")
+    digest = hashlib.sha256(content).hexdigest()
+    set_owner = ":"
+    if owner is not None:
+        chown = f"chown {shlex.quote(owner)}:{shlex.quote(group)} {temporary}"
+        set_owner = f"{{ [ $(id -u) != 0 ] || {chown}; }}"
+    return f"""
+umask 077 && trap 'rm -f {temporary}' EXIT && cat >{temporary} || exit 1
+if [ "$(sha256sum <{temporary})" != '{digest}  -' ]; then
+    echo "The upload is incomplete or corrupt" \\
+        "(received $(wc -c <{temporary}) of {len(content)} bytes). Try again." >&2
+    exit 1
+fi
+{set_owner} && chmod {mode:o} {temporary} && sync {temporary} && mv -fT {temporary} {target} \\
+    && sync {shlex.quote(posixpath.dirname(path))}
+"""
 
 
 def host_environment() -> dict[str, str]:

@@ -69,7 +69,8 @@ class Command:
 
     `stdin` is never displayed, and `timeout` is in seconds. Set `outside` if the command needs
     network access beyond the cluster. `restarts` lists the programs that the command starts or
-    restarts.
+    restarts. Set `is_quick` if it needs no input and no special timeout, so that it can share a
+    round trip with other actions.
     """
 
     reason: str
@@ -79,6 +80,7 @@ class Command:
     timeout: float = 300  # generous, because emulated machines are very slow
     notify: tuple[str, ...] = ()
     restarts: tuple[str, ...] = ()
+    is_quick: bool = False
 
 
 @dataclass(frozen=True)
@@ -162,7 +164,7 @@ fi
 setsid useradd --system $group --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin \\
     --comment {shlex.quote(comment)} {name}
 """
-    yield Command(f"create user {name}", locked(create))
+    yield Command(f"create user {name}", locked(create), is_quick=True)
 
 
 def existing_user(facts: Facts, name: str) -> Iterator[Action]:
@@ -196,7 +198,7 @@ def base_folder(facts: Facts, path: str) -> Iterator[Action]:
         )
     current = facts.paths.get(path)
     if not current:
-        yield Command(f"create {path}", locked(_create_base_script(facts, path)))
+        yield Command(f"create {path}", locked(_create_base_script(facts, path)), is_quick=True)
     elif f"{path}/{MARK}" in facts.paths and current.kind == "directory":
         yield from directory(facts, path, "root", "root", _base_mode(facts))
     else:
@@ -263,7 +265,7 @@ def directory(
     # With fewer than five digits, the mode would not clear a directory's setgid bit.
     command = f"install -d{owned} -m {mode:05o} {path}"
     restarts = notify if _lacks_access(current, owner, group, mode) else ()
-    yield Command(reason, command, notify=restarts)
+    yield Command(reason, command, notify=restarts, is_quick=True)
 
 
 def _lacks_access(current: PathFact | None, owner: str, group: str, mode: int) -> bool:
@@ -306,7 +308,7 @@ def file(
         chown = f"chown {owner}:{group} {quoted} && " if facts.is_root else ""
         command = f"{chown}chmod {mode:o} {quoted}"
         restarts = notify if _lacks_access(current, owner, group, mode) else ()
-        yield Command(f"set the owner and mode of {path}", command, notify=restarts)
+        yield Command(f"set the owner and mode of {path}", command, notify=restarts, is_quick=True)
 
 
 def link(facts: Facts, path: str, target: str) -> Iterator[Action]:

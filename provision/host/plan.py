@@ -7,13 +7,15 @@ from __future__ import annotations
 
 import difflib
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeGuard
 
 from provision.agent.inspection import Inspect
-from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, ConnectorError
+from provision.connect.contract import CommandFailed, Connector
 from provision.connect.hosts import Hosts
+from provision.host import execution
+from provision.host.execution import Change
 from provision.host.facts import Facts, gather, host_facts
 from provision.host.integrity import INTACT
 from provision.host.layout import readiness_checks
@@ -117,29 +119,35 @@ class Plan:
                 pending = f"{self.inventory.folder(host)}/run/pending"
                 paths = " ".join(f"{pending}/{name}" for name in sorted(restarts))
                 self.cluster.connector(host).run(f"mkdir -p {pending} && touch {paths}")
-            for action in actions:
-                if isinstance(action, StepHeading):
-                    self.reporter.step(host.name, action.reason)
-                elif not isinstance(action, NoOp):
-                    self._perform(host, action)
+            self._perform(host, actions)
             if todo and stage.gather_again and not self.options.check:
                 facts = self.gather(host)
             elif todo:
                 facts = replace(facts, pending=facts.pending | restarts, stale=True)
 
-    def _perform(self, host: Host, action: Command | WriteFile) -> None:
+    def _perform(self, host: Host, actions: Sequence[Action]) -> None:
         connector = self.cluster.connector(host)
+        size = 1 if self.options.diff else execution.BATCH_SIZE  # a diff needs the old file
+        for batch in execution.batches(actions, size):
+            if isinstance(batch, StepHeading):
+                self.reporter.step(host.name, batch.reason)
+                continue
+            detail = _difference(connector, batch[0]) if self.options.diff else ""
+            for action in self._execute(host, batch):
+                self._report(host, action, detail)
+
+    def _execute(self, host: Host, batch: Sequence[Change]) -> Iterable[Change]:
+        if self.options.check:
+            return batch
+        self.reporter.event(host.name, "begin", batch[0].reason)
+        return execution.execute(self.cluster.connector(host), batch)
+
+    def _report(self, host: Host, action: Change, detail: str) -> None:
         if not _is_change(action):
             self.reporter.counts[host.name].ok += 1
-            if not self.options.check:
-                _execute(connector, action)
             return
         restarts = action.restarts if isinstance(action, Command) else ()
         self.restarted[host.name].update(restarts)
-        detail = _difference(connector, action) if self.options.diff else ""
-        if not self.options.check:
-            self.reporter.event(host.name, "begin", action.reason)
-            _execute(connector, action)
         is_routine = bool(restarts) or isinstance(action, WriteFile) or self._is_routine_step(host)
         self.reporter.event(
             host.name, self._kind, action.reason, detail, is_routine=is_routine, restarts=restarts
@@ -162,24 +170,10 @@ class Plan:
         self.reporter.event(host.name, self._kind, text, is_routine=True)
 
 
-def _is_change(action: Action) -> TypeGuard[Command | WriteFile]:
+def _is_change(action: Action) -> TypeGuard[Change]:
     if isinstance(action, WriteFile):
         return not action.is_bookkeeping
     return isinstance(action, Command)
-
-
-def _execute(connector: Connector, action: Command | WriteFile) -> None:
-    if isinstance(action, WriteFile):
-        connector.put(
-            action.content, action.path, owner=action.owner, group=action.group, mode=action.mode
-        )
-        return
-    try:
-        connector.run(
-            action.command, stdin=action.stdin, outside=action.outside, timeout=action.timeout
-        )
-    except (CommandFailed, CommandTimedOut) as error:
-        raise ConnectorError(f"Could not {action.reason}: {error.reason}") from None
 
 
 def _difference(connector: Connector, action: Action) -> str:
