@@ -81,10 +81,10 @@ class Bundle:
 
 def bundle(platform: Platform) -> Bundle:
     """Return the runnable bundle for a platform. Raises WheelError if a download fails."""
-    wheels = {path.name: path.read_bytes() for path in dependency_wheels(platform)}
+    dependencies = dependency_wheels(platform)
     compiled = extension(platform.machine)
     project = _sources()
-    sources = {"installer": INSTALLER.read_bytes(), **wheels, **project}
+    sources = {"installer": INSTALLER.read_bytes(), "pins": locked(platform).encode(), **project}
     if compiled is not None:
         sources |= {path.name: path.read_bytes() for path in kernel_sources()}
     python = ".".join(map(str, platform.python))
@@ -94,8 +94,10 @@ def bundle(platform: Platform) -> Bundle:
 
     @functools.cache
     def pack() -> bytes:
+        wheels = {path.name: path.read_bytes() for path in dependencies}
         name, content = project_wheel(project, compiled)
-        return runnable(_with_bytecode({**wheels, name: content}, platform))
+        wheels[name] = content
+        return runnable(_with_bytecode(wheels, platform))
 
     return Bundle(key.hexdigest()[:16], pack)
 

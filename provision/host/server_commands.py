@@ -8,6 +8,7 @@ files are launched by root, so they must not be writable by other users.
 from __future__ import annotations
 
 import shlex
+from pathlib import PurePosixPath
 
 from provision import system_programs
 from provision.build import raft
@@ -98,11 +99,11 @@ def exposed_script(folder: str, one_user: bool = False) -> str:
     """
     if one_user:
         return f"find {folder} -maxdepth 0 ! -uid $(id -u) -print -o -perm /022 -print"
+    path = PurePosixPath(folder)
+    below_root = " ".join(map(str, [path, *path.parents[:-1]]))
     return (
-        f"p={folder}; while [ $p != / ]; do"
-        " find -L $p -maxdepth 0 ! -uid 0 ! -uid $(stat -c %u /) -print"
-        " -o -perm /022 ! -perm -1000 -print;"
-        " p=$(dirname $p); done"
+        f"find -L {below_root} -maxdepth 0 ! -uid 0 ! -uid $(stat -c %u /) -print"
+        " -o -perm /022 ! -perm -1000 -print || :"
     )
 
 

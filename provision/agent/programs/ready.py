@@ -6,7 +6,7 @@ import socket
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import NotRequired, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from cgroups import processes
 from provision.agent.programs import process_tree, supervisord
@@ -67,7 +67,7 @@ class AwaitReady(Request[dict[str, NotReady]]):
     def run(self, folder: str) -> dict[str, NotReady]:
         began, deadline, waiting = time.time(), time.monotonic() + self.seconds, dict(self.checks)
         while True:
-            found = {name: _examine(folder, name, check) for name, check in waiting.items()}
+            found = _examine_all(folder, waiting)
             waiting = {name: check for name, check in waiting.items() if found[name]["reason"]}
             if not waiting or time.monotonic() >= deadline:
                 break
@@ -91,10 +91,19 @@ def _not_ready(reason: str, ended_at: int = 0, *, is_final: bool = False) -> Not
     return NotReady(reason=reason, ended_at=ended_at, is_final=is_final)
 
 
-def _examine(folder: str, name: str, check: str) -> NotReady:
+def _examine_all(folder: str, checks: Mapping[str, str]) -> dict[str, NotReady]:
+    """Examine several programs with one call to supervisord, which is busy starting them."""
+    try:
+        infos = supervisord.programs(folder) if checks else []
+    except OSError as error:
+        return dict.fromkeys(checks, _not_ready(str(error)))
+    return {name: _examine(folder, infos, name, check) for name, check in checks.items()}
+
+
+def _examine(folder: str, infos: list[dict[str, Any]], name: str, check: str) -> NotReady:
     """Return why a program is not ready. The reason is empty if it is ready."""
     try:
-        info = supervisord.info(folder, name)
+        info = supervisord.find(infos, name)
     except OSError as error:
         return _not_ready(str(error))
     pid, start, stop, state = (info[key] for key in ("pid", "start", "stop", "statename"))

@@ -22,7 +22,12 @@ def programs(folder: str) -> list[dict[str, Any]]:
 
 def info(folder: str, name: str) -> dict[str, Any]:
     """Return supervisord's information about one program."""
-    for program in programs(folder):
+    return find(programs(folder), name)
+
+
+def find(infos: list[dict[str, Any]], name: str) -> dict[str, Any]:
+    """Pick one program out of the result of `programs`."""
+    for program in infos:
         if program["name"] == short_name(name):
             return program
     raise OSError(f"supervisord has no program named {name}. Run `fab provision`.")
@@ -33,9 +38,17 @@ def short_name(name: str) -> str:
 
 
 def full_name(program: dict[str, Any]) -> str:
-    """Return a program's name as supervisorctl shows it, such as `workers:worker-0` or `redis`."""
-    name, group = str(program["name"]), str(program["group"])
+    """Return a program's name with its group, such as `workers:worker-0`, or just `redis`.
+
+    Workers that were added later count as part of `workers`, although their group has a suffix.
+    """
+    name = str(program["name"])
+    group = str(program["group"]).partition(".")[0]
     return name if name == group else f"{group}:{name}"
+
+
+def _rpc_name(program: dict[str, Any]) -> str:
+    return f"{program['group']}:{program['name']}"
 
 
 def main_process(folder: str, name: str) -> Process:
@@ -45,7 +58,7 @@ def main_process(folder: str, name: str) -> Process:
 
 def start(folder: str, program: dict[str, Any]) -> None:
     """Start a program without waiting for it."""
-    _call(folder, "startProcess", full_name(program), ignored=ALREADY_STARTED)
+    _call(folder, "startProcess", _rpc_name(program), ignored=ALREADY_STARTED)
 
 
 def stop(folder: str, program: dict[str, Any]) -> bool:
@@ -53,7 +66,7 @@ def stop(folder: str, program: dict[str, Any]) -> bool:
 
     Return False if the program was not running.
     """
-    return not _call(folder, "stopProcess", full_name(program), ignored=NOT_RUNNING)
+    return not _call(folder, "stopProcess", _rpc_name(program), ignored=NOT_RUNNING)
 
 
 def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[dict[str, Any]]:
