@@ -142,12 +142,14 @@ def _await_host(plan: Plan, host: Host) -> None:
 def _word_count_checks(plan: Plan, host: Host) -> dict[str, str]:
     """Return the readiness checks for faultline's own programs, in `AwaitReady` format."""
     user_programs = [program.name for program in plan.inventory.programs_of(host)]
-    worker_check = "worker" if WORKERS in plan.restarted[host.name] else ""
-    return {
-        name: worker_check if name.startswith(f"{WORKERS}:") else ""
-        for name in layout.program_names(plan.inventory, host)
-        if name not in user_programs
-    }
+    names = layout.program_names(plan.inventory, host)
+    checks = {name: "" for name in names if name not in user_programs}
+
+    started_workers = [name for name in checks if name.startswith(f"{WORKERS}:")]
+    if WORKERS not in plan.restarted[host.name]:
+        existing = plan.facts[host.name].programs or {}
+        started_workers = [name for name in started_workers if name not in existing]
+    return checks | dict.fromkeys(started_workers, "worker")
 
 
 def _timeout(

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from threading import Lock
+from typing import Any
 from zlib import crc32
 
 from provision import system_programs
@@ -36,6 +37,7 @@ from provision.host import (
     server_commands,
     start_order,
     supervision,
+    worker_groups,
 )
 from provision.host.config_files import render
 from provision.host.facts import REDIS_AT_LEAST, Facts, dotted, redis_failure
@@ -96,7 +98,7 @@ class Site:
         self.has_sentinel = self.counting and inventory.redis.replication == "wait"
         self.shares_machine = capabilities(inventory).is_local
         self.own_programs = [program.name for program in inventory.programs_of(host)]
-        #: The programs whose section of programs.conf is changed by `files`, or None if unknown.
+        #: The sections of programs.conf that are changed by `files`, or None if unknown.
         self._updated: list[str] | None = None
         self.stages = (
             Stage(self.software, gather_again=True, step="system packages"),
@@ -230,8 +232,9 @@ class Site:
         values = self._values(facts, environment)
         etc = f"{self.folder}/etc"
         content = config_files.wc_json(self.inventory, self.host)
+        notify = _affected_readers(readers, facts.config, json.loads(content))
         config = operations.file(
-            facts, f"{etc}/wc.json", content, group=group, mode=0o640, notify=readers
+            facts, f"{etc}/wc.json", content, group=group, mode=0o640, notify=notify
         )
         if self.has_redis:
             if not self._had_redis(facts):
@@ -243,10 +246,9 @@ class Site:
         for name, handler in (("programs.conf", UPDATE), ("supervisord.conf", RELOAD)):
             content = render(name, values)
             yield from operations.file(facts, f"{etc}/{name}", content, notify=(handler,))
-        if UPDATE not in facts.pending:  # otherwise, supervisord has not read the old file either
-            old = supervision.sections(facts.programs_conf)
-            new = supervision.sections(render("programs.conf", values).decode())
-            self._updated = [name for name in new if new[name] != old.get(name)]
+        if _has_read_programs_conf(facts):
+            programs_conf = render("programs.conf", values).decode()
+            self._updated = supervision.updated_sections(facts.programs_conf, programs_conf)
         if self.has_sentinel and self.is_new_cluster and self.is_origin:
             # This lets the first primary start before the other servers are up.
             yield from operations.file(facts, f"{etc}/new-cluster", b"")
@@ -317,7 +319,7 @@ class Site:
             yield NoOp("no Redis on this host")
             return
         library = facts.library
-        restarted = facts.programs is None or _pending(facts) & {REDIS, RELOAD, UPDATE}
+        restarted = self._may_restart_redis(facts)
         if (changed := library.get("changed")) and not restarted:
             yield Command(
                 f"restore Redis settings: {', '.join(changed)}",
@@ -348,6 +350,12 @@ class Site:
             or ("tls" in facts.config) != redis.tls
             or bool(self.identity and self.identity.ca_certificate != facts.ca_certificate)
         )
+
+    def _may_restart_redis(self, facts: Facts) -> bool:
+        pending = _pending(facts)
+        if facts.programs is None or pending & {REDIS, RELOAD}:
+            return True
+        return UPDATE in pending and not supervision.only_resizes(self._updated)
 
     def _stop_everything(self, facts: Facts, *, now: bool = False) -> Command:
         """Return a command that stops the host's processes. The `programs` stage starts them."""
@@ -465,10 +473,14 @@ class Site:
         needs_password = self.is_raft and self.has_redis
         raft_paths = server_commands.raft_paths(self.inventory, self.host)
         server = raft_paths[raft.SERVER] if self.copies_raft else facts.server
+        workers = self.inventory.workers_of(self.host)
+        existing = facts.programs_conf if _has_read_programs_conf(facts) else ""
+        sections = supervision.sections(existing)
         return {
             **vars(self),
             **vars(self.inventory.redis),
-            **vars(self.inventory.workers_of(self.host)),
+            **vars(workers),
+            "worker_groups": worker_groups.plan(sections, workers.per_host),
             "cluster": self.inventory.cluster.name,
             "host": self.host.name,
             "address": self.host.address,
@@ -516,6 +528,29 @@ def _build(pip: tuple[str, ...], platform: Platform) -> Bundle:
     from provision.build import pip_bundles  # noqa: PLC0415 - slow, and few programs need it
 
     return pip_bundles.bundle(pip, platform)
+
+
+def _affected_readers(
+    readers: tuple[str, ...], old: Mapping[str, Any], new: Mapping[str, Any]
+) -> tuple[str, ...]:
+    """Return the readers of wc.json that must restart when it changes from `old` to `new`.
+
+    They all notice a new number of workers while they run, except that a driver only reads the
+    limits for scaling when it starts.
+    """
+    changed = {key for key in {*old, *new} if old.get(key) != new.get(key)}
+    if not changed or changed - {"workers_per_host", "workers_most"}:
+        return readers
+    scales = any(
+        config.get("workers_most") != config.get("workers_per_host") for config in (old, new)
+    )
+    return (DRIVER,) if scales and DRIVER in readers else ()
+
+
+def _has_read_programs_conf(facts: Facts) -> bool:
+    """Return False if supervisord is known to be running with another version of the file."""
+    sections = supervision.sections(facts.programs_conf)
+    return UPDATE not in facts.pending and worker_groups.are_loaded(sections, facts.programs)
 
 
 def _pending(facts: Facts) -> frozenset[str]:

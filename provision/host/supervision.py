@@ -16,14 +16,17 @@ from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.deferral import DeferPrograms
 from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, StartPrograms
 from provision.agent.programs.terminate import TerminateAll
-from provision.agent.protocol import EXTRA_WORKERS
+from provision.agent.protocol import EXTRA_WORKERS, WORKERS
 from provision.connect import agent
+from provision.host import worker_groups
 from provision.host.facts import Facts, redis_failure
 from provision.host.layout import SCALER
 from provision.host.operations import Action, Command, NoOp
 
 RELOAD, UPDATE = "reload", "update"  # supervisord.conf changed; programs.conf changed
-REDIS, DRIVER, REPAIR, WORKERS = "redis", "driver", "repair", "workers"
+REDIS = "redis"
+DRIVER = "driver"
+REPAIR = "repair"
 SENTINEL = "sentinel"
 RESTART_ORDER = (SENTINEL, REDIS, DRIVER, REPAIR, WORKERS)
 #: The states of a program that is down. After a long crash loop, BACKOFF can last for hours.
@@ -86,7 +89,7 @@ def supervised(
     - `save_redis`: a command to run before anything that might restart Redis.
     - `own`: the user's programs. They are allowed to exit at first, because their readiness is
       checked later.
-    - `updated`: the programs whose section of programs.conf has changed, or None if unknown.
+    - `updated`: the result of `updated_sections` for programs.conf, or None if it is unknown.
     """
     pending = facts.pending
     clear, groups = f"rm -rf {folder}/run/pending", tuple(program_groups(programs))
@@ -94,19 +97,7 @@ def supervised(
         # A killed supervisord leaves its programs running, and Redis holds its port.
         if f"{folder}/run" in facts.paths or facts.has_lost_supervisord:
             yield terminate(shlex.quote(facts.python_path), folder, users)
-        # supervisord starts listening before it daemonizes, so there is no need to wait. If an
-        # instance from an interrupted run wins the race, this one fails and we wait for the winner.
-        start = f"{folder}/env/bin/python -I -m provision.agent.logout {folder}"
-        # It sleeps for a second before it starts any program, unless a client connects.
-        wake = f"env/bin/python -I -S -c {shlex.quote(CONNECT)} run/supervisor.sock"
-        start = f"cd {folder} && {{ {start} && {wake} || {_wait(folder)}; }}"
-        if unit:
-            start = (
-                f"systemctl daemon-reload && systemctl enable --quiet {unit}"
-                " && sync -f /etc/systemd/system"  # or a hard reset could lose the new link
-                f" && systemctl restart {unit} && {_wait(folder)}"
-            )
-        yield Command("start supervisord", f"{start} && {clear}", restarts=groups)
+        yield Command("start supervisord", f"{_start(folder, unit)} && {clear}", restarts=groups)
         return
     missing = set(programs) - facts.programs.keys()
     if RELOAD in pending:
@@ -118,10 +109,14 @@ def supervised(
         yield Command(_restarting("reload supervisord", groups), command, restarts=groups)
         return
     restarts, done = set(groups) & pending, set[str]()
-    if UPDATE in pending or missing:
+    if UPDATE in pending and updated and only_resizes(updated):
+        yield _resize(folder, programs, updated)
+    elif UPDATE in pending or missing:
         changed = tuple(key for key in groups if updated is None or key in updated)
         # The update restarts these with their new files. A second restart would be a second outage.
         done = restarts.intersection(updated or (), RESTART_ORDER)
+        if any(map(worker_groups.is_added, sections(facts.programs_conf))):
+            done.discard(WORKERS)  # the update may skip some of their groups
         restarts -= done
         update = f"{save_redis} && {{ {_update(folder, sorted(done))}; }}"
         running = [key for key in changed if key in program_groups(facts.programs)]
@@ -177,14 +172,55 @@ def sections(config: str) -> dict[str, list[str]]:
     return found
 
 
-def _update(folder: str, restarted: list[str]) -> str:
+def updated_sections(old_config: str, new_config: str) -> list[str]:
+    """Return the sections that differ between two versions of programs.conf.
+
+    The result includes `workers` if any group of existing workers has changed.
+    """
+    old = sections(old_config)
+    new = sections(new_config)
+    names = [name for name in new | old if old.get(name) != new.get(name)]
+    if any(worker_groups.is_added(name) and name in old and name in new for name in names):
+        names.append(WORKERS)
+    return names
+
+
+def only_resizes(updated: Collection[str] | None) -> bool:
+    """Return True if an update only adds or removes groups of workers, and so restarts nothing."""
+    return bool(updated) and all(map(worker_groups.is_added, updated or ()))
+
+
+def _start(folder: str, unit: str | None) -> str:
+    """Return a command that starts supervisord, and waits until it responds."""
+    if unit:
+        return (
+            f"systemctl daemon-reload && systemctl enable --quiet {unit}"
+            " && sync -f /etc/systemd/system"  # or a hard reset could lose the new link
+            f" && systemctl restart {unit} && {_wait(folder)}"
+        )
+    # supervisord starts listening before it daemonizes, so there is no need to wait. If an
+    # instance from an interrupted run wins the race, this one fails and we wait for the winner.
+    start = f"{folder}/env/bin/python -I -m provision.agent.logout {folder}"
+    # It sleeps for a second before it starts any program, unless a client connects.
+    wake = f"env/bin/python -I -S -c {shlex.quote(CONNECT)} run/supervisor.sock"
+    return f"cd {folder} && {{ {start} && {wake} || {_wait(folder)}; }}"
+
+
+def _resize(folder: str, programs: list[str], groups: Collection[str]) -> Command:
+    count = sum(_group(name) == WORKERS for name in programs)
+    return Command(f"change the number of workers to {count}", _update(folder, [], only=groups))
+
+
+def _update(folder: str, restarted: list[str], only: Collection[str] = ()) -> str:
     """Return a command that applies programs.conf, and makes sure that `restarted` do restart.
 
     supervisord leaves a program alone if the file was only restored to what it had already read.
+    If `only` names any groups, all other groups are left alone.
     """
     control = supervisorctl(folder)
+    update = shlex.join(["update", *only])
     # `update` fails while programs are stopping, for example on the scaler's request.
-    lines = [f"n=0; until output=$({control} update); do n=$((n + 1))"]
+    lines = [f"n=0; until output=$({control} {update}); do n=$((n + 1))"]
     lines.append('[ $n -lt 8 ] || { echo "$output" >&2; exit 1; }; sleep 1; done')
     for key in restarted:
         lines.append(f"echo \"$output\" | grep -q '^{key}: ' || {control} restart '{key}:*'")

@@ -43,6 +43,21 @@ def test_reprovisioning_changes_nothing(cluster):
     assert cluster.programs("h1") == before
 
 
+def test_adding_or_removing_a_worker_leaves_the_other_programs_running(cluster):
+    wait_for_programs(cluster)
+    before = cluster.programs("h1")
+    larger = cluster.edited_copy(lambda document: document["workers"].update(per_host=2))
+    try:
+        assert "function library" not in provision(larger).output
+        assert (cluster.folder("h1") / "jobs/.workers/worker-1").exists()
+        assert provision(larger).changed == 0
+        lifecycle.RestartPrograms(names=["worker-1"]).run(str(cluster.folder("h1")))
+        wait_for_programs(larger)
+    finally:
+        provision(cluster)
+    assert cluster.programs("h1") == before
+
+
 def test_provisioning_reverts_manual_edits_unless_it_is_a_dry_run(cluster):
     wait_for_programs(cluster)
     lifecycle.stop(str(cluster.folder("h1")), ["worker-0"])

@@ -70,6 +70,14 @@ class Config(HostSettings):
     cuts: Path | None = None
     tls: TLSFiles | None = None
 
+    def current_workers_per_host(self) -> int:
+        """Return ``workers_per_host`` as it is now, because changing it restarts no programs."""
+        if self.data:
+            with suppress(OSError, ValueError):
+                content = (self.data / "etc/wc.json").read_bytes()
+                return msgspec.json.decode(content, type=_Workers).workers_per_host
+        return self.workers_per_host
+
     def password(self, user: str) -> str:
         """Return the Redis password for ``user`` (admin, driver or worker).
 
@@ -82,6 +90,10 @@ class Config(HostSettings):
             raise ConfigError(
                 f"Cannot read the password for Redis user '{user}' from {path}: {error.strerror}."
             ) from None
+
+
+class _Workers(msgspec.Struct, frozen=True):
+    workers_per_host: int
 
 
 class _Version(msgspec.Struct, frozen=True):

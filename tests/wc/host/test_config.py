@@ -37,6 +37,15 @@ def test_an_invalid_setting_is_reported_with_its_file_and_field(tmp_path, change
         load_config(tmp_path, **changes)
 
 
+def test_a_running_program_sees_a_new_number_of_workers(tmp_path):
+    loaded = load_config(tmp_path, data=str(tmp_path), workers_per_host=3)
+    assert loaded.current_workers_per_host() == 3  # the file cannot be read
+
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "etc/wc.json").write_text('{"workers_per_host": 5}')
+    assert loaded.current_workers_per_host() == 5
+
+
 def test_a_missing_config_file_is_reported(tmp_path):
     with pytest.raises(ConfigError, match=r"nothing\.json: No such file"):
         config.load(tmp_path / "nothing.json")
