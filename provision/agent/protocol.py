@@ -36,9 +36,6 @@ MESSAGES = {
 }
 
 OUTDATED = "This host runs a different version of faultline. Run `fab provision`."
-#: The supervisord group for workers that always run. Workers that were added later are in groups
-#: such as `workers.2` (see provision/host/worker_groups.py).
-WORKERS = "workers"
 #: The supervisord group for workers that only run while a stream needs them.
 EXTRA_WORKERS = "extra-workers"
 #: The directories that are stored on a host's dedicated disk.

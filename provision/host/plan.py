@@ -62,8 +62,10 @@ class Plan:
     """Applies stages to hosts, and holds the state that all phases of provisioning share."""
 
     def __init__(self, cluster: Hosts, options: Options, reporter: Reporter) -> None:
-        self.cluster, self.inventory = cluster, cluster.inventory
-        self.options, self.reporter = options, reporter
+        self.cluster = cluster
+        self.inventory = cluster.inventory
+        self.options = options
+        self.reporter = reporter
         self._kind = "would" if options.check else "changed"
         #: The facts and stages of each selected host that has responded, by name.
         self.facts: dict[str, Facts] = {}

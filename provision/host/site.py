@@ -541,10 +541,13 @@ def _affected_readers(
     changed = {key for key in {*old, *new} if old.get(key) != new.get(key)}
     if not changed or changed - {"workers_per_host", "workers_most"}:
         return readers
-    scales = any(
-        config.get("workers_most") != config.get("workers_per_host") for config in (old, new)
-    )
-    return (DRIVER,) if scales and DRIVER in readers else ()
+    if DRIVER in readers and (_can_scale(old) or _can_scale(new)):
+        return (DRIVER,)
+    return ()
+
+
+def _can_scale(config: Mapping[str, Any]) -> bool:
+    return config.get("workers_most") != config.get("workers_per_host")
 
 
 def _has_read_programs_conf(facts: Facts) -> bool:

@@ -16,7 +16,7 @@ from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.deferral import DeferPrograms
 from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, StartPrograms
 from provision.agent.programs.terminate import TerminateAll
-from provision.agent.protocol import EXTRA_WORKERS, WORKERS
+from provision.agent.protocol import EXTRA_WORKERS
 from provision.connect import agent
 from provision.host import worker_groups
 from provision.host.facts import Facts, redis_failure
@@ -27,6 +27,7 @@ RELOAD, UPDATE = "reload", "update"  # supervisord.conf changed; programs.conf c
 REDIS = "redis"
 DRIVER = "driver"
 REPAIR = "repair"
+WORKERS = worker_groups.WORKERS
 SENTINEL = "sentinel"
 RESTART_ORDER = (SENTINEL, REDIS, DRIVER, REPAIR, WORKERS)
 #: The states of a program that is down. After a long crash loop, BACKOFF can last for hours.
@@ -92,7 +93,8 @@ def supervised(
     - `updated`: the result of `updated_sections` for programs.conf, or None if it is unknown.
     """
     pending = facts.pending
-    clear, groups = f"rm -rf {folder}/run/pending", tuple(program_groups(programs))
+    clear = f"rm -rf {folder}/run/pending"
+    groups = tuple(program_groups(programs))
     if facts.programs is None:
         # A killed supervisord leaves its programs running, and Redis holds its port.
         if f"{folder}/run" in facts.paths or facts.has_lost_supervisord:
@@ -108,9 +110,10 @@ def supervised(
         command = f"{save_redis} && {command} && {clear}"
         yield Command(_restarting("reload supervisord", groups), command, restarts=groups)
         return
-    restarts, done = set(groups) & pending, set[str]()
-    if UPDATE in pending and updated and only_resizes(updated):
-        yield _resize(folder, programs, updated)
+    restarts = set(groups) & pending
+    done: set[str] = set()
+    if UPDATE in pending and only_resizes(updated):
+        yield _resize(folder, programs, updated or ())
     elif UPDATE in pending or missing:
         changed = tuple(key for key in groups if updated is None or key in updated)
         # The update restarts these with their new files. A second restart would be a second outage.
@@ -124,14 +127,7 @@ def supervised(
     # User programs are restarted last, in alphabetical order.
     built_in = [key for key in RESTART_ORDER if key in restarts]
     for key in (*built_in, *sorted(restarts.difference(RESTART_ORDER))):
-        name = f"{WORKERS}:*" if key == WORKERS else key
-        before = save_redis if key == REDIS else ":"
-        names = [one for one in programs if _group(one) == key]
-        request = RestartPrograms(names=names, awaited=[] if key in own else names)
-        if key == WORKERS and SCALER in programs:
-            # Extra workers read the same files. The scaler starts them again if needed.
-            request.stop_group = EXTRA_WORKERS
-        yield _control(folder, f"restart {name}", request, before, _not_pending(folder, key))
+        yield _restart(folder, key, programs, save_redis, is_awaited=key not in own)
     stopped = [name for name in programs if facts.programs.get(name) in STOPPED]
     for name in stopped:
         if _group(name) not in (*restarts, *done):
@@ -162,14 +158,14 @@ def program_groups(programs: Iterable[str]) -> list[str]:
 
 def sections(config: str) -> dict[str, list[str]]:
     """Return the settings of each program in a programs.conf file, without comments."""
-    found: dict[str, list[str]] = {}
+    settings: dict[str, list[str]] = {}
     lines: list[str] = []
     for line in config.splitlines():
         if heading := re.fullmatch(r"\[\w+:(.+)\]", line):
-            lines = found[heading[1]] = []
+            lines = settings[heading[1]] = []
         elif line and not line.startswith(";"):
             lines.append(line)
-    return found
+    return settings
 
 
 def updated_sections(old_config: str, new_config: str) -> list[str]:
@@ -204,6 +200,20 @@ def _start(folder: str, unit: str | None) -> str:
     # It sleeps for a second before it starts any program, unless a client connects.
     wake = f"env/bin/python -I -S -c {shlex.quote(CONNECT)} run/supervisor.sock"
     return f"cd {folder} && {{ {start} && {wake} || {_wait(folder)}; }}"
+
+
+def _restart(
+    folder: str, group: str, programs: list[str], save_redis: str, *, is_awaited: bool
+) -> Command:
+    """Return a command that restarts those of a host's `programs` that are in `group`."""
+    names = [name for name in programs if _group(name) == group]
+    request = RestartPrograms(names=names, awaited=names if is_awaited else [])
+    if group == WORKERS and SCALER in programs:
+        # Extra workers read the same files. The scaler starts them again if needed.
+        request.stop_group = EXTRA_WORKERS
+    reason = f"restart {WORKERS}:*" if group == WORKERS else f"restart {group}"
+    before = save_redis if group == REDIS else ":"
+    return _control(folder, reason, request, before, _not_pending(folder, group))
 
 
 def _resize(folder: str, programs: list[str], groups: Collection[str]) -> Command:

@@ -16,8 +16,7 @@ from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from provision.agent.protocol import WORKERS
-
+WORKERS = "workers"
 #: The settings of each section of programs.conf, by name.
 Sections = Mapping[str, Sequence[str]]
 
