@@ -43,7 +43,7 @@ class Worker:
         # The PID distinguishes a restarted worker from its predecessor.
         self.name = f"{self._place}:{os.getpid()}"
         self.stopping = False
-        self._per_host = config.workers_per_host
+        self._config = config
         self.crash = CrashPoints(config.jobs.parent / "crash" / f"worker-{index}.json")
         self._replicas = ReplicaSet(config, "worker")
         self._replicas.watch(f"worker-{index}")
@@ -70,7 +70,7 @@ class Worker:
             if any(progress):
                 has_counted = True
                 continue
-            workers = self._per_host * len(self._replicas.all)
+            workers = self._config.current_workers_per_host() * len(self._replicas.all)
             took = time.monotonic() - begun
             pause = max(host_speed.scaled(POLL_SECONDS), pacing.pause(took, workers))
             self._stepper.wait()

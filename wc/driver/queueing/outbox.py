@@ -83,7 +83,9 @@ class Outbox:
         """
         job = self._job
         job.own.registry.wake(job.name)
-        if job.spec.shared and (job.spec.workers or queued > job.config.workers_per_host):
+        if not job.spec.shared:
+            return
+        if job.spec.workers or queued > job.config.current_workers_per_host():
             others = [replica for replica in job.replicas.available() if replica is not job.own]
             job.replicas.ask_all(lambda replica: replica.registry.wake(job.name), others)
 
