@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from faultline.faults.answers import Gone, Healed
 from faultline.faults.injection import FaultReport, NoEffectError, report_vanished
 from faultline.faults.kind import LINKS
@@ -13,10 +11,11 @@ from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener
 from provision.agent.faults.engine import EndFaults, Ending
-from provision.agent.faults.partition_faults import RemoveRestoredRules
+from provision.agent.faults.partition_faults import EndFaultsAndRestoredRules
 from provision.agent.programs.lifecycle import ALL_PROGRAMS
+from provision.agent.protocol import Request
 from provision.connect.factory import capabilities
-from provision.inventory.schema import Host, Inventory
+from provision.inventory.schema import Inventory
 
 CUTS = {name: kind for name, kind in KINDS.items() if kind.program == LINKS}
 
@@ -37,7 +36,7 @@ def heal(
     if ids and every:
         raise UsageError("--only and --all cannot be used together.")
     report = FaultReport(listener, Healed(healed=[]))
-    request = EndFaults(ids=ids or None, kinds=None if ids or every else list(CUTS))
+    request = _request(inventory, ids, every=every)
     with report.connect(inventory, may_differ=True):
         by_host = report.end_faults_everywhere(request)
         inventory = report.hosts.inventory
@@ -58,8 +57,7 @@ def heal(
                 report.say(f"Faults may still be active on {format_list(failed)}.")
             else:
                 report.say(f"{state}, so there is nothing to heal.")
-        if not ids and capabilities(inventory).has_firewall:
-            _remove_restored_rules(report, map(inventory.host, by_host))
+        _warn_about_restored_rules(report, by_host)
         if not ids or any(kind.owns(name) for kind in CUTS.values() for name in ids):
             ports = {port for _, f in ended for port in f["ports"]}
             ports |= {inventory.redis.port} if ports else set()  # without any, use the defaults
@@ -67,10 +65,18 @@ def heal(
     return report
 
 
-def _remove_restored_rules(report: FaultReport[Healed], hosts: Iterable[Host]) -> None:
-    request = RemoveRestoredRules(cluster=report.hosts.inventory.cluster.name)
-    for host, chains in report.ask(hosts, request, default=[]).items():
-        if chains:
+def _request(inventory: Inventory, ids: list[str], *, every: bool) -> Request[Ending]:
+    if ids:
+        return EndFaults(ids=ids)
+    kinds = None if every else list(CUTS)
+    if capabilities(inventory).has_firewall:
+        return EndFaultsAndRestoredRules(kinds=kinds, cluster=inventory.cluster.name)
+    return EndFaults(kinds=kinds)
+
+
+def _warn_about_restored_rules(report: FaultReport[Healed], endings: dict[str, Ending]) -> None:
+    for host, ending in endings.items():
+        if chains := ending.get("restored_chains"):
             report.listener.warn(
                 f"{host}: Removed the rules of an earlier partition, which a saved firewall ruleset"
                 f" had restored. Delete {format_list(chains)} from that ruleset."

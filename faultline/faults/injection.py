@@ -98,10 +98,10 @@ class FaultReport(Generic[A]):
 
         return self.succeeded(self.hosts.each(call, hosts))
 
-    def end_faults(self, hosts: Iterable[Host], request: EndFaults) -> dict[str, Ending]:
+    def end_faults(self, hosts: Iterable[Host], request: Request[Ending]) -> dict[str, Ending]:
         return self.ask(hosts, request, Ending(ended=[], left=[]))
 
-    def end_faults_everywhere(self, request: EndFaults) -> dict[str, Ending]:
+    def end_faults_everywhere(self, request: Request[Ending]) -> dict[str, Ending]:
         """End faults on all of the cluster's hosts, including any that the inventory lacks.
 
         It must always be possible to heal a fault, so a difference only causes a warning. Connect

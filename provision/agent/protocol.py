@@ -17,7 +17,7 @@ MESSAGES = {
     "faults.program_faults": ("Kill", "Pause", "Stop", "KillClient", "PauseClient"),
     "faults.cpu": ("LimitCpu", "MeasureCpu"),
     "faults.word_count_faults": ("ArmCrashPoint", "WipeRedis"),
-    "faults.partition_faults": ("Partition", "StallClients", "RemoveRestoredRules"),
+    "faults.partition_faults": ("Partition", "StallClients", "EndFaultsAndRestoredRules"),
     "faults.interfaces": ("ListInterfaces",),
     "faults.power": ("PowerCut", "FinishPowerCut"),
     "faults.full_disk": ("FillDisk",),

@@ -54,11 +54,16 @@ class ActiveFault(TypedDict):
 
 
 class Ending(TypedDict):
-    """The result of healing. `vanished` has the log entries of faults that were already gone."""
+    """The result of healing.
+
+    - `vanished`: the log entries of faults that were already gone.
+    - `restored_chains`: the iptables chains that were removed although no fault was using them.
+    """
 
     ended: list[ActiveFault]
     left: list[ActiveFault]
     vanished: NotRequired[list[dict[str, Any]]]
+    restored_chains: NotRequired[list[str]]
 
 
 class StartFault(Request[Any]):

@@ -9,6 +9,7 @@ from typing import ClassVar, TypedDict
 from cgroups import processes
 from provision.agent.fault_records import Record, Records
 from provision.agent.faults import idle_connections, iptables, leak_detection, nfqueue, tc
+from provision.agent.faults.engine import EndFaults, Ending
 from provision.agent.faults.fault import Fault
 from provision.agent.protocol import OUTDATED, Request, RequestError
 
@@ -101,21 +102,26 @@ class Partition(Fault):
         return leak_detection.affected_packets(self.cluster, record.id, self.rules)
 
 
-class RemoveRestoredRules(Request[list[str]]):
-    """Remove the rules of ended partitions that a saved ruleset brought back.
+class EndFaultsAndRestoredRules(Request[Ending]):
+    """Heal faults, and remove the rules of ended partitions that a saved ruleset brought back.
 
-    Return the names of their chains.
+    Both steps share a request, because starting the agent takes longer than the second one.
+    `kinds` selects the faults, as in `EndFaults`.
     """
 
     cluster: str
+    kinds: Sequence[str] | None
 
-    def run(self, folder: str) -> list[str]:
+    def run(self, folder: str) -> Ending:
+        ending = EndFaults(kinds=self.kinds).run(folder)
+
         chains = iptables.chains(self.cluster)  # first, because a record precedes its chains
         active = tuple(record.id.rpartition("-")[2] for record in Records(folder).all())
         restored = [chain for chain in chains if not chain.name.endswith(active)]
         for chain in restored:
             chain.delete()
-        return sorted({chain.name for chain in restored})
+        ending["restored_chains"] = sorted({chain.name for chain in restored})
+        return ending
 
 
 class StallClients(Fault):
