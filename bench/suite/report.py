@@ -219,7 +219,7 @@ def _markdown(head: list[str], lines: list[list[str]]) -> str:
 
 
 def _spread(values: list[float]) -> str:
-    median = sorted(values)[len(values) // 2]
+    median = statistics.median(values)
     extremes = f" ({_shown(min(values))} to {_shown(max(values))})" if len(values) > 1 else ""
     return _shown(median) + extremes
 
