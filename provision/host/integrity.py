@@ -16,10 +16,15 @@ from provision.inventory.schema import Host, Inventory
 
 #: A shell function that tests whether the Python environment "$1" still has every file that the
 #: installer listed. Additional files are allowed. The list is complete if it ends with ".".
+#: The files that are present are printed twice, so a line that occurs only once is a missing file.
+#: The line "end" shows that the pipeline worked.
 IS_INTACT = f"""
 is_intact() (
     cd "$1" 2>/dev/null && [ -O .complete ] && [ "$(tail -c 3 .complete)" = ' .' ] || exit 1
-    ! {shlex.join(installer.LIST_FILES)} | LC_ALL=C grep -qvxFf - .complete
+    export LC_ALL=C
+    present() {{ {shlex.join(installer.LIST_FILES)} | sed p; }}
+    missing=$({{ present; echo end; }} | sort - .complete | uniq -u)
+    [ "$missing" = end ]
 )
 """
 #: The states of an environment. Older versions did not list their files, so they cannot be checked.
