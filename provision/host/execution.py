@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from faultline_common.reporting.formats import format_list
 from provision.connect.contract import (
     CommandFailed,
     CommandTimedOut,
@@ -64,7 +65,9 @@ def execute(connector: Connector, batch: Sequence[Change]) -> Iterator[Change]:
     try:
         connector.run(script, stdin=contents, timeout=BATCH_SECONDS)
     except CommandTimedOut as error:
-        raise _failure(batch[0], error) from None
+        # The output is lost, so it is not known which action was running.
+        actions = format_list([action.reason for action in batch])
+        raise ConnectorError(f"Could not {actions}: {error.reason}") from None
     except CommandFailed as error:
         finished = min(error.result.stdout.count("\n"), len(batch) - 1)
         yield from batch[:finished]

@@ -54,3 +54,14 @@ def test_a_batch_stops_at_the_first_failure_and_names_it(tmp_path: Path) -> None
     with pytest.raises(ConnectorError, match=r"Could not create second: .*missing/second"):
         next(succeeded)
     assert [path.name for path in tmp_path.iterdir()] == ["first"]
+
+
+class UnresponsiveConnector(PausingConnector):
+    def _execute(self, *_):
+        return None
+
+
+def test_a_batch_that_times_out_names_every_action_that_may_have_hung() -> None:
+    batch = [Command("create a directory", ":"), Command("create a user", ":")]
+    with pytest.raises(ConnectorError, match=r"create a directory and create a user: .*timed out"):
+        list(execution.execute(UnresponsiveConnector(), batch))
