@@ -70,19 +70,22 @@ class Worker:
             if any(progress):
                 has_counted = True
                 continue
-            workers = self._config.current_workers_per_host() * len(self._replicas.all)
-            took = time.monotonic() - begun
-            pause = max(host_speed.scaled(POLL_SECONDS), pacing.pause(took, workers))
+            pause = self._poll_pause(time.monotonic() - begun) if jobs else IDLE_SECONDS
             self._stepper.wait()
             if job is not None and (not jobs or self._settled(jobs[0])):
                 break
             if has_counted and not any(spec.stream for spec in jobs):
                 has_counted = False
                 kernel.release_memory()
-            self._idle(pause if jobs else IDLE_SECONDS)
+            self._idle(pause)
             if not any(spec.stream for spec in jobs):  # streams wake workers too often for this
                 self._jobs_expire_at = 0.0
         self._stepper.wait()
+
+    def _poll_pause(self, poll_seconds: float) -> float:
+        """Return how long to wait after looking for splits in vain, which took ``poll_seconds``."""
+        workers = self._config.current_workers_per_host() * len(self._replicas.all)
+        return max(host_speed.scaled(POLL_SECONDS), pacing.pause(poll_seconds, workers))
 
     def accepts_job(self, spec: JobSpec) -> bool:
         """Return True if this worker is allowed to process the job.
