@@ -10,7 +10,7 @@ import time
 from collections import defaultdict
 from collections.abc import Container, Generator, Iterable, Mapping, Sequence
 from dataclasses import asdict
-from typing import Any, NotRequired, TypedDict
+from typing import Any, NotRequired, TypedDict, cast
 
 from faultline.faults.network import reachability
 from faultline.jobs.progress import workers
@@ -28,6 +28,7 @@ from faultline.wc_client.job_hosts import HostError, JobHosts
 from faultline.wc_client.replica_reader import best_reader
 from faultline.wc_client.split_rows import Rows, SplitRows, holes
 from faultline_common.reporting.formats import short_digest
+from provision.agent.faults.engine import ActiveFault
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.snapshot import TakeSnapshots
 from provision.agent.solution import AskDriver
@@ -230,7 +231,7 @@ def gather(cluster: JobHosts, job: str = "") -> Status:
 def _retry_silent_links(cluster: JobHosts, snapshots: Mapping[str, Snapshot]) -> None:
     """Update the snapshots with a patient probe of the links that may only be slow or lossy."""
     inventory = cluster.inventory
-    faults = {name: snapshot["faults"] for name, snapshot in snapshots.items()}
+    faults = {name: _active_faults(snapshot) for name, snapshot in snapshots.items()}
     sources = []
     for name, snapshot in snapshots.items():
         host = inventory.host(name)
@@ -309,9 +310,14 @@ def _parse(inventory: Inventory, host: Host, raw: Snapshot) -> Snapshot:
             asdict(process) for process in parse_processes(raw["processes"], raw["starts"])
         ],
         "faults": [fault | {"host": host.name} for fault in raw["faults"]],
-        "reaches": reachability.of_probe(inventory, raw["reaches"], faults=raw["faults"]),
+        "reaches": reachability.of_probe(inventory, raw["reaches"], faults=_active_faults(raw)),
         "state": old_hosts.upgrade("state", dict(raw["state"])),
     }
+
+
+def _active_faults(snapshot: Snapshot) -> list[ActiveFault]:
+    """Return a snapshot's faults with their type, which wc/protocol/ cannot import."""
+    return cast("list[ActiveFault]", snapshot["faults"])
 
 
 def compose(

@@ -113,7 +113,7 @@ class Observer:
         log = self._log()
         not_ready = request.ready.run(folder) if processes else {}
         reasons = {name: why["reason"] for name, why in not_ready.items()}
-        loops = crash_loops.find(folder, processes)
+        loops = crash_loops.find(folder, cast("list[supervisord.ProgramInfo]", processes))
         for process in processes:
             if loop := loops.get(process["name"]):
                 reason = f"keeps exiting ({loop.status}). Run `fab logs` to see why."

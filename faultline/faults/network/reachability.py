@@ -13,9 +13,8 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Container, Mapping, Sequence
-from typing import Any
 
-from provision.agent.faults.engine import ListFaults
+from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.probe import Probe, describe
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
@@ -67,7 +66,7 @@ def of_probe(
     inventory: Inventory,
     answers: dict[str, str],
     ports: Sequence[int] = (),
-    faults: Sequence[Mapping[str, Any]] = (),
+    faults: Sequence[ActiveFault] = (),
 ) -> Row:
     """Convert a host's probe results and active faults into a row of the reachability matrix."""
     hosts = {host.address: host for host in inventory.hosts}
@@ -82,14 +81,14 @@ def of_probe(
     return row
 
 
-def is_reset(target: str, faults: Sequence[Mapping[str, Any]]) -> bool:
+def is_reset(target: str, faults: Sequence[ActiveFault]) -> bool:
     """Return True if one of a host's faults refuses its connections to ADDRESS:PORT."""
     address, _, port = target.rpartition(":")
     return any(address in fault.get("resets", ()) and _covers(fault, int(port)) for fault in faults)
 
 
 def has_unexplained_silence(
-    inventory: Inventory, source: Host, row: Row, faults: Mapping[str, Sequence[Mapping[str, Any]]]
+    inventory: Inventory, source: Host, row: Row, faults: Mapping[str, Sequence[ActiveFault]]
 ) -> bool:
     """Return True if a host's probe got no answer on a link that no partition blocks.
 
@@ -111,7 +110,7 @@ def has_unexplained_silence(
     return False
 
 
-def _covers(fault: Mapping[str, Any], port: int) -> bool:
+def _covers(fault: ActiveFault, port: int) -> bool:
     return not fault["ports"] or port in fault["ports"]
 
 

@@ -37,7 +37,7 @@ class CrashLoop(NamedTuple):
     stable_at: float
 
 
-def find(folder: str, programs: list[dict[str, Any]]) -> dict[str, CrashLoop]:
+def find(folder: str, programs: list[supervisord.ProgramInfo]) -> dict[str, CrashLoop]:
     """Return the crash loops by program name. `programs` is supervisord's list of programs."""
     names = {p["name"] for p in programs if p["stop"] and not p["statename"].startswith("STOP")}
     loops = _from_log(folder) if names else {}

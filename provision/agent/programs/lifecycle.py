@@ -182,7 +182,7 @@ def resume_reaper(folder: str, name: str) -> None:
 
 def _leave_state(folder: str, name: str, state: str) -> str:
     for _ in attempts(process_tree.EFFECT_SECONDS, POLL_SECONDS):
-        if (current := str(supervisord.info(folder, name)["statename"])) != state:
+        if (current := supervisord.info(folder, name)["statename"]) != state:
             return current
     raise TimeoutError(f"{name} is still {state.lower()}. Try again later.")
 

@@ -6,16 +6,23 @@ import socket
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, NotRequired, TypedDict
+from typing import NotRequired, TypedDict
 
 from cgroups import processes
 from provision.agent.programs import process_tree, supervisord
 from provision.agent.programs.capture import unstamped
 from provision.agent.programs.deferral import is_deferred
 from provision.agent.programs.lifecycle import log_offset_file
+from provision.agent.programs.supervisord import ProgramInfo
 from provision.agent.protocol import Request
 
-ANSWER_SECONDS, RUN_SECONDS, POLL_SECONDS = 2.0, 10.0, 0.05
+#: The time limits for a network check and for a check script.
+ANSWER_SECONDS = 2.0
+RUN_SECONDS = 10.0
+POLL_SECONDS = 0.05
+#: The checks that are polled less often, because they are expensive or take long to pass.
+SLOW_CHECKS = {"run", "worker"}
+SLOW_POLL_SECONDS = 0.2
 #: For this long after a restart, the not-ready reason includes the time of the last exit.
 RECENT_SECONDS = 10
 #: The maximum amount of program output to include in a not-ready reason.
@@ -65,87 +72,140 @@ class AwaitReady(Request[dict[str, NotReady]]):
     steady: bool = False
 
     def run(self, folder: str) -> dict[str, NotReady]:
-        began, deadline, waiting = time.time(), time.monotonic() + self.seconds, dict(self.checks)
-        while True:
-            found = _examine_all(folder, waiting)
-            waiting = {name: check for name, check in waiting.items() if found[name]["reason"]}
-            if not waiting or time.monotonic() >= deadline:
-                break
-            time.sleep(POLL_SECONDS * (4 if {"run", "worker"} & set(waiting.values()) else 1))
-        if waiting or not self.steady:
-            return {name: found[name] for name in waiting}
-        from provision.agent import history  # noqa: PLC0415 - slow
+        began = time.time()
+        not_ready = self._wait(folder)
+        if self.steady and not not_ready:
+            time.sleep(1)
+            return _exited_since(folder, began)
+        return not_ready
 
-        time.sleep(1)
-        exits = history.parse(history.read(folder, "exits"))
-        recent = (one for one in exits if one["at"] >= began)
-        return {one["process"]: _not_ready("does not run", int(one["at"])) for one in recent}
+    def _wait(self, folder: str) -> dict[str, NotReady]:
+        deadline = time.monotonic() + self.seconds
+        checks = self.checks
+        while True:
+            not_ready = _examine_all(folder, checks)
+            if not not_ready or time.monotonic() >= deadline:
+                return not_ready
+
+            checks = {name: checks[name] for name in not_ready}
+            has_slow_checks = SLOW_CHECKS.intersection(checks.values())
+            time.sleep(SLOW_POLL_SECONDS if has_slow_checks else POLL_SECONDS)
 
     def timeout(self) -> float:
         return self.seconds + 120
 
 
 def _not_ready(reason: str, ended_at: int = 0, *, is_final: bool = False) -> NotReady:
-    if reason and ended_at:
+    if ended_at:
         reason += f" (last exited at {time.strftime('%H:%M:%S', time.localtime(ended_at))})"
     return NotReady(reason=reason, ended_at=ended_at, is_final=is_final)
 
 
+def _exited_since(folder: str, since: float) -> dict[str, NotReady]:
+    from provision.agent import history  # noqa: PLC0415 - slow
+
+    exits = history.parse(history.read(folder, "exits"))
+    return {
+        event["process"]: _not_ready("does not run", int(event["at"]))
+        for event in exits
+        if event["at"] >= since
+    }
+
+
 def _examine_all(folder: str, checks: Mapping[str, str]) -> dict[str, NotReady]:
-    """Examine several programs with one call to supervisord, which is busy starting them."""
+    """Return the programs that are not ready. supervisord is asked once, because it is busy."""
     try:
-        infos = supervisord.programs(folder) if checks else []
+        programs = supervisord.programs(folder) if checks else []
     except OSError as error:
         return dict.fromkeys(checks, _not_ready(str(error)))
-    return {name: _examine(folder, infos, name, check) for name, check in checks.items()}
+
+    not_ready = {}
+    for name, check in checks.items():
+        if problem := _examine(folder, programs, name, check):
+            not_ready[name] = problem
+    return not_ready
 
 
-def _examine(folder: str, infos: list[dict[str, Any]], name: str, check: str) -> NotReady:
-    """Return why a program is not ready. The reason is empty if it is ready."""
+def _examine(folder: str, programs: list[ProgramInfo], name: str, check: str) -> NotReady | None:
+    """Return why a program is not ready, or None if it is ready."""
     try:
-        info = supervisord.find(infos, name)
+        program = supervisord.find(programs, name)
     except OSError as error:
         return _not_ready(str(error))
-    pid, start, stop, state = (info[key] for key in ("pid", "start", "stop", "statename"))
-    main = process_tree.main_process(pid)
-    if pid and main.state in "Tt":
+
+    main = process_tree.main_process(program["pid"])
+    if program["pid"] and main.state in "Tt":
         return _not_ready("is paused")  # the kernel still accepts connections for it
-    begun = float(start)
-    with suppress(FileNotFoundError):  # only the user's programs have it (prepare.py)
-        begun = os.lstat(f"{folder}/programs/{name}.state").st_mtime
-    if not pid:
-        reason = "does not run"
-    elif begun < start and is_deferred(folder, name):
-        reason = "is waiting for the programs that are listed before it"
-    elif begun < start:
-        reason = "is still unpacking files or running init"
-    elif check == "worker" and not _has_pid_file(folder, name, start):
-        reason = "has not finished starting"
-    elif check not in ("", "worker"):
-        reason = _check(folder, name, check)
-    else:
-        reason = "has just started" if state != "RUNNING" or 0 <= time.time() - begun < 1 else ""
-    # supervisord restarts a program without a delay if it lasted for a second, as even a failing
-    # start script does on a busy host. Such a program may never be seen without a process.
-    has_exited = time.time() - start < RECENT_SECONDS if pid else state in ("BACKOFF", "EXITED")
-    ended_at = stop if has_exited else 0
-    if reason and ended_at and (line := _last_line(folder, name)).endswith(NOT_FOUND):
+
+    reason = _reason(folder, program, name, check)
+    if not reason:
+        return None
+
+    ended_at = _recent_exit(program)
+    if ended_at and (line := _last_line(folder, name)).endswith(NOT_FOUND):
         return _not_ready(line, ended_at, is_final=True)
+
     not_ready = _not_ready(reason, ended_at)
-    if pid:
+    if program["pid"]:
         cpu_seconds = processes.cpu_ns(main.pid) / 1e9
         not_ready["process"] = ProcessUsage(pid=main.pid, cpu_seconds=cpu_seconds)
     return not_ready
 
 
-def _has_pid_file(folder: str, name: str, start: float) -> bool:
+def _reason(folder: str, program: ProgramInfo, name: str, check: str) -> str:
+    """Describe what a program still has to do, or return "" if it passes its check."""
+    if not program["pid"]:
+        return "does not run"
+
+    prepared_at = _prepared_at(folder, program, name)
+    if prepared_at < program["start"]:
+        if is_deferred(folder, name):
+            return "is waiting for the programs that are listed before it"
+        return "is still unpacking files or running init"
+
+    if check in ("", "worker"):
+        return _startup_reason(folder, program, prepared_at, is_worker=check == "worker")
+    return _check(folder, name, check)
+
+
+def _startup_reason(
+    folder: str, program: ProgramInfo, prepared_at: float, *, is_worker: bool
+) -> str:
+    """Check a program that is ready as soon as it has been running for a second."""
+    if is_worker and not _has_pid_file(folder, program):
+        return "has not finished starting"
+    if program["statename"] != "RUNNING" or 0 <= time.time() - prepared_at < 1:
+        return "has just started"
+    return ""
+
+
+def _prepared_at(folder: str, program: ProgramInfo, name: str) -> float:
+    """Return when prepare.py last finished for a user's program, or when a built-in one started."""
+    try:
+        return os.lstat(f"{folder}/programs/{name}.state").st_mtime
+    except FileNotFoundError:
+        return program["start"]
+
+
+def _recent_exit(program: ProgramInfo) -> int:
+    """Return when a program last exited, or 0 if it has not exited recently."""
+    if program["pid"]:
+        # supervisord restarts a program without a delay if it lasted for a second, as even a
+        # failing start script does on a busy host. It may never be seen without a process.
+        has_exited = time.time() - program["start"] < RECENT_SECONDS
+    else:
+        has_exited = program["statename"] in ("BACKOFF", "EXITED")
+    return program["stop"] if has_exited else 0
+
+
+def _has_pid_file(folder: str, worker: ProgramInfo) -> bool:
     """Return True if a worker has written its PID file since it started.
 
     The worker user controls the path, so only the file's modification time is read.
     """
     with suppress(OSError):
-        written = os.lstat(f"{folder}/jobs/.workers/{supervisord.short_name(name)}").st_mtime
-        return written >= start
+        written = os.lstat(f"{folder}/jobs/.workers/{worker['name']}").st_mtime
+        return written >= worker["start"]
     return False
 
 

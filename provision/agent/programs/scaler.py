@@ -12,7 +12,6 @@ import logging
 import os
 import re
 import time
-from typing import Any
 
 from provision.agent.fault_records import Records
 from provision.agent.programs import lifecycle, supervisord
@@ -38,7 +37,7 @@ def parse_request(payload: str) -> int | None:
     return None
 
 
-def changes(programs: list[dict[str, Any]], count: int) -> tuple[list[str], list[str]]:
+def changes(programs: list[supervisord.ProgramInfo], count: int) -> tuple[list[str], list[str]]:
     """Work out which extra workers to start and which to stop to reach a total of `count`."""
     states = {one["name"]: one["statename"] for one in programs if one["group"] == EXTRA_WORKERS}
     # Extra workers are numbered after the permanent ones, so any `count` is safe.

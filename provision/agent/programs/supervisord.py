@@ -5,27 +5,49 @@ faults. Programs are named as in `fab status`, with or without their group: work
 workers:worker-0.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING, TypedDict, cast
 
 from cgroups.processes import Process
 from provision.agent.programs import process_tree
 
+if TYPE_CHECKING:
+    from xml.etree.ElementTree import Element
+
 ANSWER_SECONDS = 30.0
 #: The XML-RPC fault codes that mean there is nothing to start or stop.
-ALREADY_STARTED, NOT_RUNNING = 60, 70
+ALREADY_STARTED = 60
+NOT_RUNNING = 70
+
+#: An XML-RPC struct. supervisord's only have strings and integers.
+Struct = dict[str, int | str]
 
 
-def programs(folder: str) -> list[dict[str, Any]]:
+class ProgramInfo(TypedDict):
+    """What supervisord reports about a program.
+
+    `start`, `stop` and `now` are Unix timestamps. `pid` is 0 if the program has no process.
+    """
+
+    name: str
+    group: str
+    statename: str
+    pid: int
+    start: int
+    stop: int
+    now: int
+
+
+def programs(folder: str) -> list[ProgramInfo]:
     """Return supervisord's information about each program, such as its name, state and PID."""
-    return _call(folder, "getAllProcessInfo")
+    return cast("list[ProgramInfo]", _call(folder, "getAllProcessInfo"))
 
 
-def info(folder: str, name: str) -> dict[str, Any]:
+def info(folder: str, name: str) -> ProgramInfo:
     """Return supervisord's information about one program."""
     return find(programs(folder), name)
 
 
-def find(infos: list[dict[str, Any]], name: str) -> dict[str, Any]:
+def find(infos: list[ProgramInfo], name: str) -> ProgramInfo:
     """Pick one program out of the result of `programs`."""
     for program in infos:
         if program["name"] == short_name(name):
@@ -37,17 +59,17 @@ def short_name(name: str) -> str:
     return name.rpartition(":")[2]
 
 
-def full_name(program: dict[str, Any]) -> str:
+def full_name(program: ProgramInfo) -> str:
     """Return a program's name with its group, such as `workers:worker-0`, or just `redis`.
 
     Workers that were added later count as part of `workers`, although their group has a suffix.
     """
-    name = str(program["name"])
-    group = str(program["group"]).partition(".")[0]
+    name = program["name"]
+    group = program["group"].partition(".")[0]
     return name if name == group else f"{group}:{name}"
 
 
-def _rpc_name(program: dict[str, Any]) -> str:
+def _rpc_name(program: ProgramInfo) -> str:
     return f"{program['group']}:{program['name']}"
 
 
@@ -56,12 +78,12 @@ def main_process(folder: str, name: str) -> Process:
     return process_tree.main_process(info(folder, name)["pid"])
 
 
-def start(folder: str, program: dict[str, Any]) -> None:
+def start(folder: str, program: ProgramInfo) -> None:
     """Start a program without waiting for it."""
     _call(folder, "startProcess", _rpc_name(program), ignored=ALREADY_STARTED)
 
 
-def stop(folder: str, program: dict[str, Any]) -> bool:
+def stop(folder: str, program: ProgramInfo) -> bool:
     """Ask supervisord to stop a program with SIGTERM, without waiting for it to exit.
 
     Return False if the program was not running.
@@ -69,7 +91,7 @@ def stop(folder: str, program: dict[str, Any]) -> bool:
     return not _call(folder, "stopProcess", _rpc_name(program), ignored=NOT_RUNNING)
 
 
-def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[dict[str, Any]]:
+def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[Struct]:
     """Call an XML-RPC method and return the structs in the response.
 
     An error with the code `ignored` is returned as a struct instead of being raised.
@@ -95,12 +117,17 @@ def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[di
             raise OSError(
                 f"supervisord is not responding. Run `fab provision`. The error was: {error}"
             ) from None
-    structs = [{key.text or "": _value(value[0]) for key, value in struct}
-               for struct in response.iter("struct")]  # fmt: skip
+    structs = [_struct(element) for element in response.iter("struct")]
     if structs and structs[0].get("faultCode", ignored) != ignored:
         raise OSError(f"supervisord rejected {method}: {structs[0]['faultString']}")
     return structs
 
 
-def _value(element: Any) -> Any:
-    return int(element.text or 0) if element.tag == "int" else element.text or ""
+def _struct(element: "Element") -> Struct:
+    return {name.text or "": _value(value[0]) for name, value in element}
+
+
+def _value(element: "Element") -> int | str:
+    if element.tag == "int":
+        return int(element.text or 0)
+    return element.text or ""
