@@ -22,7 +22,7 @@ from provision.connect.contract import Connector
 from provision.connect.factory import capabilities
 from provision.connect.placement import MARK
 from provision.host import integrity, server_commands
-from provision.host.layout import managed_paths, tls_files
+from provision.host.layout import managed_paths, secret_path, tls_files
 from provision.host.server_commands import exposed_script
 from provision.inventory.schema import Host, Inventory
 
@@ -281,7 +281,14 @@ def _library_command(inventory: Inventory, host: Host) -> str:
     command = server_commands.admin_command(inventory, host, "check")
     if server_commands.is_raft(inventory):
         return command
-    return f"{command} --redis-config {inventory.folder(host)}/etc/redis.conf"
+
+    folder = inventory.folder(host)
+    redis_config = f"{folder}/etc/redis.conf"
+    quick_check = (
+        f"{folder}/env/bin/python -P -m wc.backends.redis.quick_check"
+        f" {folder}/redis/reader.sock {secret_path(folder, 'admin')} {redis_config}"
+    )
+    return f"{quick_check} || {command} --redis-config {redis_config}"
 
 
 def disk_script(folder: str) -> str:

@@ -45,7 +45,8 @@ def check(config: Config, redis_config: Path | None = None) -> dict[str, Any]:
         answer["library"] = loaded_version(replica.client)
         answer["ping"] = True
         if redis_config:
-            answer["changed"] = running_settings.changed(replica.client, redis_config)
+            run = running_settings.transaction_on(replica.client)
+            answer["changed"] = running_settings.changed(run, redis_config)
     except Unavailable as error:
         answer["error"] = str(error)
         if USERS_CHANGED in error.reason:

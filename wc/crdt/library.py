@@ -7,38 +7,37 @@ The library's version is a hash of its source. The hash is embedded in a functio
 from __future__ import annotations
 
 import hashlib
-from dataclasses import dataclass
 from functools import cached_property
-from importlib import resources
-from importlib.resources.abc import Traversable
-from typing import Any
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
-import redis
+if TYPE_CHECKING:  # a library's version is needed where this import would be too slow
+    import redis
 
 NAME = "wc"
 #: The files in ``lua/`` that follow schema.lua, in dependency order.
 PARTS = ("merge", "compaction", "removal", "metadata")
 
 
-def lua_files(package: str, *names: str) -> tuple[Traversable, ...]:
-    """Return the named files in a package's ``lua/`` directory."""
-    return tuple(resources.files(package) / "lua" / f"{name}.lua" for name in names)
+def lua_files(module_file: str, *names: str) -> tuple[Path, ...]:
+    """Return the named files in the ``lua/`` directory next to a module."""
+    return tuple(Path(module_file).parent / "lua" / f"{name}.lua" for name in names)
 
 
-@dataclass(frozen=True)
 class Library:
     """The counter's Redis functions, with any extra Lua files to put ``before`` and ``after`` them.
 
     Functions can only call each other within a library, so extensions have to be part of this one.
     """
 
-    before: tuple[Traversable, ...] = ()
-    after: tuple[Traversable, ...] = ()
+    def __init__(self, before: tuple[Path, ...] = (), after: tuple[Path, ...] = ()) -> None:
+        self._before = before
+        self._after = after
 
     @cached_property
     def _text(self) -> str:
-        schema, *parts = lua_files("wc.crdt", "schema", *PARTS)
-        files = (schema, *self.before, *parts, *self.after)
+        schema, *parts = lua_files(__file__, "schema", *PARTS)
+        files = (schema, *self._before, *parts, *self._after)
         return "\n".join([f"#!lua name={NAME}", *(file.read_text("utf-8") for file in files)])
 
     @cached_property
@@ -61,7 +60,12 @@ class Library:
 
 def loaded_version(client: redis.Redis) -> str | None:
     """Return the library version on a server, or None if the library is not loaded."""
-    for library in client.function_list(library=NAME):
+    return listed_version(client.function_list(library=NAME))
+
+
+def listed_version(libraries: Any) -> str | None:
+    """Return the library version in a reply to FUNCTION LIST, or None if there is none."""
+    for library in libraries:
         for function in _field(library, b"functions"):
             name: str = _field(function, b"name").decode()
             if name.startswith("wc_v_"):

@@ -34,11 +34,12 @@ def test_the_data_version_changes_when_redis_writes_saves_or_restarts(one_host, 
 def test_settings_and_users_are_restored_if_they_were_changed_at_run_time(one_host):
     client, path = one_host.client("h1"), one_host.nodes[0].folder / "redis.conf"
     path.write_text(path.read_text() + "maxmemory 0mb\n")
-    assert running_settings.changed(client, path) == []
+    run = running_settings.transaction_on(client)
+    assert running_settings.changed(run, path) == []
     client.config_set("save", "3 1", "maxmemory", "1gb")
     client.execute_command("ACL", "SETUSER", "worker", "-xreadgroup")
     client.execute_command("ACL", "SETUSER", "other", "on")
     changed = ["save", "maxmemory", "user other", "user worker"]
-    assert running_settings.changed(client, path) == changed
+    assert running_settings.changed(run, path) == changed
     assert running_settings.restore(client, path) == changed
-    assert running_settings.changed(client, path) == []
+    assert running_settings.changed(run, path) == []

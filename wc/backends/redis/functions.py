@@ -1,12 +1,16 @@
 """A cluster's Redis function library, which adds the queue (../lua/) to the counter's functions."""
 
+from functools import partial
+
+from wc import backends
 from wc.crdt.library import Library, lua_files
 
 
 def _library(clock: str, queue: str) -> Library:
+    files = partial(lua_files, backends.__file__)
     return Library(
-        lua_files("wc.backends", "work_schema", clock, queue),
-        lua_files("wc.backends", "queue", "claim", "latency", "commit", "takeover", "speculation"),
+        before=files("work_schema", clock, queue),
+        after=files("queue", "claim", "latency", "commit", "takeover", "speculation"),
     )
 
 
