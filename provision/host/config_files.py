@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-import functools
 import json
-import os
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import asdict
 from typing import Any
 
 import jinja2
-from jinja2.bccache import Bucket
 
-from provision.build.cache import DATA, cache, version
+from provision.build.cache import DATA, version
 from provision.connect.factory import capabilities
 from provision.host.layout import CREDENTIALS, SERVER_KEY, cuts_folder, secret_path, tls_files
 from provision.host.redis_users import PROGRAMS
@@ -25,32 +21,18 @@ SOONEST_CHECKPOINT = 10
 #: Fail over when the primary is unresponsive for this long. Busy machines can stall for a second.
 DOWN_AFTER_SECONDS = 2.0
 
-
-class _TemplateCache(jinja2.FileSystemBytecodeCache):
-    """Keeps compiled templates, because compiling them takes longer than the rest of planning."""
-
-    def dump_bytecode(self, bucket: Bucket) -> None:
-        with suppress(OSError):  # the cache may be read-only or full
-            os.makedirs(self.directory, exist_ok=True)
-            super().dump_bytecode(bucket)
-
-
-@functools.cache
-def _templates() -> jinja2.Environment:
-    # The cache notices a changed template, but not changed options. Rename it if you edit them.
-    return jinja2.Environment(  # noqa: S701 - configuration files, not HTML
-        loader=jinja2.FileSystemLoader(DATA / "supervisor"),
-        bytecode_cache=_TemplateCache(str(cache() / "templates")),
-        undefined=jinja2.StrictUndefined,
-        keep_trailing_newline=True,
-        trim_blocks=True,
-        lstrip_blocks=True,
-    )
+_TEMPLATES = jinja2.Environment(  # noqa: S701 - configuration files, not HTML
+    loader=jinja2.FileSystemLoader(DATA / "supervisor"),
+    undefined=jinja2.StrictUndefined,
+    keep_trailing_newline=True,
+    trim_blocks=True,
+    lstrip_blocks=True,
+)
 
 
 def render(name: str, values: dict[str, Any]) -> bytes:
     """Render supervisor/`name`.j2. Raises jinja2.UndefinedError for a missing value."""
-    return _templates().get_template(f"{name}.j2").render(values).encode()
+    return _TEMPLATES.get_template(f"{name}.j2").render(values).encode()
 
 
 def wc_json(inventory: Inventory, host: Host) -> bytes:
