@@ -275,7 +275,7 @@ def _lost_supervisord_script(folder: str) -> str:
 
 
 def _library_command(inventory: Inventory, host: Host) -> str:
-    """Return the command that checks a host's Redis. It is slow, so other hosts skip it."""
+    """Return the command that checks a host's Redis. Hosts without Redis skip it."""
     if host not in inventory.redis_hosts:
         return ":"
     command = server_commands.admin_command(inventory, host, "check")

@@ -16,8 +16,8 @@ from provision.inventory.schema import Host, Inventory
 
 #: A shell function that tests whether the Python environment "$1" still has every file that the
 #: installer listed. Additional files are allowed. The list is complete if it ends with ".".
-#: The files that are present are printed twice, so a line that occurs only once is a missing file.
-#: The line "end" shows that the pipeline worked.
+#: Existing files are listed twice before the comparison, so `uniq -u` prints only the missing ones.
+#: The extra line, "end", makes the test fail if a command in the pipeline does not run.
 IS_INTACT = f"""
 is_intact() (
     cd "$1" 2>/dev/null && [ -O .complete ] && [ "$(tail -c 3 .complete)" = ' .' ] || exit 1

@@ -11,7 +11,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-if TYPE_CHECKING:  # a library's version is needed where this import would be too slow
+if TYPE_CHECKING:  # slow to import, and the quick check of Redis uses this module
     import redis
 
 NAME = "wc"

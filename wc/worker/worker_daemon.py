@@ -83,7 +83,7 @@ class Worker:
         self._stepper.wait()
 
     def _poll_pause(self, poll_seconds: float) -> float:
-        """Return how long to wait after looking for splits in vain, which took ``poll_seconds``."""
+        """Return how long to wait after a poll that took ``poll_seconds`` and found no splits."""
         workers = self._config.current_workers_per_host() * len(self._replicas.all)
         return max(host_speed.scaled(POLL_SECONDS), pacing.pause(poll_seconds, workers))
 

@@ -113,7 +113,7 @@ def _exited_since(folder: str, since: float) -> dict[str, NotReady]:
 
 
 def _examine_all(folder: str, checks: Mapping[str, str]) -> dict[str, NotReady]:
-    """Return the programs that are not ready. supervisord is asked once, because it is busy."""
+    """Return the programs that are not ready, using a single call to supervisord."""
     try:
         programs = supervisord.programs(folder) if checks else []
     except OSError as error:

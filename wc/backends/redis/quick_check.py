@@ -2,9 +2,9 @@
 
 Usage: `python -m wc.backends.redis.quick_check SOCKET PASSWORD_FILE REDIS_CONF`
 
-Every `fab provision` checks Redis. In a run that changes nothing, importing redis-py for that would
-be the slowest step, so this program only uses hiredis, which is redis-py's parser. It exits with
-code 1 if anything goes wrong, and leaves it to `redis_admin` to find out why.
+Every `fab provision` checks Redis, and importing redis-py takes much longer than the check itself.
+This program therefore talks to Redis with hiredis alone. If anything goes wrong, it exits with code
+1, and provisioning runs the full check to find the cause.
 """
 
 from __future__ import annotations

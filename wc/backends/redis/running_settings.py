@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-if TYPE_CHECKING:  # quick_check.py must not import it
+if TYPE_CHECKING:  # slow to import, and quick_check.py uses this module
     import redis
 
 Command = tuple[str, ...]
