@@ -131,7 +131,7 @@ class Cluster(CoreCluster, ToolCommands):
         allow: ListOption = None,
     ) -> ClientPlan:
         __tracebackhide__ = True
-        from faultline.history.progress import allowances  # noqa: PLC0415 - slow
+        from faultline.history.circumstances import allowances  # noqa: PLC0415 - slow
         from faultline.testing.clients.block import ClientPlan  # noqa: PLC0415 - slow
 
         inventory = self._inventory

@@ -25,19 +25,12 @@ from operator import attrgetter
 from typing import Any, NamedTuple, NotRequired, TypedDict, cast
 
 from faultline.chaos.scenario import NONE
+from faultline.history.circumstances import Circumstances, Fault
+from faultline.history.evidence import Evidence, gather
 from faultline.history.inconclusive import last_fault
 from faultline.history.operation import OK, UNKNOWN, Operation, grouped
 from faultline.history.operation import read as read_history
-from faultline.history.verdict import (
-    INVALID,
-    VALID,
-    Circumstances,
-    Evidence,
-    Fault,
-    Verdict,
-    abridged,
-    gather,
-)
+from faultline.history.verdict import INVALID, VALID, Verdict, abridged
 from faultline.runs.run_folders import HISTORY
 from faultline_common.wording import plural
 

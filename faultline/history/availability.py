@@ -14,20 +14,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
-from faultline.history.inconclusive import LAST_TRIES, format_clients, vanished_faults
+from faultline.history.circumstances import Circumstances, is_on_client
+from faultline.history.evidence import During, gather
+from faultline.history.inconclusive import LAST_TRIES, vanished_faults
 from faultline.history.operation import OK, READS, Operation, by_begin, by_end, grouped
-from faultline.history.progress import Progress, idle_faults, is_on_client
-from faultline.history.verdict import (
-    INVALID,
-    UNKNOWN,
-    VALID,
-    Circumstances,
-    During,
-    Verdict,
-    abridged,
-    gather,
-    quote_errors,
-)
+from faultline.history.phrases import format_clients, quote_errors
+from faultline.history.progress import Progress, idle_faults
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict, abridged
 
 #: The moments from which an outage can be measured: the start of a fault, or its end.
 START, HEAL = "start", "heal"

@@ -9,7 +9,10 @@ from dataclasses import replace
 from typing import Any
 
 from faultline.history import inconclusive
+from faultline.history.circumstances import NO_RECOVERY, Circumstances, Fault
 from faultline.history.counters import check_counter, is_increment_seen
+from faultline.history.evidence import Evidence, gather
+from faultline.history.findings import Finding
 from faultline.history.linearizability.registers import check_register
 from faultline.history.operation import (
     COUNTERS,
@@ -23,20 +26,10 @@ from faultline.history.operation import (
     address_in,
     canonical,
 )
-from faultline.history.progress import NO_RECOVERY, Progress, idle_faults
+from faultline.history.phrases import quote_errors
+from faultline.history.progress import Progress, idle_faults
 from faultline.history.sets import check_set
-from faultline.history.verdict import (
-    INVALID,
-    UNKNOWN,
-    VALID,
-    Circumstances,
-    Evidence,
-    Fault,
-    Verdict,
-    abridged,
-    gather,
-    quote_errors,
-)
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict, abridged
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 
@@ -93,7 +86,9 @@ def judge(
     caveats += (one.reason for one in failures if one.verdict == VALID and not note)
     violations = [one for _, one in problems if one.verdict == INVALID]
     if violations := violations + [one for one in failures if one.verdict == INVALID]:
-        found = Verdict.of_violations(violations)
+        found = Verdict._of_violations(
+            [Finding(v.verdict, v.reason, v.witness, v.anomalies, v.lost) for v in violations]
+        )
         caveats += vanished
         caveats += (one.reason for _, one in problems if one.verdict == UNKNOWN)
     else:

@@ -18,10 +18,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import accumulate, pairwise, takewhile
 
-from faultline.history.inconclusive import failed_final_reads, format_clients, late_reads
+from faultline.history.circumstances import NO_RECOVERY, STOPPED_CLIENTS, Circumstances
+from faultline.history.inconclusive import failed_final_reads, late_reads
 from faultline.history.operation import FAIL, OK, READS, Operation, by_begin, by_end, shortened
-from faultline.history.progress import NO_RECOVERY, STOPPED_CLIENTS
-from faultline.history.verdict import INVALID, UNKNOWN, VALID, Circumstances, Verdict
+from faultline.history.phrases import format_clients
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline_common.wording import plural
 
 _INTEGER = re.compile(r"\s*([-+]?[0-9]{1,100})(\.0*)?\s*")

@@ -9,12 +9,14 @@ A set or counter also needs final reads, which show its state after the last upd
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 
+from faultline.history.circumstances import Fault
+from faultline.history.evidence import Evidence
 from faultline.history.operation import FAIL, OK, READS, UNKNOWN, Operation, canonical, grouped
-from faultline.history.verdict import Evidence, Fault, quote_errors
-from faultline_common.reporting.formats import format_list, format_times
+from faultline.history.phrases import format_clients, quote_errors
+from faultline_common.reporting.formats import format_times
 
 #: How many trailing failures per client, and unobserved updates per key, can be put down to chance.
 LAST_TRIES, UNSEEN_CHANGES = 2, 10
@@ -24,8 +26,6 @@ RENAMED_TRIES = 5
 OUTAGE_SECONDS = 0.2
 #: If the clients ran for longer than this after the last fault, an operation must have succeeded.
 LATE_SECONDS = 5.0
-#: The maximum number of clients to name in a message.
-NAMED = 5
 
 
 def was_served(operation: Operation) -> bool:
@@ -188,10 +188,3 @@ def never_served(history: Sequence[Operation]) -> Iterator[str]:
     for kind in sorted({one.kind for one in history} - {o.kind for o in history if was_served(o)}):
         if len(tried := [one for one in history if one.kind == kind]) > RENAMED_TRIES:
             yield f"no `{kind}` succeeded ({len(tried):,} attempted){quote_errors(tried)}"
-
-
-def format_clients(clients: Collection[str]) -> str:
-    names = sorted(clients)
-    if len(names) > NAMED:
-        names[NAMED:] = [f"{len(names) - NAMED:,} more"]
-    return format_list(names)

@@ -14,28 +14,26 @@ import math
 from collections.abc import Callable, Iterator, Sequence
 from operator import attrgetter
 
+from faultline.history.circumstances import (
+    ALLOWANCES,
+    IDLE_FAULTS,
+    NO_RECOVERY,
+    STOPPED_CLIENTS,
+    Circumstances,
+    Fault,
+    is_on_client,
+)
 from faultline.history.inconclusive import LAST_TRIES, LATE_SECONDS, was_served
 from faultline.history.operation import OK, READS, UNKNOWN, Operation, by_begin, grouped
-from faultline.history.verdict import INVALID, VALID, Circumstances, Fault, Verdict, quote_errors
-from faultline_common.reporting.formats import format_list
+from faultline.history.phrases import quote_errors
+from faultline.history.verdict import INVALID, VALID, Verdict
 from faultline_common.wording import plural
 from provision.agent.history import intended_end
-from provision.inventory.units import ListOption, listed
 
-#: The values of `allow`.
-ALLOWANCES = "idle-faults", "stopped-clients", "no-recovery", "exits"
-IDLE_FAULTS, STOPPED_CLIENTS, NO_RECOVERY, PROGRAM_EXITS = ALLOWANCES
 IF_INTENDED = {name: f' (if this is intended, pass allow="{name}")' for name in ALLOWANCES}
 #: Operations that recovered, but then failed for this long, count as failing again.
 RELAPSE_SECONDS = 3.0
 Operations = Sequence[Operation]
-
-
-def allowances(allow: ListOption) -> list[str]:
-    """Convert the `allow` argument to a list. Raises ValueError if it has an unknown value."""
-    if unknown := {*listed(allow)} - {*ALLOWANCES}:
-        raise ValueError(f"`allow` must be {format_list(ALLOWANCES, 'or')}, got {min(unknown)!r}.")
-    return listed(allow)
 
 
 def stopped_early(client: str) -> str:
@@ -68,10 +66,6 @@ def slept_through(history: Operations, faults: Sequence[Fault]) -> bool:
         and not any(o.began < intended_end(fault) and o.ended > fault["began"] for o in history)
         for fault in faults
     )
-
-
-def is_on_client(fault: Fault) -> bool:
-    return str(fault["target"]).startswith("client-")
 
 
 class Progress:

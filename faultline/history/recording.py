@@ -15,6 +15,7 @@ from typing import Any, ClassVar
 
 from faultline.history.availability import START, judge_availability
 from faultline.history.checker import judge
+from faultline.history.circumstances import Circumstances, allowances
 from faultline.history.journal import BEGUN, ENDED, Journal
 from faultline.history.operation import (
     FAIL,
@@ -28,8 +29,7 @@ from faultline.history.operation import (
     plain,
     read,
 )
-from faultline.history.progress import allowances
-from faultline.history.verdict import Circumstances, Verdict
+from faultline.history.verdict import Verdict
 from faultline_common.reporting.exit_codes import CommandError
 from provision.agent.history import intended_end
 from provision.inventory.units import ListOption

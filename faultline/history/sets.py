@@ -9,10 +9,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
-from faultline.history.inconclusive import failed_final_reads, format_clients, late_reads
+from faultline.history.circumstances import NO_RECOVERY, STOPPED_CLIENTS, Circumstances
+from faultline.history.inconclusive import failed_final_reads, late_reads
 from faultline.history.operation import FAIL, OK, Operation, canonical, grouped, shortened
-from faultline.history.progress import NO_RECOVERY, STOPPED_CLIENTS
-from faultline.history.verdict import INVALID, UNKNOWN, VALID, Circumstances, Verdict, quote_errors
+from faultline.history.phrases import format_clients, quote_errors
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline_common.wording import plural
 
 

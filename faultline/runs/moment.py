@@ -25,8 +25,9 @@ from typing import NamedTuple
 
 from faultline.faults.past_faults import describe_losses
 from faultline.history.availability import AVAILABILITY
+from faultline.history.evidence import During, Evidence
 from faultline.history.operation import OK, Operation, by_begin, grouped, shortened
-from faultline.history.verdict import INVALID, During, Evidence
+from faultline.history.verdict import INVALID
 from faultline.runs.host_logs import EXITS
 from faultline.runs.log_lines import Line, continued, display_text, escaped, row, split_time
 from faultline.runs.run_folders import Run, RunFolders

@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from faultline.history.availability import judge_availability
+from faultline.history.circumstances import Circumstances
 from faultline.history.operation import OK, UNKNOWN, Operation
 from faultline.history.recording import Environment, History
-from faultline.history.verdict import Circumstances, Verdict
+from faultline.history.verdict import Verdict
 
 #: The time of the first operation. All other times are relative to it, as they are in a verdict.
 ZERO = 1000

@@ -26,8 +26,8 @@ from faultline.chaos.search.swarm import Swarm
 from faultline.dispatch.core_cluster import ForkingCluster
 from faultline.faults.targets import CLIENT
 from faultline.history.availability import AVAILABILITY, HEAL, judge_availability
+from faultline.history.circumstances import Circumstances
 from faultline.history.recording import LOG, clock
-from faultline.history.verdict import Circumstances
 from faultline.runs.record_history import keep_history
 from faultline.runs.run_folders import RunFolders
 from faultline.tasks.command import Command, Error

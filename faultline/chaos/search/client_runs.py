@@ -22,10 +22,11 @@ from faultline.faults.registry import KINDS
 from faultline.history import progress
 from faultline.history.availability import with_availability
 from faultline.history.checker import judge
+from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EXITS, Fault
 from faultline.history.operation import OK, Operation, read
-from faultline.history.progress import IDLE_FAULTS, IF_INTENDED, NO_RECOVERY, PROGRAM_EXITS
+from faultline.history.progress import IF_INTENDED
 from faultline.history.recording import History, wall_clock
-from faultline.history.verdict import INVALID, Fault, Verdict, abridged
+from faultline.history.verdict import INVALID, Verdict, abridged
 from faultline.runs.host_logs import EXITS, exit_line
 from faultline.tasks.command import Error
 from faultline.testing.clients.block import Client, ClientError, ClientPlan, Clients, run_clients

@@ -24,8 +24,9 @@ from faultline.history.linearizability.register_steps import (
 from faultline.history.linearizability.search import Search
 from faultline.history.linearizability.zones import Zones
 from faultline.history.operation import FAIL, Operation, by_begin, by_end, canonical, shortened
+from faultline.history.phrases import quote_errors
 from faultline.history.shrinking import shrink
-from faultline.history.verdict import INVALID, UNKNOWN, Verdict, quote_errors
+from faultline.history.verdict import INVALID, UNKNOWN, Verdict
 from faultline_common.wording import plural
 
 #: A function that returns a non-linearizable subset of the given steps, or [].

@@ -27,10 +27,11 @@ from cgroups import dispositions
 from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
 from faultline.faults.targets import Target
 from faultline.history.availability import AVAILABILITY
+from faultline.history.circumstances import STOPPED_CLIENTS, Circumstances
 from faultline.history.operation import Operation, read
-from faultline.history.progress import STOPPED_CLIENTS, Progress, stopped_early
+from faultline.history.progress import Progress, stopped_early
 from faultline.history.recording import LOG, Environment, History, NoAnswer, clock, wall_clock
-from faultline.history.verdict import INVALID, Circumstances, Verdict
+from faultline.history.verdict import INVALID, Verdict
 from faultline.imports import PREAMBLE
 from faultline.runs.run_folders import VERDICT, Run, RunFolders
 from faultline.tasks.command import Error

@@ -1,0 +1,67 @@
+"""What a checker needs to know about a run besides its operations."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from faultline.history.operation import Operation
+from faultline_common.reporting.formats import format_list
+from provision.inventory.units import ListOption, listed
+
+#: A fault on one host, as reported by `fab faults`. See provision/agent/history.py for its keys.
+Fault = Mapping[str, Any]
+
+#: The values of `allow`. Each one waives some of the evidence that a valid verdict needs.
+IDLE_FAULTS = "idle-faults"
+STOPPED_CLIENTS = "stopped-clients"
+NO_RECOVERY = "no-recovery"
+PROGRAM_EXITS = "exits"
+ALLOWANCES = (IDLE_FAULTS, STOPPED_CLIENTS, NO_RECOVERY, PROGRAM_EXITS)
+
+
+@dataclass(frozen=True)
+class Circumstances:
+    """Everything that the checker needs besides the operations themselves.
+
+    This is saved so that a run can be checked again later.
+
+    - ``faults``: the faults from `fab faults`, converted to the history's clock.
+    - ``clients``: the clients that faultline ran, which must keep working to the end of the
+      history. It is empty if the user recorded the history, which may then end at any moment.
+    - ``gaps``: descriptions of anything that could not be recorded.
+    - ``allow``: the requirements that the test has waived.
+    - ``patience``: if set, it is a violation to keep failing for this long after the faults.
+    - ``failures``: the violations that were found on the hosts, as (anomaly, reason) pairs.
+    - ``hosts``: the hosts that run the user's programs, if they are known.
+    - ``stopped``: when the clients were told to stop, if that is known.
+    """
+
+    faults: Sequence[Fault] = ()
+    clients: Sequence[str] = ()
+    gaps: Sequence[str] = ()
+    allow: Sequence[str] = ()
+    patience: float = 0
+    failures: Sequence[tuple[str, str]] = ()
+    hosts: Sequence[str] = ()
+    stopped: float | None = None
+
+    def client_of(self, operation: Operation) -> str:
+        """Return an operation's client. A client's threads have names like h1/Thread-1."""
+        parent = operation.process.partition("/")[0]
+        return parent if parent in self.clients else operation.process
+
+
+def allowances(allow: ListOption) -> list[str]:
+    """Convert the `allow` argument to a list. Raises ValueError if it has an unknown value."""
+    names = listed(allow)
+    for name in names:
+        if name not in ALLOWANCES:
+            raise ValueError(f"`allow` must be {format_list(ALLOWANCES, 'or')}, got {name!r}.")
+    return names
+
+
+def is_on_client(fault: Fault) -> bool:
+    """Return True if a fault targets a client process, rather than the system under test."""
+    return str(fault["target"]).startswith("client-")

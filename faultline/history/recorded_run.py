@@ -1,0 +1,28 @@
+"""The input of the rules: a history, together with its circumstances."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from faultline.history.circumstances import Circumstances
+from faultline.history.evidence import Evidence, gather
+from faultline.history.operation import Operation, by_begin
+
+
+@dataclass(frozen=True)
+class RecordedRun:
+    """A history's operations, in any order, and the circumstances in which they were recorded."""
+
+    operations: Sequence[Operation]
+    circumstances: Circumstances
+
+    @cached_property
+    def evidence(self) -> Evidence:
+        return gather(self.operations, self.circumstances)
+
+    @cached_property
+    def start(self) -> float:
+        """The time at which the first operation started."""
+        return min(map(by_begin, self.operations), default=0.0)
