@@ -228,8 +228,8 @@ def _check_key(
     if model == SETS:
         found = [*check_set(name, operations, given)]
     else:
-        verdict = check_register(name, operations, deadline)
-        found = [] if verdict is None else [replace(verdict, anomalies=("not-linearizable",))]
+        f = check_register(name, operations, deadline)
+        found = [Verdict(f.verdict, f.reason, f.witness, anomalies=f.anomalies)] if f else []
     if any(one.verdict == INVALID for one in found) and (text := _number_as_text(operations)):
         reason = (
             f"the number {text} was written to {name!r} but read back as a string"

@@ -14,6 +14,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
+from faultline.history.findings import Finding
 from faultline.history.linearizability.register_steps import (
     EMPTY,
     RegisterStep,
@@ -24,9 +25,7 @@ from faultline.history.linearizability.register_steps import (
 from faultline.history.linearizability.search import Search
 from faultline.history.linearizability.zones import Zones
 from faultline.history.operation import FAIL, Operation, by_begin, by_end, canonical, shortened
-from faultline.history.phrases import quote_errors
 from faultline.history.shrinking import shrink
-from faultline.history.verdict import INVALID, UNKNOWN, Verdict
 from faultline_common.wording import plural
 
 #: A function that returns a non-linearizable subset of the given steps, or [].
@@ -35,8 +34,8 @@ Checker = Callable[[Sequence[RegisterStep]], Sequence[RegisterStep]]
 FEW = 20
 
 
-def check_register(name: str, operations: Sequence[Operation], deadline: float) -> Verdict | None:
-    """Return None if a register's operations are linearizable, or a verdict otherwise.
+def check_register(name: str, operations: Sequence[Operation], deadline: float) -> Finding | None:
+    """Return None if a register's operations are linearizable, or a finding otherwise.
 
     Failed operations are only used to explain violations. ``deadline`` is a `time.monotonic`
     timestamp. A violation found before the deadline is always reported, even if there is no time
@@ -47,8 +46,7 @@ def check_register(name: str, operations: Sequence[Operation], deadline: float) 
         steps = list(steps_of(operations, deadline))
         certain = [step for step in timed(steps, deadline) if step.ended < math.inf]
         if not any(step.expects for step in certain):
-            why = quote_errors([one for one in operations if one.kind == "read"])
-            return Verdict(UNKNOWN, f"{name!r} was written but never read successfully{why}")
+            return None
         zones = Zones(steps, deadline)
         checker: Checker = zones.conflict
         part = checker(certain)
@@ -60,7 +58,7 @@ def check_register(name: str, operations: Sequence[Operation], deadline: float) 
         resource = "time" if isinstance(error, TimeoutError) else "memory"
         count = plural(len(operations), "operation")
         reason = f"ran out of {resource} while checking {count} on {name!r} ({remedy})"
-        return Verdict(UNKNOWN, reason)
+        return Finding.unknown(reason)
     if not part:
         return None
     # A register that reads as empty has lost all its updates. Include the last one to show when.
@@ -129,7 +127,7 @@ def _invalid(
     part: Sequence[RegisterStep],
     steps: Sequence[RegisterStep],
     operations: Sequence[Operation],
-) -> Verdict:
+) -> Finding:
     """Build the verdict for non-linearizable steps, including the related writes for context."""
     shown = sorted(_with_writes(part, steps), key=by_begin)
     witness = [operations[step.operation] for step in shown]
@@ -145,7 +143,7 @@ def _invalid(
         if source or step.expects not in EMPTY:
             reason = f"{name!r} held {shortened(step.expects)}, which {cause}"
             witness += [source] if source and source not in witness else []
-    return Verdict(INVALID, reason, tuple(sorted(witness, key=by_begin)))
+    return Finding.violation("not-linearizable", reason, sorted(witness, key=by_begin))
 
 
 def _cause(

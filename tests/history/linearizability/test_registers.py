@@ -181,7 +181,8 @@ def test_a_violation_has_a_reason_and_a_witness(
     operations = sequential(*calls)
     verdict = check_register("x", operations, math.inf)
     assert verdict is not None
-    assert repr(verdict).startswith(f"invalid: {reason}")
+    assert verdict.anomalies == ("not-linearizable",)
+    assert verdict.reason.startswith(reason)
     assert verdict.witness == tuple(operations[number] for number in witness)
 
 
@@ -218,7 +219,8 @@ def test_the_checker_stops_promptly_at_any_deadline(
 def test_running_out_of_memory_makes_the_verdict_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(search, "MEMORY", 2000)
     verdict = check_register("x", simulated.history(1000, 10, 0, 20), math.inf)
-    assert repr(verdict).startswith("unknown: ran out of memory while checking 1,000 operations")
+    assert verdict.is_unknown
+    assert verdict.reason.startswith("ran out of memory while checking 1,000 operations")
 
 
 def test_the_witness_shows_the_first_of_many_stale_reads() -> None:
