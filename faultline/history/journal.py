@@ -11,15 +11,23 @@ import fcntl
 import json
 import os
 import weakref
-from collections.abc import Callable
-from typing import NoReturn
+from collections.abc import Callable, Iterator
+from typing import NamedTuple, NoReturn
 
 from faultline.history.operation import UNKNOWN
 from provision.connect.unnamed_file import unnamed_file
 
-BEGUN, ENDED = "begun", "ended"
+BEGUN = "begun"
+ENDED = "ended"
 #: The number of bytes to read at a time.
 CHUNK = 1 << 20
+
+
+class _Operations(NamedTuple):
+    """A journal's operations as JSON. The running operations are keyed by their IDs."""
+
+    finished: list[str]
+    running: dict[str, str]
 
 
 class Journal:
@@ -31,7 +39,8 @@ class Journal:
                 descriptor = os.dup(file.fileno())
             fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_APPEND)
         self.descriptor = descriptor
-        weakref.finalize(self, os.close, descriptor).atexit = False
+        finalizer = weakref.finalize(self, os.close, descriptor)
+        finalizer.atexit = False  # other threads may still be recording
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("A History cannot be pickled. Fork the process, or use cluster.clients().")
@@ -44,35 +53,44 @@ class Journal:
 
     def lines(self, now: Callable[[], float]) -> list[str]:
         """Return the finished operations in completion order, followed by any still running."""
-        ended, running = self._read()
-        return [*ended, *(_unanswered(line, ended=now()) for line in running.values())]
+        finished, running = self._operations()
+        return finished + [_as_unanswered(line, ended=now()) for line in running.values()]
 
     def end_running(self, prefix: str, now: float, error: str) -> None:
         """Mark a dead process's pending operations as having an unknown result.
 
         ``prefix`` identifies the process. All of its operation IDs start with this string.
         """
-        for identifier, line in self._read()[1].items():
+        for identifier, line in self._operations().running.items():
             if identifier.startswith(prefix):
-                self.append(identifier, ENDED, _unanswered(line, ended=now, error=error))
+                self.append(identifier, ENDED, _as_unanswered(line, ended=now, error=error))
 
-    def _read(self) -> tuple[list[str], dict[str, str]]:
-        """Return a list of finished operations, and a dictionary of pending operations by ID."""
-        ended: list[str] = []
-        running: dict[str, str] = {}
-        size, rest = os.fstat(self.descriptor).st_size, b""
-        for offset in range(0, size + 1, CHUNK):
+    def _operations(self) -> _Operations:
+        finished = []
+        running = {}
+        for record in self._records():
+            fields = record.decode(errors="replace").split("\t")
+            if len(fields) != 4:  # the writer was killed, or ran out of space
+                continue
+            identifier, state, line, _ = fields
+            if state == BEGUN:
+                running[identifier] = line
+            elif identifier in running:  # if an operation was ended twice, the first end counts
+                del running[identifier]
+                finished.append(line)
+        return _Operations(finished, running)
+
+    def _records(self) -> Iterator[bytes]:
+        """Yield the records written so far, without moving the offset that all writers share."""
+        size = os.fstat(self.descriptor).st_size
+        last_record = b""
+        for offset in range(0, size, CHUNK):
             chunk = os.pread(self.descriptor, min(CHUNK, size - offset), offset)
-            records = (rest + chunk).split(b"\n")
-            rest = records.pop() if offset + CHUNK <= size else b""
-            for record in records:
-                match record.decode(errors="replace").split("\t"):
-                    case [identifier, state, line, ""] if state == BEGUN:
-                        running[identifier] = line
-                    case [identifier, _, line, ""] if running.pop(identifier, None):  # no repeats
-                        ended.append(line)
-        return ended, running
+            records = (last_record + chunk).split(b"\n")
+            last_record = records.pop()  # it may continue in the next chunk
+            yield from records
+        yield last_record
 
 
-def _unanswered(line: str, **fields: object) -> str:
+def _as_unanswered(line: str, **fields: object) -> str:
     return json.dumps(json.loads(line) | fields | {"result": UNKNOWN})

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import math
+from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -15,16 +16,21 @@ def shrink(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence
     begin with. This is the ddmin algorithm from Zeller and Hildebrandt, Simplifying and Isolating
     Failure-Inducing Input, 2002.
     """
-    parts = 2
+    chunks = 2
     while items:
-        size = -(-len(items) // parts)
-        for start in range(0, len(items), size):
-            rest = [*items[:start], *items[start + size :]]
-            if fails(rest):
-                items, parts = rest, max(2, parts - 1)
-                break
+        chunk_size = math.ceil(len(items) / chunks)
+        candidates = _without_each_chunk(items, chunk_size)
+        smaller = next((candidate for candidate in candidates if fails(candidate)), None)
+        if smaller is not None:
+            items = smaller
+            chunks = max(2, chunks - 1)
+        elif chunk_size > 1:
+            chunks = min(len(items), 2 * chunks)
         else:
-            if size == 1:
-                break
-            parts = min(len(items), 2 * parts)
+            break
     return items
+
+
+def _without_each_chunk(items: Sequence[T], chunk_size: int) -> Iterator[list[T]]:
+    for start in range(0, len(items), chunk_size):
+        yield [*items[:start], *items[start + chunk_size :]]
