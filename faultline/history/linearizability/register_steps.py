@@ -4,60 +4,113 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import chain, islice
 from typing import TypeVar
 
 import msgspec
 
-from faultline.history.operation import FAIL, OK, Operation, canonical
+from faultline.history.operation import OK, UNKNOWN, Operation, by_begin, canonical, grouped
 
 T = TypeVar("T")
 
 #: The possible initial values of a register. False is treated as 0.
 EMPTY = tuple(map(canonical, (None, 0, "", [], {})))
+#: The end time of an unanswered step, which may take effect at any later time, or not at all.
+NEVER = math.inf
+#: How many items a loop may process before it has to check its deadline again.
+BATCH_SIZE = 1000
 
 
 class RegisterStep(msgspec.Struct, frozen=True, gc=False):
     """An operation's effect on the register, applied at one instant between its start and end.
 
-    The step requires the register to hold ``expects``, and sets it to ``makes``. ``expects`` is ""
-    for a write, and ``makes`` is "" for a read. A step with an infinite end time may never take
-    effect. One step precedes another only if it ended strictly before the other started, so equal
-    times allow either order.
+    One step precedes another only if it ended strictly before the other started, so equal times
+    allow either order. An *update* is a step that stores a value: a write or a swap.
+
+    - ``expects``: the value that the register must hold, as canonical JSON. None for a write.
+    - ``stores``: the value that the register holds afterwards. None for a read.
+    - ``index``: the position of the operation in the register's history.
     """
 
     began: float
     ended: float
-    expects: str
-    makes: str
-    operation: int
-    """The operation's index in the history."""
+    expects: str | None
+    stores: str | None
+    index: int
 
 
-def steps_of(operations: Sequence[Operation], deadline: float) -> Iterator[RegisterStep]:
-    """Yield a step for each operation that succeeded or may have taken effect."""
-    for number, one in enumerate(timed(operations, deadline)):
-        if one.result == OK or (one.result != FAIL and one.kind != "read"):
-            ended = one.ended if one.result == OK else math.inf
-            yield RegisterStep(one.began, ended, *effect(one), number)
+#: Takes acknowledged steps, and returns some of them that cannot be linearized, or an empty list.
+#: The returned steps conflict whether or not the register's other updates took effect.
+ConflictFinder = Callable[[Sequence[RegisterStep]], Sequence[RegisterStep]]
 
 
-def effect(operation: Operation) -> tuple[str, str]:
-    """Return the value that an operation expects and the value that it writes."""
+@dataclass(frozen=True)
+class Register:
+    """The history of one register.
+
+    ``steps`` has a step for each operation that may have taken effect. A linearization must include
+    the ``acknowledged`` steps, and may include the others.
+    """
+
+    name: str
+    operations: Sequence[Operation]
+    steps: Sequence[RegisterStep]
+    acknowledged: Sequence[RegisterStep]
+
+    @classmethod
+    def of(cls, name: str, operations: Sequence[Operation], deadline: float) -> Register:
+        steps = []
+        acknowledged = []
+        for index, operation in enumerate(timed(operations, deadline)):
+            if operation.result == OK:
+                step = RegisterStep(operation.began, operation.ended, *effect(operation), index)
+                steps.append(step)
+                acknowledged.append(step)
+            elif operation.result == UNKNOWN and operation.kind != "read":
+                steps.append(RegisterStep(operation.began, NEVER, *effect(operation), index))
+        return cls(name, operations, steps, acknowledged)
+
+    def with_sources(self, observers: Sequence[RegisterStep]) -> list[RegisterStep]:
+        """Return some steps, followed by the updates that stored the values that they expect.
+
+        If a value was stored several times, choose the last update that started before the
+        observing step ended. If none had started by then, choose the first.
+        """
+        expected = {step.expects for step in observers if step.expects}
+        updates = [step for step in self.steps if step.stores in expected]
+        updates_by_value = grouped(sorted(updates, key=by_begin), lambda step: step.stores)
+        sources = []
+        for observer in observers:
+            if candidates := updates_by_value.get(observer.expects):
+                started = bisect_right(candidates, observer.ended, key=by_begin)
+                sources.append(candidates[max(0, started - 1)])
+        return list(dict.fromkeys([*observers, *sources]))
+
+
+def effect(operation: Operation) -> tuple[str | None, str | None]:
+    """Return the value that an operation expects and the value that it stores."""
+    if operation.kind == "read":
+        return canonical(operation.value), None
     if operation.kind == "swap":
         return canonical(operation.value[0]), canonical(operation.value[1])
-    value = canonical(operation.value)
-    return (value, "") if operation.kind == "read" else ("", value)
+    return None, canonical(operation.value)
+
+
+def check_deadline(deadline: float) -> None:
+    """Raise TimeoutError if `time.monotonic` is past the deadline."""
+    if time.monotonic() > deadline:
+        raise TimeoutError
 
 
 def timed(items: Iterable[T], deadline: float) -> Iterator[T]:
-    """Iterate over items, and raise TimeoutError once `time.monotonic` is past the deadline."""
+    """Iterate over items, and raise TimeoutError soon after the deadline."""
 
-    def batches(rest: Iterator[T]) -> Iterator[list[T]]:
-        while batch := list(islice(rest, 1000)):
-            if time.monotonic() > deadline:
-                raise TimeoutError
+    def batches(remaining: Iterator[T]) -> Iterator[list[T]]:
+        while batch := list(islice(remaining, BATCH_SIZE)):
+            check_deadline(deadline)
             yield batch
 
     return chain.from_iterable(batches(iter(items)))

@@ -15,209 +15,278 @@ Golab, Li and Shah, Analyzing Consistency Properties for Fun and Profit, 2011.
 from __future__ import annotations
 
 import math
-import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 import msgspec
 
-from faultline.history.linearizability.register_steps import EMPTY, RegisterStep, timed
+from faultline.history.linearizability.register_steps import (
+    EMPTY,
+    NEVER,
+    RegisterStep,
+    check_deadline,
+    timed,
+)
 from faultline.history.operation import by_begin, by_end
 
 
-class _Zone(msgspec.Struct, gc=False):
-    """The time bounds of a chain of steps: the first step to end and the last to start."""
-
-    first: RegisterStep
-    last: RegisterStep
-
-    def precedes(self, other: _Zone) -> bool:
-        return self.first.ended < other.last.began
-
-
 class _Conflict(Exception):
-    """Raised when the steps in ``args`` cannot be linearized."""
+    """Raised with a few steps that cannot be linearized."""
+
+    def __init__(self, *steps: RegisterStep) -> None:
+        self.steps = steps
+
+
+class _Beginning(NamedTuple):
+    """One way in which a history can have begun.
+
+    - ``initial_value``: the empty value that the register started with.
+    - ``held_until``: the latest time at which the register can still have had that value.
+    - ``opener``: the swap that replaced the initial value, or None if no swap did.
+    """
+
+    initial_value: str
+    held_until: float
+    opener: RegisterStep | None
+
+    def without_initial_reads(self, steps: Iterable[RegisterStep]) -> list[RegisterStep]:
+        """Leave out the reads that can come before every update. They belong to no chain.
+
+        This lets a client write the initial value later without it counting as a repetition.
+        """
+        value, held_until, _ = self
+        return [
+            step
+            for step in steps
+            if step.expects != value or step.stores or step.began > held_until
+        ]
 
 
 class Zones:
     """A fast linearizability checker for registers where each value is written only once.
 
-    Values that are written more than once are collected in ``repeated``. If there are any, the
-    checker may miss a violation, but it never reports a false positive.
+    With repeated values, it may miss a conflict, but any conflict that it reports is real.
     """
 
     def __init__(self, steps: Sequence[RegisterStep], deadline: float) -> None:
         self._deadline = deadline
-        times_made = Counter(step.makes for step in timed(steps, deadline) if step.makes)
-        self.repeated = {value for value, times in times_made.items() if times > 1}
+        times_stored = Counter(step.stores for step in timed(steps, deadline) if step.stores)
+        self._repeated = {value for value, times in times_stored.items() if times > 1}
         steps = self._mask_repeated(steps)
-        self._makers = {step.makes: step for step in timed(steps, deadline) if step.makes}
-        #: Swaps that may have replaced the initial value. Unanswered swaps only count if observed.
-        self._openers = [step for step in self._makers.values() if step.expects in EMPTY]
-        if self._openers:
-            seen = {step.expects for step in timed(steps, deadline)}
-            self._openers = [s for s in self._openers if s.ended < math.inf or s.makes in seen]
+        self._updates: dict[str | None, RegisterStep] = {
+            step.stores: step for step in timed(steps, deadline) if step.stores
+        }
+        self._openers = self._find_openers(steps)
 
-    def conflict(self, part: Sequence[RegisterStep]) -> Sequence[RegisterStep]:
-        """Return a few steps from ``part`` that prove a violation, or [] if none is found.
+    @property
+    def finds_every_conflict(self) -> bool:
+        return not self._repeated
 
-        The steps conflict no matter how the history's other steps are ordered.
-        """
-        found = {step.operation for step in self._conflict(self._mask_repeated(part))}
-        return [step for step in part if step.operation in found] if found else []
+    def conflict(self, steps: Sequence[RegisterStep]) -> Sequence[RegisterStep]:
+        """Return a few of these acknowledged steps that conflict. See `ConflictFinder`."""
+        indexes = {step.index for step in self._conflict(self._mask_repeated(steps))}
+        if not indexes:
+            return []
+        return [step for step in steps if step.index in indexes]
 
     def _mask_repeated(self, steps: Sequence[RegisterStep]) -> Sequence[RegisterStep]:
-        """Return the steps with all repeated values masked out.
+        """Return steps that say nothing about the values that were written more than once.
 
-        A step that expected a repeated value now accepts any value. A read or write of a repeated
-        value becomes a write of a unique dummy value.
+        A step that expected such a value now accepts any value. A step that left the register with
+        such a value, even a read, now stores a unique placeholder.
         """
-        if not (repeated := self.repeated):
+        if not self._repeated:
             return steps
-        return [
-            msgspec.structs.replace(
-                step,
-                expects="" if step.expects in repeated else step.expects,
-                makes=f"#{step.operation}"
-                if (step.makes or step.expects) in repeated
-                else step.makes,
-            )
-            for step in timed(steps, self._deadline)
-        ]
+        masked = []
+        for step in timed(steps, self._deadline):
+            expects = None if step.expects in self._repeated else step.expects
+            value_afterwards = step.stores or step.expects
+            stores = f"#{step.index}" if value_afterwards in self._repeated else step.stores
+            masked.append(RegisterStep(step.began, step.ended, expects, stores, step.index))
+        return masked
 
-    def _conflict(self, part: Sequence[RegisterStep]) -> Sequence[RegisterStep]:
-        if not part:
+    def _find_openers(self, steps: Sequence[RegisterStep]) -> list[RegisterStep]:
+        """Return the swaps that may have replaced the initial value.
+
+        An unanswered swap only matters if another step expects its value.
+        """
+        swaps = [update for update in self._updates.values() if update.expects in EMPTY]
+        if not swaps:
+            return []
+        expected = {step.expects for step in timed(steps, self._deadline)}
+        return [swap for swap in swaps if swap.ended < NEVER or swap.stores in expected]
+
+    def _conflict(self, steps: Sequence[RegisterStep]) -> Sequence[RegisterStep]:
+        """Return steps that rule out every beginning, or [] if some beginning has no conflict."""
+        if not steps:
             return []
         # These two steps limit how long the register could have held its initial value.
-        first = min(timed(part, self._deadline), key=by_end)
-        others = (s for s in timed(part, self._deadline) if s.makes or s.expects != first.expects)
-        other = min(others, key=by_end, default=None)
-        found = [first, other or first]
-        for rest, opener in self._starts(part, first, other.ended if other else math.inf):
-            proofs: dict[str, RegisterStep] = {}
-            try:
-                _compare(self._zones(rest, opener, proofs), self._deadline)
-            except _Conflict as conflict:
-                found += [proofs[step.makes] if step.makes else step for step in conflict.args]
-            else:
+        first = min(timed(steps, self._deadline), key=by_end)
+        first_change = self._first_change(steps, first.expects)
+        proof = [first, first_change] if first_change else [first]
+        for beginning in self._beginnings(steps, first, first_change):
+            remaining = beginning.without_initial_reads(timed(steps, self._deadline))
+            chains = _Chains(remaining, self._updates, beginning.opener, self._deadline)
+            conflict = chains.conflict()
+            if not conflict:
                 return []
-        return found
+            proof += conflict
+        return proof
 
-    def _starts(
-        self, part: Sequence[RegisterStep], first: RegisterStep, changed: float
-    ) -> Iterator[tuple[Iterable[RegisterStep], RegisterStep | None]]:
-        """Yield a (steps, swap) pair for each way that the history could have started.
+    def _first_change(
+        self, steps: Sequence[RegisterStep], value: str | None
+    ) -> RegisterStep | None:
+        """Return the first step to end that is not a read of ``value``."""
+        changes = (
+            step for step in timed(steps, self._deadline) if step.stores or step.expects != value
+        )
+        return min(changes, key=by_end, default=None)
 
-        ``swap`` is the swap that replaced the register's initial value, or None. ``steps`` omits
-        any reads of the initial value that started early enough to be linearized first. Omitting
-        them lets a client write that value later without it counting as a duplicate.
-        """
-        early = {s.expects for s in timed(part, self._deadline) if s.began <= first.ended}
-        early |= {swap.expects for swap in self._openers if swap.began <= first.ended}
-        for value in [value for value in EMPTY if value in early] or EMPTY[:1]:
-            until = changed if value == first.expects else first.ended
-            swaps = [s for s in self._openers if s.expects == value and s.began <= until]
-            for opener in (*swaps, None):
-                steps = timed(part, self._deadline)
-                yield [s for s in steps if s.expects != value or s.makes or s.began > until], opener
-
-    def _zones(
-        self,
-        part: Iterable[RegisterStep],
-        opener: RegisterStep | None,
-        proofs: dict[str, RegisterStep],
-    ) -> Iterator[_Zone]:
-        """Group the steps in ``part`` into chains, and yield each chain's zone (time bounds).
-
-        This also fills in ``proofs``, which maps each value to a step proving that the register
-        held it. Raises _Conflict if a chain is inconsistent.
-        """
-        reads: dict[str, list[RegisterStep]] = defaultdict(list)
-        for step in timed(part, self._deadline):
-            if step.makes:
-                proofs[step.makes] = step
+    def _beginnings(
+        self, steps: Sequence[RegisterStep], first: RegisterStep, first_change: RegisterStep | None
+    ) -> Iterator[_Beginning]:
+        for value in self._initial_values(steps, first):
+            if value != first.expects:
+                held_until = first.ended
             else:
-                reads[step.expects].append(step)
-                proofs.setdefault(step.expects, step)
-        writes, swaps = self._changes(proofs, opener)
-        for write in timed(writes, self._deadline):
-            zone = _Zone(write, write)
-            for group in self._chain(write, swaps, reads):
-                first, last = min(group, key=by_end), max(group, key=by_begin)
-                if first.ended < zone.last.began:
-                    raise _Conflict(first, zone.last)
-                if first.ended < zone.first.ended:
-                    zone.first = first
-                if last.began > zone.last.began:
-                    zone.last = last
-            if write is opener:
-                zone.first = msgspec.structs.replace(write, ended=-math.inf)
-            yield zone
-        if swaps:  # these swaps are not reachable from any write, so they form a cycle
-            raise _Conflict(swaps.popitem()[1])
+                held_until = first_change.ended if first_change else math.inf
+            for swap in self._openers:
+                if swap.expects == value and swap.began <= held_until:
+                    yield _Beginning(value, held_until, swap)
+            yield _Beginning(value, held_until, None)
 
-    def _changes(
-        self, proofs: dict[str, RegisterStep], opener: RegisterStep | None
-    ) -> tuple[list[RegisterStep], dict[str, RegisterStep]]:
-        """Return the writes and swaps that must have produced the values in ``proofs``.
+    def _initial_values(self, steps: Sequence[RegisterStep], first: RegisterStep) -> Sequence[str]:
+        """Return the empty values that a step may have observed before any step had ended."""
+        early = {step.expects for step in timed(steps, self._deadline) if step.began <= first.ended}
+        early |= {swap.expects for swap in self._openers if swap.began <= first.ended}
+        observed = [value for value in EMPTY if value in early]
+        return observed or EMPTY[:1]  # if nothing observed the initial value, any will do
 
-        Each swap is keyed by the old value that it replaced. These old values must also have been
-        written, so they are added to ``proofs`` and traced in turn.
-        """
-        writes: list[RegisterStep] = []
-        swaps: dict[str, RegisterStep] = {}
-        values = list(proofs)
-        while values:
-            needed = []
-            for value in timed(values, self._deadline):
-                maker = self._makers.get(value)
-                if maker is None:
-                    raise _Conflict(proofs[value])
-                if not maker.expects or maker is opener:
-                    writes.append(maker)
-                elif swaps.setdefault(maker.expects, maker) is not maker:
-                    raise _Conflict(maker, swaps[maker.expects])
-                elif maker.expects not in proofs:
-                    proofs[maker.expects] = proofs[value]
-                    needed.append(maker.expects)
-            values = needed
-        return writes, swaps
 
-    def _chain(
+class _Zone(msgspec.Struct, gc=False):
+    """The time bounds of a chain: the first of its steps to end, and the last to start."""
+
+    first_to_end: RegisterStep
+    last_to_begin: RegisterStep
+
+    def precedes(self, other: _Zone) -> bool:
+        """Return True if a step in this chain ended before a step in the other chain began."""
+        return self.first_to_end.ended < other.last_to_begin.began
+
+    def start(self) -> float:
+        return min(self.first_to_end.ended, self.last_to_begin.began)
+
+    def extend(self, first_to_end: RegisterStep, last_to_begin: RegisterStep) -> None:
+        """Add steps that must follow the chain so far. Raises _Conflict if one ended too early."""
+        if first_to_end.ended < self.last_to_begin.began:
+            raise _Conflict(first_to_end, self.last_to_begin)
+        if first_to_end.ended < self.first_to_end.ended:
+            self.first_to_end = first_to_end
+        if last_to_begin.began > self.last_to_begin.began:
+            self.last_to_begin = last_to_begin
+
+
+class _Chains:
+    """The chains of some acknowledged steps, assuming that the history began with ``opener``.
+
+    ``updates`` maps each value to the update that stores it, whether acknowledged or not.
+    """
+
+    def __init__(
         self,
-        write: RegisterStep,
-        swaps: dict[str, RegisterStep],
-        reads: dict[str, list[RegisterStep]],
-    ) -> Iterator[list[RegisterStep]]:
-        """Yield the reads and swaps that depend on ``write``, as an ordered series of groups.
+        steps: Iterable[RegisterStep],
+        updates: Mapping[str | None, RegisterStep],
+        opener: RegisterStep | None,
+        deadline: float,
+    ) -> None:
+        self._updates = updates
+        self._opener = opener
+        self._deadline = deadline
+        #: For each value, an acknowledged step that proves that the register held it.
+        self._proofs: dict[str | None, RegisterStep] = {}
+        #: The reads and the swaps that are not in a chain yet, by the value that they expect.
+        self._reads: dict[str | None, list[RegisterStep]] = defaultdict(list)
+        self._swaps: dict[str | None, RegisterStep] = {}
+        for step in timed(steps, deadline):
+            if step.stores:
+                self._proofs[step.stores] = step
+            else:
+                self._reads[step.expects].append(step)
+                self._proofs.setdefault(step.expects, step)
 
-        The reads of the written value come first, then the swap that replaced it, then the reads of
-        the new value, and so on. The yielded steps are removed from ``reads`` and ``swaps``.
+    def conflict(self) -> list[RegisterStep]:
+        """Return acknowledged steps that conflict, or [] if the chains can be put in order."""
+        try:
+            heads = self._trace_values()
+            zones = [self._build_chain(head) for head in timed(heads, self._deadline)]
+            if self._swaps:  # no chain leads to these swaps, so they form a cycle
+                _, swap = self._swaps.popitem()
+                raise _Conflict(swap)
+            _compare(zones, self._deadline)
+        except _Conflict as conflict:
+            return [self._proofs[step.stores] if step.stores else step for step in conflict.steps]
+        return []
+
+    def _trace_values(self) -> list[RegisterStep]:
+        """Find the update behind every value that was held, and return those that start a chain.
+
+        If that update is a swap, the register also held the swap's old value, which is traced in
+        turn. Raises _Conflict if a value was never stored, or if two swaps replaced the same value.
         """
-        value = write.makes
+        heads = []
+        values = list(self._proofs)
+        while values:
+            old_values = []
+            for value in timed(values, self._deadline):
+                update = self._updates.get(value)
+                if update is None:
+                    raise _Conflict(self._proofs[value])
+                if not update.expects or update is self._opener:
+                    heads.append(update)
+                    continue
+                if update.expects in self._swaps:
+                    raise _Conflict(update, self._swaps[update.expects])
+                self._swaps[update.expects] = update
+                if update.expects not in self._proofs:
+                    self._proofs[update.expects] = self._proofs[value]
+                    old_values.append(update.expects)
+            values = old_values
+        return heads
+
+    def _build_chain(self, head: RegisterStep) -> _Zone:
+        """Follow a chain from its first update, and return its zone.
+
+        The reads of the stored value come first, then the swap that replaced it, then the reads of
+        the new value, and so on. Raises _Conflict if their times contradict that order.
+        """
+        zone = _Zone(head, head)
+        value = head.stores
         while True:
-            if time.monotonic() > self._deadline:
-                raise TimeoutError
-            if value in reads:
-                yield reads.pop(value)
-            if value not in swaps:
-                return
-            swap = swaps.pop(value)
-            yield [swap]
-            value = swap.makes
+            if reads := self._reads.pop(value, None):
+                zone.extend(min(reads, key=by_end), max(reads, key=by_begin))
+            swap = self._swaps.pop(value, None)
+            if swap is None:
+                break
+            check_deadline(self._deadline)
+            zone.extend(swap, swap)
+            value = swap.stores
+        if head is self._opener:  # its chain must come before all others
+            zone.first_to_end = msgspec.structs.replace(head, ended=-math.inf)
+        return zone
 
 
 def _compare(zones: Iterable[_Zone], deadline: float) -> None:
-    """Raise _Conflict if two chains of steps would each have to come before the other.
+    """Raise _Conflict if two chains would each have to come before the other.
 
-    Chains are compared by their zones (time bounds). If one of a chain's steps ends before another
-    starts, the chain occupies the register throughout its zone. Otherwise, the entire chain can
-    take effect at a single instant within the zone.
+    If one of a chain's steps ends before another starts, the chain holds the register throughout
+    its zone. Otherwise, the entire chain can take effect at a single instant within the zone.
     """
     holder = None
-    ordered = sorted(zones, key=lambda zone: min(zone.first.ended, zone.last.began))
-    for zone in timed(ordered, deadline):
+    for zone in timed(sorted(zones, key=_Zone.start), deadline):
         if holder and holder.precedes(zone) and zone.precedes(holder):
-            raise _Conflict(holder.first, holder.last, zone.first, zone.last)
+            raise _Conflict(
+                holder.first_to_end, holder.last_to_begin, zone.first_to_end, zone.last_to_begin
+            )
         if zone.precedes(zone):
             holder = zone

@@ -1,0 +1,265 @@
+"""The states of a partly linearized history, and the legal moves between them.
+
+The search goes through the starts and ends of the steps in order of time, and puts off every choice
+until a step ends. This is just-in-time linearization (Lowe, Testing for Linearizability, 2017). A
+move lets one update take effect, or gives up on an optional one. A move is skipped if another move
+leaves all the same options open.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+
+import msgspec
+
+from faultline.history.linearizability.register_steps import NEVER, RegisterStep, timed
+from faultline.history.linearizability.running_steps import Event, RunningSteps
+from faultline.history.operation import by_begin
+
+
+class State(msgspec.Struct, frozen=True, gc=False):
+    """A point in the search for a linearization.
+
+    - ``position``: the index of the next event.
+    - ``value``: the register's value, or None if no remaining step expects it.
+    - ``owed``: a bitset of the running steps that must still take effect.
+    - ``usable``: a bitset of the running updates that can still take effect.
+    """
+
+    position: int
+    value: str | None
+    owed: int
+    usable: int
+
+
+class Move(msgspec.Struct, frozen=True, gc=False):
+    """A transition to another state.
+
+    - ``fails_at``: if the move makes a required step impossible, the time at which that step ends.
+    - ``spends_unanswered``: whether the move uses up an unanswered update.
+    """
+
+    state: State
+    fails_at: float | None
+    spends_unanswered: bool = False
+
+
+class _ValueTimes:
+    """When each value is stored and expected, so that the search can look ahead."""
+
+    def __init__(
+        self, required: Sequence[RegisterStep], optional: Sequence[RegisterStep], deadline: float
+    ) -> None:
+        #: The latest start and the latest end of the steps that expect each value.
+        self.last_observer_began: dict[str | None, float] = {}
+        self._last_observer_ended: dict[str | None, float] = {}
+        self._update_starts: dict[str, list[float]] = defaultdict(list)
+        self._required_observers: dict[str, list[RegisterStep]] = defaultdict(list)
+        for step in timed(sorted([*required, *optional], key=by_begin), deadline):
+            if step.stores:
+                self._update_starts[step.stores].append(step.began)
+            if step.expects:
+                self.last_observer_began[step.expects] = step.began
+                ended = max(step.ended, self.observable_until(step.expects))
+                self._last_observer_ended[step.expects] = ended
+        for step in timed(sorted(required, key=by_begin), deadline):
+            if step.expects:
+                self._required_observers[step.expects].append(step)
+
+    def observable_until(self, value: str | None) -> float:
+        """Return the time after which no step can observe a value."""
+        return self._last_observer_ended.get(value, -math.inf)
+
+    def next_needed_by(self, value: str, now: float) -> float:
+        """Return the end of the next required step to start that expects a value, or NEVER."""
+        observers = self._required_observers.get(value, ())
+        index = bisect_right(observers, now, key=by_begin)
+        return observers[index].ended if index < len(observers) else NEVER
+
+    def next_stored_from(self, value: str, now: float) -> float:
+        """Return the start of the next update that stores a value, or NEVER."""
+        starts = self._update_starts.get(value, ())
+        index = bisect_right(starts, now)
+        return starts[index] if index < len(starts) else NEVER
+
+
+class Moves:
+    """Generates the legal moves in the search for a linearization.
+
+    The register starts with one of the ``initial_values``. The linearization must include every
+    step in ``required``, and may include any update in ``optional``.
+    """
+
+    def __init__(
+        self,
+        required: Sequence[RegisterStep],
+        optional: Sequence[RegisterStep],
+        initial_values: Collection[str | None],
+        deadline: float,
+    ) -> None:
+        self._times = _ValueTimes(required, optional, deadline)
+        self._running = RunningSteps(self._events(required, optional), deadline)
+        observed = self._times.last_observer_began.keys() & initial_values
+        self._initial_values = sorted(value for value in observed if value)
+        self.events = self._running.events
+        self.concurrency = self._running.concurrency
+
+    def _events(
+        self, required: Sequence[RegisterStep], optional: Sequence[RegisterStep]
+    ) -> Iterator[Event]:
+        for step in required:
+            yield Event(step.began, is_end=False, step=step, is_required=True)
+            yield Event(step.ended, is_end=True, step=step, is_required=True)
+        for update in optional:  # it only matters for as long as its value can be observed
+            ended = min(update.ended, self._times.observable_until(update.stores))
+            if update.began <= ended:
+                yield Event(update.began, is_end=False, step=update, is_required=False)
+                if ended < NEVER:
+                    yield Event(ended, is_end=True, step=update, is_required=False)
+
+    def first_moves(self) -> Iterator[Move]:
+        """Yield a move to each initial value that some step expects.
+
+        The move fails if a step needs a different initial value.
+        """
+        unobserved = State(position=0, value=None, owed=0, usable=0)
+        if not self._initial_values:
+            yield Move(unobserved, fails_at=None)
+        needed = []
+        for value in self._initial_values:
+            if (time := self._fails_without(value, unobserved, -math.inf)) is not None:
+                needed.append((time, value))
+        needed.sort()
+        for value in self._initial_values:
+            failures = (time for time, needed_value in needed if needed_value != value)
+            yield Move(State(position=0, value=value, owed=0, usable=0), next(failures, None))
+
+    def advance(self, state: State) -> State:
+        """Skip ahead to the next event that needs a choice: the end of a step that is undecided."""
+        events = self.events
+        position = state.position
+        owed = state.owed
+        usable = state.usable
+        while position < len(events):
+            event = events[position]
+            bit = 1 << event.slot
+            if event.is_end:
+                if (owed | usable) & bit:
+                    break
+            elif event.step.stores:
+                usable |= bit
+                if event.is_required:
+                    owed |= bit
+            elif event.step.expects != state.value:  # a matching read can take effect at once
+                owed |= bit
+            position += 1
+        return State(position, state.value, owed, usable)
+
+    def moves_from(self, state: State, *, reuse_unanswered: bool) -> Iterator[Move]:
+        """Yield the moves that are possible when a step ends, most promising first."""
+        self._running.seek(state.position)
+        ending = self.events[state.position]
+        if not state.owed & (1 << ending.slot):
+            yield self._give_up(state, ending)
+            if self._times.observable_until(ending.step.stores) < ending.time:
+                return
+        hidden = self._hidden_by_write(state, ending.time)
+        for slot in self._updates_to_try(state, ending):
+            yield self._apply(state, ending, slot, hidden, reuse_unanswered)
+
+    def _give_up(self, state: State, ending: Event) -> Move:
+        """Return the move that lets an update end without taking effect now."""
+        usable = state.usable ^ (1 << ending.slot)
+        after = State(state.position + 1, state.value, state.owed, usable)
+        return Move(after, self._fails_without(ending.step.stores, after, ending.time))
+
+    def _apply(
+        self, state: State, ending: Event, slot: int, hidden: int, reuse_unanswered: bool
+    ) -> Move:
+        """Return the move that applies the update in ``slot``, followed by the reads of its value.
+
+        If the update is a write, the ``hidden`` steps take effect just before it.
+        """
+        update = self._running.step_in_slot[slot]
+        bit = 1 << slot
+        done = bit | self._running.reads_of(update.stores)
+        if not update.expects:
+            done |= hidden
+        owed = state.owed & ~done
+
+        is_unanswered = update.ended == NEVER
+        stays_usable = is_unanswered and reuse_unanswered and slot != ending.slot
+        usable = state.usable if stays_usable else state.usable ^ bit
+
+        is_observable = self._times.observable_until(update.stores) >= ending.time
+        is_ending_undecided = (owed | usable) & (1 << ending.slot)
+        position = state.position if is_ending_undecided else state.position + 1
+        after = State(position, update.stores if is_observable else None, owed, usable)
+        fails_at = self._fails_without(state.value, after, ending.time)
+        return Move(after, fails_at, is_unanswered and not stays_usable)
+
+    def _updates_to_try(self, state: State, ending: Event) -> list[int]:
+        """Return the slots of the updates that are worth applying now, most promising first.
+
+        An update is worth applying if it ends now, or if it stores a value that a running step
+        expects. Of several updates with the same effect, only the first to end is tried, because
+        the rest can still be applied later.
+        """
+        running = self._running
+        ending_bit = 1 << ending.slot
+        undecided = state.owed | state.usable
+        slots = set()
+        for expects in {None, state.value}:  # the writes, and the swaps that would succeed
+            for stores, alike in running.by_effect[expects].items():
+                usable = alike & state.usable
+                if not usable:
+                    continue
+                if expects and usable & state.owed:  # unlike a write, a swap cannot be hidden later
+                    slots.add(running.first_to_end(usable & state.owed))
+                if usable & ending_bit:
+                    slots.add(ending.slot)
+                elif running.expecting.get(stores, 0) & undecided:
+                    slots.add(running.first_to_end(usable))
+
+        def priority(slot: int) -> tuple[bool, float, int]:
+            update = running.step_in_slot[slot]
+            helps_ending_step = slot == ending.slot or update.stores == ending.step.expects
+            return not helps_ending_step, update.ended, slot
+
+        return sorted(slots, key=priority)
+
+    def _hidden_by_write(self, state: State, now: float) -> int:
+        """Return the steps that can take effect just before a write, without leaving a trace.
+
+        These are all other running writes, because their values would be overwritten immediately.
+        They also include the reads of those values, unless a later step expects the same value.
+        """
+        running = self._running
+        hidden = running.expecting.get(None, 0)
+        for value, writes in running.by_effect[None].items():
+            observers = running.expecting.get(value, 0)
+            if not observers or not writes & state.usable:
+                continue
+            are_all_reads = not observers & state.usable
+            if are_all_reads and self._times.last_observer_began[value] <= now:
+                hidden |= observers
+        return hidden
+
+    def _fails_without(self, value: str | None, state: State, now: float) -> float | None:
+        """Look for a required step that expects a value, but ends before it can be stored again.
+
+        Return that step's end time, or None if there is no such step.
+        """
+        running = self._running
+        if value is None or value == state.value or running.storing.get(value, 0) & state.usable:
+            return None
+        needed_by = self._times.next_needed_by(value, now)
+        if waiting := running.expecting.get(value, 0) & state.owed:
+            first_waiting = running.step_in_slot[running.first_to_end(waiting)]
+            needed_by = min(needed_by, first_waiting.ended)
+        if self._times.next_stored_from(value, now) <= needed_by:
+            return None
+        return needed_by
