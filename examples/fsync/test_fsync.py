@@ -1,14 +1,24 @@
 """The second test fails, because a power cut reveals that the store on h1 never calls fsync."""
 
 import time
+from urllib.error import URLError
 from urllib.request import urlopen
+
+
+def post(operation, url, body):
+    try:
+        urlopen(url, body, timeout=10)
+    except URLError as error:
+        if isinstance(error.reason, ConnectionRefusedError):
+            operation.fail()  # the request never reached the server
+        raise
 
 
 def client(history, host):
     url = f"http://{host.address}:7000/"
     for value in history.values():
-        with history.add("s", value):
-            urlopen(url + value, b"", timeout=10)
+        with history.add("s", value) as add:
+            post(add, url + value, b"")
     with history.read_all("s") as read:
         read.value = urlopen(url, timeout=10).read().split()
 

@@ -27,9 +27,10 @@ from typing import Any, NamedTuple, NotRequired, TypedDict, cast
 from faultline.chaos.scenario import NONE
 from faultline.history.circumstances import Circumstances, Fault
 from faultline.history.evidence import Evidence, gather
-from faultline.history.inconclusive import last_fault
+from faultline.history.fault_rules import no_success_after_last_fault
 from faultline.history.operation import OK, UNKNOWN, Operation, grouped
 from faultline.history.operation import read as read_history
+from faultline.history.recorded_run import RecordedRun
 from faultline.history.verdict import INVALID, VALID, Verdict, abridged
 from faultline.runs.run_folders import HISTORY
 from faultline_common.wording import plural
@@ -296,7 +297,9 @@ def judge(history: Sequence[Operation]) -> dict[str, Any]:
         for one in (*_client_reads(history), *finals)
     ]
     evidence = gather(asked, Circumstances(hits))
-    unknown_reason, note = last_fault(asked, evidence) if asked else ("", "")
+    late = [*no_success_after_last_fault(RecordedRun(asked, Circumstances(hits)))] if asked else []
+    unknown_reason = "".join(finding.reason for finding in late if finding.is_unknown)
+    note = "".join(finding.reason for finding in late if finding.is_note)
     if planned and not hits:
         unknown_reason = "no fault took effect, so the run proves nothing"
     caveat = _caveat(kinds)

@@ -16,9 +16,9 @@ from faultline.faults.answers import targets_hit
 from faultline.faults.kind import HOST, Firing, Kind
 from faultline.faults.kinds.wipe import WIPE_REDIS
 from faultline.faults.registry import KINDS
-from faultline.history.inconclusive import describe_vanished
+from faultline.history.fault_rules import idle_partitions
+from faultline.history.messages import fault_ended_early
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
-from faultline.history.progress import idle_partitions
 from faultline.history.recording import History
 from faultline.tasks.command import Error
 from provision.connect.hosts import Hosts, split_results
@@ -108,7 +108,7 @@ class Nemesis:
         for fault in answer.get("faults", ()):
             if "vanished" in fault and (step := self.injected.get(fault["id"])):
                 value = {"step": step.began, "ended": fault["ended"] - zero}
-                aftermath.record(self.history, "vanished", describe_vanished(fault), value)
+                aftermath.record(self.history, "vanished", fault_ended_early(fault), value)
         # An unused port is as good as no fault. Without the word count, a run makes no traffic.
         kind = "vanished" if self.inventory.cluster.counting else "note"
         for name in idle_partitions(answer.get("faults", ())):

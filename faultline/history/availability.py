@@ -16,10 +16,12 @@ from typing import Any, NamedTuple
 
 from faultline.history.circumstances import Circumstances, is_on_client
 from faultline.history.evidence import During, gather
-from faultline.history.inconclusive import LAST_TRIES, vanished_faults
+from faultline.history.fault_rules import FAULT_RULES
+from faultline.history.findings import apply_all
 from faultline.history.operation import OK, READS, Operation, by_begin, by_end, grouped
 from faultline.history.phrases import format_clients, quote_errors
-from faultline.history.progress import Progress, idle_faults
+from faultline.history.recorded_run import RecordedRun
+from faultline.history.recovery import LAST_TRIES, Recovery
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict, abridged
 
 #: The moments from which an outage can be measured: the start of a fault, or its end.
@@ -64,9 +66,9 @@ def judge_availability(
         raise ValueError(f"`after` must be {START!r} or {HEAL!r}, got {after!r}.")
     start = min((one.began for one in history), default=0.0)
     end = max((one.ended for one in history), default=-math.inf)
-    progress = Progress(history, given)
+    progress = Recovery(RecordedRun(history, given))
     # A failed swap may only have lost a race.
-    kinds = [*map(progress.served_before, sorted({one.kind for one in history} - {"swap"}))]
+    kinds = [*map(progress.operations_by_client, sorted({one.kind for one in history} - {"swap"}))]
     kinds = [{n: sorted(own, key=by_end) for n, own in one.items()} for one in kinds]
     selected = [
         _Client(name, own, _stalls(name, given), within, start, kinds)
@@ -81,7 +83,8 @@ def judge_availability(
 
     evidence = gather(history, given)
     faults = [fault for fault in evidence.faults if fault.began <= end]
-    unknown = [*vanished_faults(history, given.faults), *given.gaps, *idle_faults(history, given)]
+    problems = apply_all(FAULT_RULES[:-1], RecordedRun(history, given))
+    unknown = [one.reason for one in problems if one.waived_by not in given.allow]
     if not faults:
         unknown.append("no fault was active while the clients ran")
     elif after == HEAL and _healed(last := max(faults, key=_healed)) > end:
@@ -102,7 +105,9 @@ def judge_availability(
             unknown += (one.reason for one in found.values() if one.verdict == UNKNOWN)
         elif are_too_many(name for name, one in found.items() if not one or one.reason):
             caveats += (one.reason for one in found.values() if one and one.reason)
-    lacking = {name: one for name, one in progress.shortfalls() if not one and name in ("", *names)}
+    lacking = {
+        n or "": f for n, f in progress.shortfalls() if not f.is_note and n in (None, *names)
+    }
     unknown += (one.reason for one in lacking.values() if "" in lacking or are_too_many(lacking))
     updates = [one for one in history if one.kind not in READS]
     if not (violations or unknown) and len(updates) < len(history):

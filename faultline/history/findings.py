@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from typing import TypeVar
 
 from faultline.history.operation import Operation
 
 VALID = "valid"
 INVALID = "invalid"
 UNKNOWN = "unknown"
+Facts = TypeVar("Facts")
 
 
 @dataclass(frozen=True)
@@ -22,6 +24,8 @@ class Finding:
     - ``anomalies``: the types of the violation, such as "lost", starting with the main one.
     - ``lost``: for each element that a set lost, the operation that acknowledged it.
     - ``waived_by``: the value of `allow` that turns this finding into a note, if there is one.
+    - ``subject``: if set, other findings with this subject say the same about another key or run.
+    - ``size``: orders the findings that have the same subject. Larger is worse.
     """
 
     verdict: str
@@ -30,6 +34,8 @@ class Finding:
     anomalies: tuple[str, ...] = ()
     lost: tuple[Operation, ...] = ()
     waived_by: str = ""
+    subject: str = ""
+    size: float = 0
 
     @classmethod
     def violation(cls, anomaly: str, reason: str, witness: Iterable[Operation] = ()) -> Finding:
@@ -42,9 +48,9 @@ class Finding:
         return cls(UNKNOWN, reason, waived_by=waived_by)
 
     @classmethod
-    def note(cls, reason: str) -> Finding:
+    def note(cls, reason: str, *, subject: str = "", size: float = 0) -> Finding:
         """Report something that the user should know, but that does not affect the verdict."""
-        return cls(VALID, reason)
+        return cls(VALID, reason, subject=subject, size=size)
 
     @property
     def is_violation(self) -> bool:
@@ -57,3 +63,28 @@ class Finding:
     @property
     def is_note(self) -> bool:
         return self.verdict == VALID
+
+
+def apply_all(rules: Iterable[Callable[[Facts], Iterable[Finding]]], facts: Facts) -> list[Finding]:
+    """Return the findings of every rule."""
+    return [finding for rule in rules for finding in rule(facts)]
+
+
+def apply_until_first(
+    rules: Iterable[Callable[[Facts], Iterable[Finding]]], facts: Facts
+) -> list[Finding]:
+    """Return the findings of the first rule that has any. The later rules are not applied."""
+    for rule in rules:
+        if findings := list(rule(facts)):
+            return findings
+    return []
+
+
+def worst_of_each_subject(findings: Iterable[Finding]) -> list[Finding]:
+    """Drop each finding that a worse one with the same subject makes redundant."""
+    worst: dict[str, Finding] = {}
+    for finding in findings:
+        subject = finding.subject or finding.reason
+        if subject not in worst or finding.size > worst[subject].size:
+            worst[subject] = finding
+    return list(worst.values())

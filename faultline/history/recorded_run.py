@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from operator import attrgetter
 
 from faultline.history.circumstances import Circumstances
 from faultline.history.evidence import Evidence, gather
-from faultline.history.operation import Operation, by_begin
+from faultline.history.operation import OK, Operation, by_begin, grouped
 
 
 @dataclass(frozen=True)
@@ -26,3 +27,11 @@ class RecordedRun:
     def start(self) -> float:
         """The time at which the first operation started."""
         return min(map(by_begin, self.operations), default=0.0)
+
+    @cached_property
+    def by_kind(self) -> dict[str, list[Operation]]:
+        return grouped(self.operations, attrgetter("kind"))
+
+    @cached_property
+    def unsuccessful(self) -> list[Operation]:
+        return [operation for operation in self.operations if operation.result != OK]

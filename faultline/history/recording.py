@@ -8,14 +8,14 @@ import os
 import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, ClassVar
 
 from faultline.history.availability import START, judge_availability
 from faultline.history.checker import judge
-from faultline.history.circumstances import Circumstances, allowances
+from faultline.history.circumstances import Circumstances, Fault, allowances
 from faultline.history.journal import BEGUN, ENDED, Journal
 from faultline.history.operation import (
     FAIL,
@@ -26,9 +26,9 @@ from faultline.history.operation import (
     SETS,
     UNKNOWN,
     Operation,
-    plain,
     read,
 )
+from faultline.history.values import plain
 from faultline.history.verdict import Verdict
 from faultline_common.reporting.exit_codes import CommandError
 from provision.agent.history import intended_end
@@ -76,16 +76,20 @@ class History:
     def __init__(self, *, no_answer: NoAnswer = (), allow: ListOption = None) -> None:
         self._allow = allowances(allow)
         self._no_answer = (no_answer,) if isinstance(no_answer, type) else tuple(no_answer)
-        self._journal, self._numbers = Journal(), itertools.count()
-        self._zero, self._epoch = clock() - wall_clock(), 0.0
-        self._pid, self._environment = os.getpid(), Environment()
+        self._journal = Journal()
+        self._numbers = itertools.count()
+        self._zero = clock() - wall_clock()
+        self._epoch = 0.0
+        self._pid = os.getpid()
+        self._environment = Environment()
         self._name = ""  # the client's name, if this is a client process
         # These clients must get a response, even if they attempt only one operation.
         self._clients: Collection[str] = ()
 
     def begin(self) -> None:
         """Measure time from this moment instead of from the Unix epoch."""
-        self._zero, self._epoch = clock(), wall_clock()
+        self._zero = clock()
+        self._epoch = wall_clock()
 
     def now(self) -> float:
         return round(clock() - self._zero, 6)
@@ -103,7 +107,9 @@ class History:
         return Path(path)
 
     @contextmanager
-    def operation(self, process: str, kind: str, of: str, value: Any = None) -> Iterator[Operation]:
+    def operation(
+        self, process: str, kind: str, of: str, value: object = None
+    ) -> Iterator[Operation]:
         """Record a `with` block as an operation of any kind.
 
         Pass `...` as ``value`` if the block will set the operation's value. Any other value is
@@ -111,14 +117,12 @@ class History:
         block can still assign a new value.
         """
         identifier = f"{self._name}:{os.getpid()}:{next(self._numbers)}"
-        operation, before = Operation(process, kind, of, self.now(), 0.0, OK, value), plain(value)
-        self._journal.append(identifier, BEGUN, replace(operation, value=before).line())
+        operation = Operation(process, kind, of, self.now(), 0.0, OK, value)
+        original = plain(value)
+        self._journal.append(identifier, BEGUN, replace(operation, value=original).line())
         try:
             yield operation
-            if operation.value is ... and operation.result == OK:
-                operation.result, operation.error = FAIL, "the block did not set a value"
-            elif isinstance(operation.value, Iterator):  # a lazy result may still send requests
-                operation.value = list(operation.value)
+            _settle_value(operation)
         except BaseException as error:
             if operation.result != FAIL:
                 operation.result = FAIL if kind in READS else UNKNOWN
@@ -128,18 +132,17 @@ class History:
             raise
         finally:
             operation.ended = self.now()
-            is_given = operation.value is value or isinstance(value, Iterator)
-            ended = replace(operation, value=before) if is_given else operation
+            was_assigned = operation.value is not value and not isinstance(value, Iterator)
+            ended = operation if was_assigned else replace(operation, value=original)
             self._journal.append(identifier, ENDED, ended.line())
 
     @contextmanager
-    def _ask(self, kind: str, key: object, value: Any = ...) -> Iterator[Operation]:
+    def _ask(self, kind: str, key: object, value: object = ...) -> Iterator[Operation]:
         from http.client import HTTPException  # noqa: PLC0415 - slow, and unused by `fab`
 
         no_answer: tuple[type[Exception], ...] = (OSError, HTTPException, *self._no_answer)
-        of = plain(key) if isinstance(key, bytes) else str(key)
         try:
-            with self.operation(self._client(), kind, of, value) as operation:
+            with self.operation(self._client(), kind, _key_name(key), value) as operation:
                 yield operation
         except no_answer:
             pass
@@ -157,7 +160,7 @@ class History:
             name = self._name if thread is threading.main_thread() else f"{self._name}/{name}"
         return name if os.getpid() == self._pid else f"{name}/{os.getpid()}"
 
-    def write(self, key: object, value: Any) -> AbstractContextManager[Operation]:
+    def write(self, key: object, value: object) -> AbstractContextManager[Operation]:
         """Return a context manager that records a write of ``value`` to the register ``key``."""
         return self._ask("write", key, value)
 
@@ -169,14 +172,14 @@ class History:
         """
         return self._ask("read", key)
 
-    def swap(self, key: object, old: Any, new: Any) -> AbstractContextManager[Operation]:
+    def swap(self, key: object, old: object, new: object) -> AbstractContextManager[Operation]:
         """Return a context manager that records a compare-and-swap from ``old`` to ``new``.
 
         If the comparison fails, call the operation's `fail()` method in the block.
         """
         return self._ask("swap", key, [old, new])
 
-    def add(self, key: object, element: Any) -> AbstractContextManager[Operation]:
+    def add(self, key: object, element: object) -> AbstractContextManager[Operation]:
         """Return a context manager that records adding ``element`` to the set ``key``."""
         return self._ask("add", key, element)
 
@@ -237,8 +240,8 @@ class History:
         too.
         """
         operations = read(self.lines())
-        given = replace(self._circumstances(operations), clients=sorted(self._clients))
-        verdict = judge_availability(operations, given, within, after, clients)
+        circumstances = replace(self._circumstances(operations), clients=sorted(self._clients))
+        verdict = judge_availability(operations, circumstances, within, after, clients)
         if verdict.witness:
             names = clients if isinstance(clients, str | None) else sorted(clients)
             self._keep_outage(verdict, {"within": within, "after": after, "clients": names})
@@ -253,8 +256,28 @@ class History:
 
     def _circumstances(self, operations: Sequence[Operation]) -> Circumstances:
         faults, gaps = (Environment.current or self._environment).of(operations, self._epoch)
-        clients = sorted({one.process.partition("/")[0] for one in operations} & {*self._clients})
+        recorded = {operation.process.partition("/")[0] for operation in operations}
+        clients = sorted(recorded.intersection(self._clients))
         return Circumstances(faults, clients, gaps, self._allow)
+
+
+def _key_name(key: object) -> str:
+    """Return the name of a key. Bytes name the same key as the string that they encode."""
+    if isinstance(key, bytes):
+        with suppress(UnicodeDecodeError):
+            return key.decode()
+    return str(key)
+
+
+def _settle_value(operation: Operation) -> None:
+    """Finish the value of an operation whose block has ended without an exception."""
+    if operation.value is ... and operation.result == OK:
+        operation.result = FAIL
+        operation.error = "the block did not set a value"
+    elif isinstance(operation.value, Iterator):  # a lazy result may still send requests
+        operation.value = list(operation.value)
+    elif operation.kind == "read_all" and isinstance(operation.value, Mapping):
+        operation.value = list(operation.value)  # its keys are the elements
 
 
 def _logged(verdict: Verdict) -> Verdict:
@@ -282,9 +305,7 @@ class Environment:
     refused: list[tuple[float, str]] = field(default_factory=list)
     runs: list[Path] = field(default_factory=list)
 
-    def of(
-        self, operations: Sequence[Operation], epoch: float
-    ) -> tuple[list[dict[str, Any]], list[str]]:
+    def of(self, operations: Sequence[Operation], epoch: float) -> tuple[list[Fault], list[str]]:
         """Return the faults that were active at any time since the first operation started.
 
         Also return messages that describe any gaps in the recording. All times are in seconds since
@@ -292,23 +313,24 @@ class Environment:
         """
         if not operations:
             return [], []
-        failed = [one for one in operations if one.result != OK]
+        failed = [operation for operation in operations if operation.result != OK]
+        last_refusals = {reason: at - epoch for at, reason in self.refused}
         gaps = [
             reason
-            for reason, at in {reason: at - epoch for at, reason in self.refused}.items()
-            if any(one.began <= at <= one.ended for one in failed)
+            for reason, at in last_refusals.items()
+            if any(operation.began <= at <= operation.ended for operation in failed)
         ]
-        start = epoch + min(one.began for one in operations)
+        start = epoch + min(operation.began for operation in operations)
         try:
             faults = self.ask(start)["faults"]
         except CommandError as error:
             return [], [*gaps, f"could not list the faults: {error}"]
-        return [_since(epoch, one) for one in faults if intended_end(one) >= start], gaps
+        return [_since(epoch, fault) for fault in faults if intended_end(fault) >= start], gaps
 
 
-def _since(epoch: float, fault: dict[str, Any]) -> dict[str, Any]:
+def _since(epoch: float, fault: Fault) -> Fault:
     """Convert a fault's Unix times to seconds since ``epoch``."""
-    moved = fault | {
+    moved = dict(fault) | {
         key: fault[key] - epoch for key in ("began", "ended") if fault[key] is not None
     }
     if "vanished" in fault:

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from faultline.history.circumstances import Circumstances
 from faultline.history.evidence import Evidence
-from faultline.history.findings import INVALID, UNKNOWN, VALID, Finding
+from faultline.history.findings import INVALID, UNKNOWN, VALID, Finding, worst_of_each_subject
 from faultline.history.operation import Operation, by_begin
 from faultline.history.recorded_run import RecordedRun
 from faultline_common.reporting.result import Result
@@ -43,6 +43,8 @@ class Verdict:
     lost: tuple[Operation, ...] = ()
     given: Circumstances = field(default=Circumstances(), hash=False)
     anomalies: tuple[str, ...] = ()
+    #: Everything that the rules reported. Findings that the test waived have become notes.
+    findings: tuple[Finding, ...] = ()
 
     @classmethod
     def of(cls, violations: Sequence[str], unknowns: Sequence[str], if_valid: str = "") -> Verdict:
@@ -63,14 +65,20 @@ class Verdict:
         findings = [_apply_allowances(finding, run.circumstances.allow) for finding in findings]
         violations = [finding for finding in findings if finding.is_violation]
         unknowns = [finding.reason for finding in findings if finding.is_unknown]
-        notes = [finding.reason for finding in findings if finding.is_note]
+        caveats = worst_of_each_subject(finding for finding in findings if finding.is_note)
+        notes = [caveat.reason for caveat in caveats]
         if violations:
             verdict = cls._of_violations(violations)
             notes += unknowns
         else:
             verdict = cls.of((), unknowns, f"{if_valid}, but {notes[0]}" if notes else if_valid)
-        evidence = replace(run.evidence, notes=abridged(notes))
-        return replace(verdict, start=run.start, evidence=evidence, given=run.circumstances)
+        return replace(
+            verdict,
+            start=run.start,
+            evidence=replace(run.evidence, notes=abridged(notes)),
+            given=run.circumstances,
+            findings=tuple(findings),
+        )
 
     @classmethod
     def _of_violations(cls, violations: Sequence[Finding]) -> Verdict:

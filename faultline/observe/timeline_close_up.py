@@ -23,7 +23,8 @@ from typing import Any, NamedTuple
 import msgspec
 from rich.cells import cell_len
 
-from faultline.history.operation import Operation, by_begin, canonical, read
+from faultline.history.operation import Operation, by_begin, read
+from faultline.history.values import canonical
 from faultline.runs.run_folders import HISTORY, VERDICT, Run
 
 #: The width of the lanes. Guilty operations that need more room make the picture wider.

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any
 
 from faultline.dispatch.core_cluster import CoreCluster
+from faultline.history.circumstances import Fault
 from faultline.history.operation import Operation
 from faultline.history.recording import Environment, wall_clock
 
@@ -33,9 +33,7 @@ class FixtureEnvironment(Environment):
     #: The explanation of each `chaos(clients=...)` call that did not pass.
     chaos_reports: list[str] = field(default_factory=list)
 
-    def of(
-        self, operations: Sequence[Operation], epoch: float
-    ) -> tuple[list[dict[str, Any]], list[str]]:
+    def of(self, operations: Sequence[Operation], epoch: float) -> tuple[list[Fault], list[str]]:
         self.judged = operations, epoch
         return super().of(operations, epoch)
 

@@ -158,7 +158,7 @@ def test_the_verdict_is_valid_with_a_note_if_the_run_ended_too_early_to_test_a_f
     faults = [fault(2, 4), fault(began, began, "killed")]
     verdict = judge([*HEALTHY, SLOW_WRITE, *outage(range(10, 12))], faults=faults)
     assert verdict
-    assert str(verdict).endswith("too early to test the last fault (h1 node killed)")
+    assert verdict.reason.endswith("too early to test the last fault (h1 node killed)")
 
 
 def test_the_evidence_table_has_a_row_for_each_client_and_fault() -> None:

@@ -2,17 +2,67 @@
 
 from __future__ import annotations
 
+from array import array
 from collections import deque
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
-from enum import IntEnum, StrEnum
+from enum import Enum, IntEnum, StrEnum
 from fractions import Fraction
+from pathlib import Path, PurePosixPath
 from typing import Any
+from uuid import UUID
 
 import pytest
 
 from faultline.history.checker import judge
-from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, plain, read
+from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
+from faultline.history.recording import History
+from faultline.history.values import plain
 from faultline.history.verdict import Verdict
+
+NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
+Color = Enum("Color", "RED GREEN")
+
+
+@dataclass
+class Account:
+    number: int
+    balance: int = field(repr=False)
+    cache: object = field(default_factory=object, compare=False)
+
+
+@dataclass
+class Caseless:
+    text: str
+
+    def __eq__(self, other):
+        return self.text.lower() == other.text.lower()
+
+    __hash__ = None
+
+
+class Table:
+    """A collection that yields only a part of its contents, as a data frame does."""
+
+    def __iter__(self):
+        return iter(["column"])
+
+    def __len__(self):
+        return 1
+
+    def __contains__(self, item):
+        return item == "column"
+
+    def __eq__(self, other):
+        return False
+
+    __hash__ = None
+
+
+class Vector:
+    def tolist(self):
+        return [1, 2]
 
 
 def judged(*steps: tuple[Any, ...]) -> Verdict:
@@ -44,6 +94,20 @@ def judged(*steps: tuple[Any, ...]) -> Verdict:
         ({0, 8}, frozenset([8, 0])),
         ({"a": "1", "b": 2}, {b"b": 2.0, b"a": b"1"}),
         ({1: "a", (2, 3): "b"}, {(2, 3): "b", 1.0: "a"}),
+        (Fraction(1, 3), Fraction(2, 6)),
+        (Fraction(10**20 + 1, 10**21), Decimal("0.100000000000000000001")),
+        (0.1, Decimal(0.1)),  # noqa: RUF032 - the float's exact value
+        (float("inf"), Decimal("Infinity")),
+        (NOON, NOON.astimezone(timezone(timedelta(hours=1)))),
+        (timedelta(days=1), timedelta(hours=24)),
+        (time(12), time(12, 0)),
+        (UUID(int=1), UUID(int=1)),
+        (Path("a/b"), PurePosixPath("a//b")),
+        (Color.RED, Color(1)),
+        (Account(1, 5), Account(1, 5.0)),
+        ([1, 2], array("b", [1, 2])),
+        ([1, 2], Vector()),
+        ([1, 2], {"a": 1, "b": 2}.values()),
     ],
 )
 def test_equal_values_of_different_types_match(written: Any, found: Any) -> None:
@@ -57,7 +121,17 @@ def test_equal_values_of_different_types_match(written: Any, found: Any) -> None
         (2**63, 2**63 + 1),
         (Decimal("0.1"), Decimal("0.10000000000000000001")),
         (b"\xff", b"\\xff"),
+        (b"\xff", str(b"\xff")),
         ([1, 2], [2, 1]),
+        ({1: "a"}, {"1": "a"}),
+        (Fraction(1, 3), 1 / 3),
+        (Decimal("0.10000000000000000001"), "0.10000000000000000001"),
+        (NOON, NOON.replace(tzinfo=None)),
+        (NOON, repr(NOON)),
+        (date(2026, 1, 1), "2026-01-01"),
+        (Color.RED, Color.GREEN),
+        (Account(1, 5), Account(1, 999)),
+        ([Account(1, 5)], [{"number": 1, "balance": 5}]),
     ],
 )
 def test_a_read_is_a_violation_if_its_value_only_resembles_the_written_value(
@@ -69,7 +143,16 @@ def test_a_read_is_a_violation_if_its_value_only_resembles_the_written_value(
 @pytest.mark.parametrize(
     ("steps", "reason"),
     [
-        ([("write", object()), ("read", object())], "which cannot be compared"),
+        ([("write", object()), ("read", object())], "type object, which cannot be compared"),
+        ([("write", Caseless("a")), ("read", Caseless("A"))], "test_operation_values.Caseless,"),
+        ([("write", Table()), ("read", Table())], "test_operation_values.Table,"),
+        ([("write", {object(): 1}), ("read", None)], "type object,"),
+        ([("write", {"a": 1, b"a": 2}), ("read", {"a": 2})], "type dict,"),
+        ([("write", Account(1, 1j)), ("read", None)], "type complex,"),
+        ([("write", time(12, tzinfo=UTC)), ("read", None)], "type datetime.time,"),
+        ([("write", datetime.min.replace(tzinfo=timezone.max)), ("read", 1)], "type datetime."),
+        ([("write", "<A at 0x1f>"), ("read", "<A at 0x2f>")], "contains <A at 0x1f>, which"),
+        ([("add", 1), ("read_all", NOON)], "must be a collection"),
         ([("add", [object()]), ("read_all", [[object()]])], "which cannot be compared"),
         ([("write", 1), ("read", b"1")], "the number 1 was written to 'x' but read"),
         ([("add", 1.5), ("read_all", {b"1.5"})], "the number 1.5 was written to 'x' but read"),
@@ -88,6 +171,15 @@ def test_the_verdict_is_unknown_if_values_cannot_be_compared(
 @pytest.mark.parametrize("elements", [{1: "a"}.keys(), map(int, [b"1"]), deque([1]), range(1, 2)])
 def test_the_elements_of_a_set_can_be_recorded_as_any_iterable(elements: Any) -> None:
     assert judged(("add", 1), ("read_all", elements))
+
+
+def test_the_keys_of_a_mapping_are_the_elements_of_a_set():
+    history = History()
+    with history.add(b"\xff", 1):
+        pass
+    with history.read_all(b"\xff") as read_all:
+        read_all.value = {1: object()}
+    assert history.judge()
 
 
 def test_every_client_must_see_every_element_in_its_final_read() -> None:

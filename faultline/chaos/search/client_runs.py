@@ -19,14 +19,13 @@ from faultline.chaos.scenario import Scenario, Step
 from faultline.chaos.search.leaders import NEW_LEADER, FindLeader, Leaders, resolved, watching
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.registry import KINDS
-from faultline.history import progress
+from faultline.history import fault_rules
 from faultline.history.availability import with_availability
 from faultline.history.checker import judge
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EXITS, Fault
 from faultline.history.operation import OK, Operation, read
-from faultline.history.progress import IF_INTENDED
 from faultline.history.recording import History, wall_clock
-from faultline.history.verdict import INVALID, Verdict, abridged
+from faultline.history.verdict import INVALID, Verdict, abridged, with_allow_hint
 from faultline.runs.host_logs import EXITS, exit_line
 from faultline.tasks.command import Error
 from faultline.testing.clients.block import Client, ClientError, ClientPlan, Clients, run_clients
@@ -237,10 +236,10 @@ class _Run:
         untested = [*missed.values()] if self._player.is_strict else []
         if scenario.steps and all(step in missed or step.is_end for step in scenario.steps):
             untested = untested or ["no fault took effect", *missed.values()]
-        elif scenario.steps and progress.slept_through(operations, given.faults):
+        elif scenario.steps and fault_rules.slept_through(operations, given.faults):
             untested.append("no operation ran during any fault")
         if untested and IDLE_FAULTS not in allow and verdict.verdict != INVALID:
-            untested[-1] += IF_INTENDED[IDLE_FAULTS]
+            untested[-1] = with_allow_hint(untested[-1], IDLE_FAULTS)
             is_idle, given = bool(verdict), replace(given, gaps=[*given.gaps, *untested])
             verdict = judge(operations, **vars(given))
         verdict = with_availability(verdict, operations, self._player.availability)
@@ -261,7 +260,7 @@ class _Run:
 
     def _missed(self, faults: Sequence[Fault]) -> dict[Step, str]:
         """Explain each step that did not take effect."""
-        missed, idle = {}, [*map(self._nemesis.injected.get, progress.idle_partitions(faults))]
+        missed, idle = {}, [*map(self._nemesis.injected.get, fault_rules.idle_partitions(faults))]
         for step in self._scenario.steps:
             outcomes = [one for same, one in self._taken if same is step]
             if not outcomes:

@@ -11,7 +11,8 @@ from typing import NamedTuple
 from faultline.history.findings import Finding
 from faultline.history.linearizability import register_messages as messages
 from faultline.history.linearizability.register_steps import EMPTY, Register, RegisterStep, effect
-from faultline.history.operation import FAIL, Operation, by_begin, canonical
+from faultline.history.operation import FAIL, Operation, by_begin
+from faultline.history.values import canonical
 
 NOT_LINEARIZABLE = "not-linearizable"
 

@@ -12,7 +12,8 @@ from typing import TypeVar
 
 import msgspec
 
-from faultline.history.operation import OK, UNKNOWN, Operation, by_begin, canonical, grouped
+from faultline.history.operation import OK, UNKNOWN, Operation, by_begin, grouped
+from faultline.history.values import canonical
 
 T = TypeVar("T")
 

@@ -28,10 +28,12 @@ from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
 from faultline.faults.targets import Target
 from faultline.history.availability import AVAILABILITY
 from faultline.history.circumstances import STOPPED_CLIENTS, Circumstances
+from faultline.history.messages import client_stopped_early
 from faultline.history.operation import Operation, read
-from faultline.history.progress import Progress, stopped_early
+from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import LOG, Environment, History, NoAnswer, clock, wall_clock
-from faultline.history.verdict import INVALID, Verdict
+from faultline.history.recovery import Recovery
+from faultline.history.verdict import INVALID, Verdict, with_allow_hint
 from faultline.imports import PREAMBLE
 from faultline.runs.run_folders import VERDICT, Run, RunFolders
 from faultline.tasks.command import Error
@@ -86,20 +88,23 @@ class Clients(History):
         self._dropouts: list[str] = []  # the clients that exited early or hung
 
     def _circumstances(self, operations: Sequence[Operation]) -> Circumstances:
-        given = super()._circumstances(operations)
-        dropouts = () if STOPPED_CLIENTS in given.allow else self._dropouts
-        gaps = [*given.gaps, *map(stopped_early, dropouts)]
-        return replace(given, gaps=gaps, hosts=self._servers, stopped=self._stopped)
+        circumstances = super()._circumstances(operations)
+        gaps = list(circumstances.gaps)
+        if STOPPED_CLIENTS not in circumstances.allow:
+            for client in self._dropouts:
+                gaps.append(with_allow_hint(client_stopped_early(client), STOPPED_CLIENTS))
+        return replace(circumstances, gaps=gaps, hosts=self._servers, stopped=self._stopped)
 
     def _await_recovery(self, running: Sequence[Client], seconds: float) -> None:
         """Keep the clients running for up to ``seconds``, until everything has worked again."""
         self._stopped = self.now()
-        given = self._circumstances(read(self.lines()))
-        while given.faults:
+        circumstances = self._circumstances(read(self.lines()))
+        while circumstances.faults:
             self._dropouts = [client.name for client in running if client.stage() == ENDED]
-            progress = Progress(read(self.lines()), given, SETTLED_SECONDS)
-            awaited = dict(progress.shortfalls()).keys() - self._dropouts
-            deadline = self._stopped + (seconds if progress.is_healed else ACTIVE_SECONDS)
+            recovery = Recovery(RecordedRun(read(self.lines()), circumstances), SETTLED_SECONDS)
+            awaited = {shortfall.client for shortfall in recovery.shortfalls()}
+            awaited.difference_update(self._dropouts)
+            deadline = self._stopped + (seconds if recovery.is_healed else ACTIVE_SECONDS)
             if not awaited or len(self._dropouts) == len(running) or self.now() > deadline:
                 return
             time.sleep(SETTLED_SECONDS)

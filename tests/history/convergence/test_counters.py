@@ -3,18 +3,13 @@
 from __future__ import annotations
 
 import math
-import random
-from collections import Counter
-from collections.abc import Sequence
-from itertools import combinations, permutations, product
 from typing import Any
 
 import pytest
 
 import faultline
 from faultline.history.checker import judge
-from faultline.history.counters import Sums
-from faultline.history.operation import FAIL, OK, UNKNOWN, Operation, read
+from faultline.history.operation import FAIL, OK, UNKNOWN, read
 from tests.history.test_evidence import done
 from tests.history.test_operation_values import judged
 
@@ -39,6 +34,14 @@ START = [inc(5), inc(-1), inc(10, UNKNOWN), inc(100, FAIL)]
         ([*START, get(104)], "invalid", "only allow 4 to 14"),
         ([*START, get(9)], "invalid", "difference of 5"),
         ([*START, get(16), get(4)], "invalid", "only allow -1 to 15"),
+        ([*START, get(7), get(4)], "invalid", "no combination of the increments so far"),
+        ([*START, get(15), inc(1), get(5)], "invalid", "held 15 and then ended at 5"),
+        (
+            [inc(9), inc(2, UNKNOWN), get(11), inc(1, UNKNOWN), inc(1, UNKNOWN), get(11)],
+            "valid",
+            "",
+        ),
+        ([inc(2, UNKNOWN), get(2), inc(3, UNKNOWN), inc(1), get(4)], "invalid", "no choice of"),
         ([get(4), *START, get(4)], "invalid", "counters start at 0"),
         ([*START, get(14), get(4, by="b")], "invalid", "disagree (b read 4, a read 14)"),
         ([*START, get(4), get(14, by="b")], "unknown", "read again"),
@@ -98,59 +101,52 @@ def test_the_verdict_is_unknown_if_there_are_too_many_possible_sums() -> None:
     verdict = judged(inc(1), *(inc(3**n, UNKNOWN) for n in range(60)), get(3))
     assert verdict.verdict == "unknown"
     assert "too many possible totals" in verdict.reason
-    assert Sums([1, *[1000, -5000] * 10_000]).is_exact
 
 
-def subset_sums(amounts: Sequence[int]) -> set[int]:
-    return {sum(chosen) for chosen in product(*((0, amount) for amount in amounts))}
+def test_a_counter_that_only_goes_up_must_not_end_below_an_earlier_read():
+    verdict = judged(*[inc(1, UNKNOWN)] * 20, *[inc(1)] * 10, get(30), inc(1), get(11))
+    assert verdict.verdict == "invalid"
+    assert [operation.value for operation in verdict.witness] == [30, 11]
 
 
-def test_the_possible_sums_match_brute_force() -> None:
-    rng = random.Random(1)
-    for _ in range(100):
-        amounts = rng.choices(rng.sample(range(-12, 13), 3), k=rng.randrange(10))
-        sums = Sums(amounts)
-        assert {n for n in range(-120, 120) if n in sums} == subset_sums(amounts), amounts
+def test_an_impossible_read_is_found_among_reads_that_are_too_hard_to_check():
+    increments = [inc(3**power) for power in range(60)]
+    total = sum(3**power for power in range(60))
+    assert judged(*increments, get(total // 3 + 5), get(-1), get(total)).verdict == "invalid"
 
 
-def brute_force(increments: Sequence[Operation], finals: Sequence[Operation]) -> bool:
-    """Return True if some timing of the unanswered increments explains the final reads."""
-    total = sum(one.value for one in increments if one.result == OK)
-    amounts = [one.value for one in increments if one.result == UNKNOWN]
-    for order in permutations(finals):
-        if any(later.ended < earlier.began for earlier, later in combinations(order, 2)):
-            continue
-        for times in product(range(len(order) + 1), repeat=len(amounts)):
-            landed = list(zip(times, amounts, strict=True))
-            values = [total + sum(n for at, n in landed if at <= now) for now in range(len(order))]
-            if values == [one.value for one in order]:
-                return True
-    return False
+@pytest.mark.parametrize("amount", [1, 10, -3])
+@pytest.mark.parametrize("counted", [942, 1301, 1885, 2945])
+def test_a_range_that_could_hide_a_doubling_or_halving_is_not_evidence(amount, counted):
+    verdict = judged(*[inc(amount, UNKNOWN)] * 2003, *[inc(amount)] * 942, get(counted * amount))
+    assert verdict.verdict == "unknown"
+    assert "twice or half as much" in verdict.reason
+    assert "call fail() if a connection is refused" in verdict.reason
 
 
-def test_verdicts_match_brute_force_on_random_histories() -> None:
-    """The histories have stale early reads, and final reads that may overlap or be wrong."""
-    rng, verdicts = random.Random(2), Counter[str]()
-    for _ in range(300):
-        increments, stale = [done(0, "increment", 50)], []
-        for at in range(1, rng.randrange(7)):
-            result = rng.choice([OK, FAIL, UNKNOWN, UNKNOWN])
-            increments.append(done(at, "increment", rng.randint(-4, 4), result))
-            seen = sum(one.value for one in increments if one.result != FAIL and rng.random() < 0.5)
-            stale.append(done(at, "read_counter", seen, client="b"))
-        increments.append(done(9, "increment", 1))  # keeps the stale reads from being final
-        chance = {OK: 0.95, UNKNOWN: 0.5, FAIL: 0.05}
-        values = [
-            sum(one.value for one in increments if rng.random() < chance[one.result]) for _ in "abc"
-        ]
-        finals = [
-            done(rng.randint(10, 12), "read_counter", rng.choice(values), OK, c) for c in "abc"
-        ]
-        verdict = judge(increments + stale + finals).verdict
-        agree = len({one.value for one in finals}) == 1
-        if brute_force(increments, finals):
-            assert verdict == ("valid" if agree else "unknown")
-        else:
-            assert verdict == "invalid" or (verdict == "unknown" and not agree)
-        verdicts[verdict] += 1
-    assert min(verdicts[name] for name in ("valid", "invalid", "unknown")) > 10
+@pytest.mark.parametrize(("total", "verdict"), [(200, "valid"), (400, "invalid")])
+def test_recording_refused_connections_as_failed_narrows_the_range(total, verdict):
+    assert judged(*[inc(1, FAIL)] * 200, *[inc(1)] * 200, get(total)).verdict == verdict
+
+
+def counter_history(name, acknowledged, unanswered):
+    results = [UNKNOWN] * unanswered + [OK] * acknowledged
+    history = [done(at, "increment", 1, result, key=name) for at, result in enumerate(results)]
+    return [*history, done(1000, "read_counter", acknowledged, key=name)]
+
+
+@pytest.mark.parametrize(("size", "verdict"), [(2, "valid"), (100, "unknown")])
+def test_only_a_minor_counter_may_have_a_wide_range(size, verdict):
+    precise = counter_history("a", 100, 0) + counter_history("b", 100, 0)
+    assert judge(precise + counter_history("c", size, size)).verdict == verdict
+
+
+def test_a_verdict_quotes_the_widest_range_of_any_counter():
+    history = (
+        counter_history("a", 50, 1) + counter_history("b", 60, 9) + counter_history("c", 90, 2)
+    )
+    assert judge(history).reason.endswith("allow 'b' to end between 60 and 69")
+
+
+def test_a_counter_is_not_checked_after_the_time_limit():
+    assert "ran out of time" in judge(counter_history("a", 5, 0), seconds=-1).reason

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from faultline.history.checker import judge
-from faultline.history.operation import Operation
+from faultline.history.operation import UNKNOWN, Operation
 from tests.history.test_evidence import done, pairs
 
 ALL = list(range(12))
@@ -54,3 +54,39 @@ def test_a_loss_says_which_replicas_are_missing_the_elements(a, b, anomaly, wher
     verdict = judge([*ADDS, done(20, "read_all", a), done(20, "read_all", b, client="b")])
     assert where in verdict.reason
     assert verdict.anomalies[0] == anomaly
+
+
+def test_final_reads_that_each_have_their_own_unanswered_element_have_diverged():
+    unanswered = [done(0, "add", "only-a", UNKNOWN), done(0, "add", "only-b", UNKNOWN, "b")]
+    finals = [done(20, "read_all", [*ALL, f"only-{name}"], client=name) for name in "ab"]
+    verdict = judge(unanswered + ADDS + finals)
+    assert (verdict.verdict, verdict.anomalies) == ("invalid", ("diverged",))
+    assert list(verdict.witness) == finals
+
+
+@pytest.mark.parametrize(
+    ("read_at", "verdict"), [(19, "invalid"), (20, "unknown"), (21, "unknown")]
+)
+def test_an_unanswered_element_may_arrive_after_a_final_read_but_not_disappear(read_at, verdict):
+    history = [done(0, "add", "late", UNKNOWN), *ADDS, done(20, "read_all", ALL)]
+    history.append(done(read_at, "read_all", [*ALL, "late"], client="b"))
+    assert judge(history).verdict == verdict
+
+
+@pytest.mark.parametrize("elements", [[], ALL[:-1]])
+def test_a_client_whose_last_read_came_too_early_needs_a_final_read(elements):
+    history = [*ADDS, done(10.5, "read_all", elements, client="b"), done(20, "read_all", ALL)]
+    assert repr(judge(history)).startswith("unknown: b did not read 'x' after the last element")
+    assert judge(history, allow=["stopped-clients"])
+
+
+def test_a_timeout_excuses_a_final_read_only_if_a_new_client_takes_over():
+    history = [*ADDS, done(1, "read_all", [], client="b"), done(2, "add", 99, UNKNOWN, "b")]
+    history.append(done(20, "read_all", ALL))
+    assert judge(history).verdict == "unknown"
+    assert judge([*history, done(20, "read_all", ALL, client="b, renamed")])
+
+
+def test_a_clients_main_thread_can_make_the_final_read_for_its_other_threads():
+    history = [*ADDS, done(1, "read_all", [], client="a/Thread-1"), done(20, "read_all", ALL)]
+    assert judge(history, clients=["a"])

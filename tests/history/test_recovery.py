@@ -69,7 +69,7 @@ BROKEN = {
         with_set(replace(done(31, "read_all", None, FAIL, "h2", "s"), refused=True)),
         "of 's' by h2", "no-recovery"),
     "an empty replica makes no final read": (
-        with_set(done(25, "read_all", [], OK, "h2", "s")), "h2 was still missing",
+        with_set(done(25, "read_all", [], OK, "h2", "s")), "h2 did not read 's'",
         "stopped-clients"),
     "a client stops during the fault": (
         run(None, range(11, 30), ["h2"]), "h2 did not keep working", "stopped-clients"),

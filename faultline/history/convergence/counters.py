@@ -1,0 +1,344 @@
+"""Rules for a counter, which must converge on the sum of its increments.
+
+A read shows only a sum, and not which increments it includes. So the rules ask whether *some*
+increments have that sum (see subset_sums.py).
+"""
+
+from __future__ import annotations
+
+import math
+import re
+import time
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from fractions import Fraction
+from functools import cached_property
+from itertools import compress, pairwise, takewhile
+
+from faultline.history.circumstances import STOPPED_CLIENTS
+from faultline.history.convergence import messages
+from faultline.history.convergence.final_reads import FINAL_READ_RULES, ReplicatedKey
+from faultline.history.convergence.messages import Totals
+from faultline.history.convergence.subset_sums import SubsetSums, TooManySumsError, subsets_with_sum
+from faultline.history.findings import Finding, apply_all, apply_until_first
+from faultline.history.operation import COUNTERS, FAIL, OK, READS, Operation, by_begin, by_end
+
+#: How many choices of the unanswered increments to try before giving up.
+MAX_CHOICES = 200
+#: A total counts as twice or half of another if it is within this fraction of it.
+TOLERANCE = Fraction(1, 10)
+_INTEGER = re.compile(r"\s*([-+]?[0-9]{1,100})(\.0*)?\s*")
+
+
+@dataclass(eq=False)
+class CounterKey(ReplicatedKey):
+    kinds = COUNTERS
+
+    def __post_init__(self) -> None:
+        self.operations = [
+            operation if type(operation.value) is int else _with_integer(operation)
+            for operation in self.operations
+        ]
+
+    def check(self) -> list[Finding]:
+        if obstacles := apply_until_first(OBSTACLE_RULES, self):
+            return obstacles
+        findings: list[Finding] = []
+        try:
+            findings += apply_until_first(TOTAL_RULES, self)
+            findings += final_totals_disagree(self)
+        except TooManySumsError:
+            findings += too_many_possible_totals(self)
+        findings += apply_all(FINAL_READ_RULES, self)
+        findings += client_never_read_the_counter(self)
+        if all(finding.is_note or finding.waived_by for finding in findings):
+            findings += apply_all(NOTE_RULES, self)
+        return findings
+
+    def has_observed_update(self) -> bool:
+        return any(read.value for read in self.reads)
+
+    @cached_property
+    def unanswered(self) -> list[Operation]:
+        """The increments that may or may not have taken effect, in the order that they started."""
+        return sorted((update for update in self.updates if update.result != OK), key=by_begin)
+
+    @cached_property
+    def unanswered_sums(self) -> SubsetSums:
+        return SubsetSums(_amounts(self.unanswered))
+
+    @cached_property
+    def totals(self) -> Totals:
+        total = sum(_amounts(self.acknowledged))
+        return Totals(
+            acknowledged_count=len(self.acknowledged),
+            unanswered_count=len(self.unanswered),
+            acknowledged=total,
+            lowest=total + self.unanswered_sums.low,
+            highest=total + self.unanswered_sums.high,
+        )
+
+    @cached_property
+    def agreed_read(self) -> Operation | None:
+        """The last final read to start, or None unless all final reads have the same value."""
+        if len({read.value for read in self.final_reads}) != 1:
+            return None
+        return max(self.final_reads, key=by_begin)
+
+    @cached_property
+    def earlier_reads(self) -> list[Operation]:
+        """The reads that are allowed to be stale, in order of completion."""
+        final_reads = {id(read) for read in self.final_reads}
+        return sorted((read for read in self.reads if id(read) not in final_reads), key=by_end)
+
+    def could_hide_doubling(self) -> bool:
+        """Return True if about twice or half the final total would also have been possible."""
+        if not self.unanswered or not self.agreed_read or not self.agreed_read.value:
+            return False
+        for true_total in (Fraction(self.agreed_read.value, 2), 2 * self.agreed_read.value):
+            margin = abs(true_total) * TOLERANCE
+            lowest = math.ceil(true_total - margin) - self.totals.acknowledged
+            highest = math.floor(true_total + margin) - self.totals.acknowledged
+            try:
+                if self.unanswered_sums.has_sum_between(lowest, highest):
+                    return True
+            except TooManySumsError:
+                return True
+        return False
+
+
+def time_ran_out(counter: CounterKey) -> Iterator[Finding]:
+    """Report a counter that there is no time left to check."""
+    if time.monotonic() > counter.deadline:
+        yield Finding.unknown(messages.time_ran_out(counter.name))
+
+
+def value_is_not_an_integer(counter: CounterKey) -> Iterator[Finding]:
+    """Report the first amount or result that is not an integer."""
+    for operation in (*counter.updates, *counter.reads):
+        if type(operation.value) is not int:
+            yield Finding.unknown(messages.value_is_not_an_integer(operation))
+            return
+
+
+def final_total_is_wrong(counter: CounterKey) -> Iterator[Finding]:
+    """Report a final read that is not the acknowledged increments plus some unanswered ones."""
+    total = counter.totals.acknowledged
+    wrong = [
+        read for read in counter.final_reads if read.value - total not in counter.unanswered_sums
+    ]
+    if not wrong:
+        return
+    read = max(wrong, key=lambda read: abs(read.value - total))
+    # The last increment shows how much time the replicas had to converge.
+    last_increment = sorted(counter.updates, key=by_end)[-1:]
+    anomaly = "undercounted" if read.value < total else "overcounted"
+    reason = messages.final_total_is_wrong(read, counter.totals)
+    yield Finding.violation(anomaly, reason, [*last_increment, read])
+
+
+def read_is_impossible(counter: CounterKey) -> Iterator[Finding]:
+    """Report the first read that is not the sum of any increments that had been sent."""
+    if read := _first_impossible_read(counter.earlier_reads, counter.updates):
+        sent = [update.value for update in counter.updates if update.began <= read.ended]
+        yield Finding.violation("unexpected", messages.read_is_impossible(read, sent), [read])
+
+
+def counter_lost_what_was_read(counter: CounterKey) -> Iterator[Finding]:
+    """Report a read from which no further increments could have led to the final total."""
+    final_read = counter.agreed_read
+    if not final_read or not counter.unanswered:
+        return
+    possible_changes = SubsetSums(_amounts(counter.updates))
+    for read in counter.earlier_reads:
+        if read.ended < final_read.began and final_read.value - read.value not in possible_changes:
+            reason = messages.counter_lost_what_was_read(read, final_read)
+            yield Finding.violation("lost", reason, [read, final_read])
+            return
+
+
+def no_choice_explains_all_reads(counter: CounterKey) -> Iterator[Finding]:
+    """Report that each choice of unanswered increments with the right sum leaves a read impossible.
+
+    If such a read did not precede the final read, an increment may just have taken effect late.
+    """
+    final_read = counter.agreed_read
+    if not final_read or not counter.unanswered or not counter.earlier_reads:
+        return
+    unexplained: list[Operation] = []
+    needed = final_read.value - counter.totals.acknowledged
+    for flags in subsets_with_sum(_amounts(counter.unanswered), needed):
+        if len(unexplained) == MAX_CHOICES or time.monotonic() > counter.deadline:
+            raise TooManySumsError
+        choice = [*counter.acknowledged, *compress(counter.unanswered, flags)]
+        read = _first_impossible_read(counter.earlier_reads, choice)
+        if read is None:
+            return
+        unexplained.append(read)
+
+    last_read = max(unexplained, key=by_end)
+    if last_read.ended < final_read.began:
+        reason = messages.no_choice_explains_all_reads(last_read, final_read)
+        yield Finding.violation("lost", reason, [unexplained[0], last_read, final_read])
+    else:
+        yield Finding.unknown(messages.increment_came_late([final_read, last_read]))
+
+
+def final_totals_disagree(counter: CounterKey) -> Iterator[Finding]:
+    """Report final reads that differ.
+
+    This is not a violation if unanswered increments may have taken effect between the reads.
+    """
+    reads_by_value: dict[int, list[Operation]] = {}
+    for read in counter.final_reads:
+        polls = reversed(counter.late_reads[read.process])
+        reads_by_value.setdefault(read.value, []).extend(_with_value(polls, read.value))
+    pairs = list(pairwise(reads_by_value[value] for value in sorted(reads_by_value)))
+    for lower, higher in pairs:
+        if not _could_become(counter, lower, higher) and not _could_become(counter, higher, lower):
+            witness = [lower[0], higher[0]]
+            yield Finding.violation("diverged", messages.final_totals_disagree(witness), witness)
+            return
+    if pairs:
+        lower, higher = pairs[0]
+        yield Finding.unknown(messages.increment_came_late([lower[0], higher[0]]))
+
+
+def too_many_possible_totals(counter: CounterKey) -> Iterator[Finding]:
+    """Report that the rules above gave up, because the amounts have too many possible sums."""
+    yield Finding.unknown(messages.too_many_possible_totals(counter.name))
+
+
+def client_never_read_the_counter(counter: CounterKey) -> Iterator[Finding]:
+    """Report the clients that only incremented a counter, whose replicas were thus not checked.
+
+    This is only a note for clients that faultline did not run.
+    """
+    clients = counter.clients_without_late_read.keys() - counter.unfinished_readers
+    if not clients or not counter.final_reads:
+        return
+    if required := clients & set(counter.circumstances.clients):
+        yield Finding.unknown(messages.no_final_read(counter, required), waived_by=STOPPED_CLIENTS)
+    else:
+        yield Finding.note(messages.no_final_read(counter, clients), subject="unread replicas")
+
+
+def only_reader_saw_several_totals(counter: CounterKey) -> Iterator[Finding]:
+    """Note a client that may have read each replica in turn, which looks like polling one."""
+    if len(counter.late_reads) == 1:
+        ((client, reads),) = counter.late_reads.items()
+        if len({read.value for read in reads if read.result == OK}) > 1:
+            yield Finding.note(messages.only_reader_saw_several_totals(counter.name, client))
+
+
+def total_is_not_exact(counter: CounterKey) -> Iterator[Finding]:
+    """Note the range of totals that would have passed, because a wide range can hide losses."""
+    if width := counter.totals.highest - counter.totals.lowest:
+        reason = messages.total_is_not_exact(counter.name, counter.totals)
+        yield Finding.note(reason, subject="range of totals", size=width)
+
+
+def losses_could_cancel_out(counter: CounterKey) -> Iterator[Finding]:
+    """Note a counter that has both increments and decrements."""
+    amounts = _amounts(counter.acknowledged)
+    if amounts and min(amounts) < 0 < max(amounts):
+        yield Finding.note(messages.losses_could_cancel_out(counter.name), subject="cancelling")
+
+
+def earlier_reads_may_be_stale(counter: CounterKey) -> Iterator[Finding]:
+    """Note how many reads did not have to be up to date."""
+    if count := len(counter.earlier_reads):
+        reason = messages.earlier_reads_may_be_stale(counter.name, count)
+        yield Finding.note(reason, subject="stale reads", size=count)
+
+
+#: If one of these rules applies, the counter is not checked any further.
+OBSTACLE_RULES = (time_ran_out, value_is_not_an_integer)
+#: Each of these rules assumes that the ones before it found nothing.
+TOTAL_RULES = (
+    final_total_is_wrong,
+    read_is_impossible,
+    counter_lost_what_was_read,
+    no_choice_explains_all_reads,
+)
+#: These rules say which errors a correct total does not rule out.
+NOTE_RULES = (
+    only_reader_saw_several_totals,
+    total_is_not_exact,
+    losses_could_cancel_out,
+    earlier_reads_may_be_stale,
+)
+COUNTER_RULES = (
+    *OBSTACLE_RULES,
+    *TOTAL_RULES,
+    final_totals_disagree,
+    too_many_possible_totals,
+    client_never_read_the_counter,
+    *NOTE_RULES,
+)
+
+
+def _amounts(increments: Sequence[Operation]) -> list[int]:
+    return [increment.value for increment in increments]
+
+
+def _first_impossible_read(
+    reads: Sequence[Operation], increments: Sequence[Operation]
+) -> Operation | None:
+    """Return the first read that is not the sum of any increments that started before it ended.
+
+    The reads must be in order of completion. Raises TooManySumsError if no read is clearly
+    impossible, but some could not be checked.
+    """
+    increments = sorted(increments, key=by_begin)
+    start_times = [increment.began for increment in increments]
+    amounts = _amounts(increments)
+    sums = SubsetSums(unit=math.gcd(*amounts))
+    added = 0
+    skipped_a_read = False
+    for read in reads:
+        started = bisect_right(start_times, read.ended, lo=added)
+        for amount in amounts[added:started]:
+            sums.add(amount)
+        added = started
+        try:
+            if read.value not in sums:
+                return read
+        except TooManySumsError:
+            skipped_a_read = True
+    if skipped_a_read:
+        raise TooManySumsError
+    return None
+
+
+def _with_value(reads: Iterator[Operation], value: int) -> Iterator[Operation]:
+    """Return successful reads for as long as they have a given value."""
+    answered = (read for read in reads if read.result == OK)
+    return takewhile(lambda read: read.value == value, answered)
+
+
+def _could_become(counter: CounterKey, old: Sequence[Operation], new: Sequence[Operation]) -> bool:
+    """Return True if unanswered increments could lead from one value's reads to another's."""
+    change = new[0].value - old[0].value
+    if change not in counter.unanswered_sums:
+        return False
+    changed_back = min(map(by_end, new)) < max(map(by_begin, old))
+    return not changed_back or -change in counter.unanswered_sums
+
+
+def _with_integer(operation: Operation) -> Operation:
+    """Return the operation with its value as an int, or unchanged if that is not possible.
+
+    Stores such as Redis return numbers as text, and None for a counter that does not exist.
+    """
+    value = operation.value
+    if operation.result == FAIL:
+        return operation
+    if value is None and operation.kind in READS:
+        return replace(operation, value=0)
+    if isinstance(value, float) and value.is_integer():
+        return replace(operation, value=int(value))
+    if isinstance(value, str) and (match := _INTEGER.fullmatch(value)):
+        return replace(operation, value=int(match[1]))
+    return operation

@@ -1,0 +1,202 @@
+"""Rules for a set, whose elements must not be lost, duplicated or invented.
+
+Elements are identified by their canonical text. These rules correspond to Jepsen's `set` and
+`set-full` checkers (https://github.com/jepsen-io/jepsen).
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from functools import cached_property
+from itertools import pairwise
+from typing import NamedTuple
+
+from faultline.history.convergence import messages
+from faultline.history.convergence.final_reads import FINAL_READ_RULES, ReplicatedKey
+from faultline.history.findings import INVALID, Finding, apply_all
+from faultline.history.operation import FAIL, SETS, Operation, by_begin, by_end, grouped
+from faultline.history.values import canonical, is_tagged
+
+#: How many of an element's `add` operations a witness shows.
+SHOWN_ADDS = 3
+
+
+class _Repeat(NamedTuple):
+    element: str
+    copies: int
+    read: Operation
+
+
+class _Sightings(NamedTuple):
+    """The first read to return each element, and each time that a read had several copies."""
+
+    first_reads: dict[str, Operation]
+    repeats: list[_Repeat]
+
+
+class SetKey(ReplicatedKey):
+    kinds = SETS
+
+    def check(self) -> list[Finding]:
+        return apply_all(SET_RULES + FINAL_READ_RULES, self)
+
+    def has_observed_update(self) -> bool:
+        return bool(self.sightings.first_reads)
+
+    @cached_property
+    def adds(self) -> dict[str, list[Operation]]:
+        """Every attempt to add each element."""
+        adds = (operation for operation in self.operations if operation.kind == "add")
+        return grouped(adds, lambda add: canonical(add.value))
+
+    def times_added(self, element: str, read: Operation) -> int:
+        """Return the most copies of an element that a read may contain."""
+        adds = self.adds.get(element, ())
+        return sum(add.result != FAIL and add.began <= read.ended for add in adds)
+
+    @cached_property
+    def sightings(self) -> _Sightings:
+        sightings = _Sightings({}, [])
+        for read in sorted(filter(_is_collection, self.reads), key=by_end):
+            for element, copies in Counter(_elements(read)).items():
+                sightings.first_reads.setdefault(element, read)
+                if copies > 1:
+                    sightings.repeats.append(_Repeat(element, copies, read))
+        return sightings
+
+    @cached_property
+    def confirmations(self) -> dict[str, Operation]:
+        """The first operation to prove that each element is in the set, in order of completion."""
+        proofs = [(canonical(add.value), add) for add in self.acknowledged]
+        acknowledged = {element: add.ended for element, add in proofs}
+        for element, read in self.sightings.first_reads.items():
+            is_redundant = element in acknowledged and acknowledged[element] <= read.ended
+            if not is_redundant and self.times_added(element, read):
+                proofs.append((element, read))
+        confirmations: dict[str, Operation] = {}
+        for element, proof in sorted(proofs, key=lambda pair: pair[1].ended):
+            confirmations.setdefault(element, proof)
+        return confirmations
+
+    @cached_property
+    def final_contents(self) -> dict[str, set[str]]:
+        """The elements in each client's final read."""
+        reads = filter(_is_collection, self.final_reads)
+        return {read.process: set(_elements(read)) for read in reads}
+
+    def final_read(self, client: str) -> Operation:
+        return self.late_reads[client][-1]
+
+    @cached_property
+    def lost(self) -> dict[str, Operation]:
+        """The elements that a final read lacks although they were confirmed before it started.
+
+        Each element is mapped to the first such read, and the earliest loss comes first.
+        """
+        lost: dict[str, Operation] = {}
+        for read in sorted(map(self.final_read, self.final_contents), key=by_end):
+            for element in self.confirmations.keys() - self.final_contents[read.process]:
+                if self.confirmations[element].ended < read.began:
+                    lost.setdefault(element, read)
+        return {element: lost[element] for element in self.confirmations if element in lost}
+
+    @cached_property
+    def latecomers(self) -> set[str]:
+        """The elements that a final read lacks, but that were first seen during or after it."""
+        missing: set[str] = set()
+        for contents in self.final_contents.values():
+            missing |= self.confirmations.keys() - contents
+        return missing - self.lost.keys()
+
+
+def read_is_not_a_collection(key: SetKey) -> Iterator[Finding]:
+    """Report each read whose value has no elements to check, such as a number or a string."""
+    for read in key.reads:
+        if not _is_collection(read):
+            yield Finding.unknown(messages.read_is_not_a_collection(read))
+
+
+def element_was_lost(key: SetKey) -> Iterator[Finding]:
+    """Report the elements that were acknowledged or read, but are missing from a final read."""
+    if not key.lost:
+        return
+    last_start = max(map(by_begin, key.final_reads))
+    required = sum(proof.ended < last_start for proof in key.confirmations.values())
+    reason = messages.element_was_lost(key.name, list(key.lost), required, key.final_contents)
+    proofs = tuple(key.confirmations[element] for element in key.lost)
+    first_miss = next(iter(key.lost.values()))
+    yield Finding(INVALID, reason, (proofs[0], first_miss), _types_of_loss(key), lost=proofs)
+
+
+def element_was_duplicated(key: SetKey) -> Iterator[Finding]:
+    """Report the elements that a read contains more often than they were added."""
+    duplicates: dict[str, _Repeat] = {}
+    for repeat in key.sightings.repeats:
+        if 0 < key.times_added(repeat.element, repeat.read) < repeat.copies:
+            duplicates.setdefault(repeat.element, repeat)
+    if duplicates:
+        element, copies, read = next(iter(duplicates.values()))
+        reason = messages.element_was_duplicated(key.name, len(duplicates), element, copies)
+        yield Finding.violation("duplicated", reason, [*key.adds[element][:SHOWN_ADDS], read])
+
+
+def element_was_unexpected(key: SetKey) -> Iterator[Finding]:
+    """Report the elements that a read contains although they had not been added."""
+    first_reads = key.sightings.first_reads
+    unexpected = [
+        element for element, read in first_reads.items() if not key.times_added(element, read)
+    ]
+    if unexpected:
+        example = unexpected[0]
+        reason = messages.element_was_unexpected(key.name, len(unexpected), example)
+        adds = key.adds.get(example, [])[:SHOWN_ADDS]
+        yield Finding.violation("unexpected", reason, [*adds, first_reads[example]])
+
+
+def final_sets_disagree(key: SetKey) -> Iterator[Finding]:
+    """Report unanswered elements that some read has, but a final read lacks.
+
+    They may have arrived after that final read. This cannot explain two final reads that each have
+    an element that the other lacks.
+    """
+    if not key.latecomers:
+        return
+    extras = {client: contents & key.latecomers for client, contents in key.final_contents.items()}
+    clients = sorted(extras, key=lambda client: len(extras[client]))
+    for smaller, larger in pairwise(clients):
+        if only_in_smaller := extras[smaller] - extras[larger]:
+            only_in_larger = extras[larger] - extras[smaller]
+            examples = {smaller: min(only_in_smaller), larger: min(only_in_larger)}
+            reason = messages.final_sets_diverged(key.name, examples)
+            yield Finding.violation("diverged", reason, map(key.final_read, examples))
+            return
+    example = min(key.latecomers - extras[clients[0]])
+    seen_by = key.confirmations[example].process
+    yield Finding.unknown(messages.element_came_late(key.name, example, seen_by, clients[0]))
+
+
+SET_RULES = (
+    read_is_not_a_collection,
+    element_was_lost,
+    element_was_duplicated,
+    element_was_unexpected,
+    final_sets_disagree,
+)
+
+
+def _is_collection(read: Operation) -> bool:
+    """Return True if a read has elements. A missing set is empty, and a mapping has its keys."""
+    return isinstance(read.value, list | dict | None) and not is_tagged(read.value)
+
+
+def _elements(read: Operation) -> Iterator[str]:
+    return map(canonical, read.value or ())
+
+
+def _types_of_loss(key: SetKey) -> tuple[str, ...]:
+    """Return the anomalies, commonest first. An element that some replica has is only diverged."""
+    on_some_replica: set[str] = set().union(*key.final_contents.values())
+    diverged = len(key.lost.keys() & on_some_replica)
+    counts = Counter(lost=len(key.lost) - diverged, diverged=diverged)
+    return tuple(anomaly for anomaly, count in counts.most_common() if count)

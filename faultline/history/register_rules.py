@@ -1,0 +1,64 @@
+"""Rules for a register. Its operations must be linearizable."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+
+from faultline.history.findings import Finding, apply_all
+from faultline.history.keys import Key
+from faultline.history.linearizability.registers import check_register
+from faultline.history.operation import FAIL, OK, REGISTERS, Operation, by_begin
+from faultline.history.values import canonical
+
+
+class RegisterKey(Key):
+    kinds = REGISTERS
+
+    def check(self) -> list[Finding]:
+        return apply_all(REGISTER_RULES, self)
+
+    def has_observed_update(self) -> bool:
+        if any(update.kind == "swap" for update in self.acknowledged):
+            return True
+        first_written: dict[str, float] = {}
+        for update in self.updates:
+            first_written.setdefault(_value_after(update), update.began)
+        return any(
+            first_written.get(_value_after(read), math.inf) <= read.ended for read in self.reads
+        )
+
+    def unexplained_swap_failures(self) -> list[Operation]:
+        """Return the swaps since the last successful one that failed despite a matching value."""
+        swaps = [operation for operation in self.operations if operation.kind == "swap"]
+        last_success = max((swap.ended for swap in swaps if swap.result == OK), default=-math.inf)
+        failures = [swap for swap in swaps if swap.result == FAIL and swap.began > last_success]
+        if not failures:
+            return []
+        others = [use for use in self.operations if use.kind != "swap" or use.result != FAIL]
+        others.sort(key=by_begin)
+        return [swap for swap in failures if _expected_the_current_value(swap, others)]
+
+
+def register_is_not_linearizable(register: RegisterKey) -> Iterator[Finding]:
+    """Report operations that no order can explain, or that the check could not finish."""
+    if finding := check_register(register.name, register.operations, register.deadline):
+        yield finding
+
+
+REGISTER_RULES = (register_is_not_linearizable,)
+
+
+def _expected_the_current_value(swap: Operation, others: Sequence[Operation]) -> bool:
+    """Return True if the operation just before a swap left the value that the swap expected."""
+    started = bisect_right(others, swap.ended, key=by_begin)
+    if not started:
+        return False
+    previous = others[started - 1]
+    has_finished = previous.result == OK and previous.ended <= swap.began
+    return has_finished and _value_after(previous) == canonical(swap.value[0])
+
+
+def _value_after(operation: Operation) -> str:
+    return canonical(operation.value[1] if operation.kind == "swap" else operation.value)
