@@ -9,7 +9,7 @@ from typing import Any
 
 from faultline.history import messages
 from faultline.history.circumstances import Circumstances, Fault
-from faultline.history.client_rules import CLIENT_RULES, no_operation_succeeded
+from faultline.history.client_rules import BASIC_RULES, CLIENT_RULES
 from faultline.history.convergence.counters import CounterKey
 from faultline.history.convergence.sets import SetKey
 from faultline.history.coverage_rules import COVERAGE_RULES, Coverage
@@ -62,7 +62,7 @@ def judge(
     findings += kind_is_not_supported(run)
     findings += counter_is_used_as_another_type(run)
     findings += requested_kinds_are_missing(run, kinds)
-    findings += list(no_operation_succeeded(run)) or apply_all(CLIENT_RULES, run)
+    findings += apply_all(BASIC_RULES, run) or apply_all(CLIENT_RULES, run)
     shortfalls = Recovery(run).all_shortfalls()
 
     if run.evidence.total.answered:

@@ -109,6 +109,8 @@ def no_key_was_shared(run: RecordedRun) -> Iterator[Finding]:
         yield Finding.note(messages.NO_KEY_WAS_SHARED)
 
 
+#: If this rule applies, the other rules would only repeat it.
+BASIC_RULES = (no_operation_succeeded,)
 CLIENT_RULES = (
     no_key_was_shared,
     client_recorded_nothing,

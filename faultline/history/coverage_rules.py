@@ -49,15 +49,20 @@ class Coverage:
     def unserved(self) -> list[Key]:
         return [key for key in self.keys if not key.was_served]
 
+    def isolated_failures(self, key: Key) -> list[Operation]:
+        """Return the failures on a key after which the client's very next operation succeeded.
+
+        A total outage causes only one such failure for each client, however long it lasts.
+        """
+        return self._isolated_failures.get(key.name, [])
+
     @cached_property
-    def isolated_failures(self) -> dict[str, list[Operation]]:
-        """For each unserved key, the failures on it after which the client succeeded elsewhere."""
-        names = {key.name for key in self.unserved}
-        operations = sorted(self.run.operations, key=by_begin)
+    def _isolated_failures(self) -> dict[str, list[Operation]]:
+        operations = sorted(self.run.operations, key=by_begin) if self.run.unsuccessful else []
         failures = []
         for client_operations in grouped(operations, attrgetter("process")).values():
             for operation, following in pairwise(client_operations):
-                if operation.of in names and operation.result != OK and following.result == OK:
+                if not operation.was_served and following.result == OK:
                     failures.append(operation)
         return grouped(failures, attrgetter("of"))
 
@@ -79,13 +84,15 @@ def key_never_worked(coverage: Coverage) -> Iterator[Finding]:
 def no_update_was_observed(coverage: Coverage) -> Iterator[Finding]:
     """Report each key whose updates no read saw.
 
-    If updates were seen on another key, then rarely updated keys only get a note.
+    If updates were seen on another key, then keys that were rarely updated outside an outage only
+    get a note.
     """
     unobserved = [key for key in coverage.passed if not key.has_observed_update()]
     others_were_observed = len(unobserved) < len(coverage.passed)
     rare_keys = []
     for key in filter(_needs_an_observed_update, unobserved):
-        if others_were_observed and len(key.acknowledged) <= RARE_USES:
+        uses = len(key.acknowledged) + len(coverage.isolated_failures(key))
+        if others_were_observed and uses <= RARE_USES:
             rare_keys.append(key)
         else:
             yield Finding.unknown(messages.no_update_was_observed(key))
@@ -142,7 +149,7 @@ COVERAGE_RULES = (
 
 def _a_key_kept_failing(coverage: Coverage) -> bool:
     """Return True if one key failed again and again while its clients succeeded on other keys."""
-    return any(len(failures) > RARE_USES for failures in coverage.isolated_failures.values())
+    return any(len(coverage.isolated_failures(key)) > RARE_USES for key in coverage.unserved)
 
 
 def _keys_failed_after_all_outages(coverage: Coverage) -> bool:
@@ -160,7 +167,7 @@ def _keys_failed_after_all_outages(coverage: Coverage) -> bool:
     calm_since = max(map(by_end, other_failures), default=run.start)
     last_heal = max(map(intended_end, run.circumstances.faults), default=-math.inf)
     halfway = (max(calm_since, last_heal) + max(map(by_end, run.operations))) / 2
-    failures = [failure for group in coverage.isolated_failures.values() for failure in group]
+    failures = [failure for key in coverage.unserved for failure in coverage.isolated_failures(key)]
     return sum(failure.began > halfway for failure in failures) > CHANCE_FAILURES
 
 

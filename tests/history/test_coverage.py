@@ -60,6 +60,16 @@ def test_keys_that_never_work_make_the_verdict_unknown_unless_the_test_allows_it
     assert judge(history, allow=["no-recovery"])
 
 
+def test_a_key_that_can_be_read_but_never_written_is_not_put_down_to_an_outage():
+    history = pairs(range(20))
+    for at in range(20):
+        history += [
+            done(at + 0.1, "write", at, FAIL, key="y"),
+            done(at + 0.2, "read", None, key="y"),
+        ]
+    assert repr(judge(history)).startswith("unknown: no read observed an update to 'y'")
+
+
 def rejected_swaps(seconds, expects):
     """Write, fail to swap and read in each second. ``expects`` maps the value to the swap's."""
     swaps = [done(at + 0.2, "swap", [expects(at), -at], FAIL) for at in seconds]

@@ -26,8 +26,8 @@ from faultline.history.operation import (
 
 def late_reads(operations: Sequence[Operation]) -> dict[str, list[Operation]]:
     """Return each client's reads that started after every update had ended, in order."""
-    updates = (update for update in operations if update.kind not in READS)
-    last_update = max((u.ended for u in updates if u.result != FAIL), default=-math.inf)
+    updates = (use for use in operations if use.kind not in READS and use.result != FAIL)
+    last_update = max(map(by_end, updates), default=-math.inf)
     reads = [read for read in operations if read.began > last_update and read.kind in READS]
     return grouped(sorted(reads, key=by_end), attrgetter("process"))
 
@@ -90,13 +90,13 @@ def key_has_no_final_read(key: ReplicatedKey) -> Iterator[Finding]:
 def final_read_failed(key: ReplicatedKey) -> Iterator[Finding]:
     """Report the clients whose final read failed, although another client's succeeded.
 
-    This is only a note if they were already being refused, as the client of a follower is.
+    This is only a note if the system has followers, and these clients were already being refused.
     """
     failed = [reads[-1] for reads in key.late_reads.values() if reads[-1].result != OK]
     if not failed or not key.final_reads:
         return
     reason = describe_failed_reads(key.name, failed)
-    if all(_was_being_refused(key, read.process) for read in failed):
+    if _has_followers(key) and all(_was_being_refused(key, read.process) for read in failed):
         yield Finding.note(reason)
     else:
         yield Finding.unknown(reason, waived_by=NO_RECOVERY)
@@ -115,6 +115,17 @@ FINAL_READ_RULES = (key_has_no_final_read, final_read_failed, reader_made_no_fin
 def _is_attempt_to_read(operation: Operation) -> bool:
     """Return True for any read but a refused one. A follower has nothing to show its client."""
     return operation.kind in READS and not operation.was_refused
+
+
+def _has_followers(key: ReplicatedKey) -> bool:
+    """Return True if a client that had never been served was refused after another one had been."""
+    served: set[str] = set()
+    for operation in sorted(key.operations, key=by_begin):
+        if operation.result == OK:
+            served.add(operation.process)
+        elif operation.was_refused and served and operation.process not in served:
+            return True
+    return False
 
 
 def _was_being_refused(key: ReplicatedKey, client: str) -> bool:

@@ -150,3 +150,11 @@ def test_a_verdict_quotes_the_widest_range_of_any_counter():
 
 def test_a_counter_is_not_checked_after_the_time_limit():
     assert "ran out of time" in judge(counter_history("a", 5, 0), seconds=-1).reason
+
+
+def test_a_replica_that_goes_down_and_refuses_connections_is_not_taken_for_a_follower():
+    history = [done(0, "increment", 1), done(1, "increment", 1, client="b")]
+    history += [done(2, "increment", 1, FAIL, "b"), done(3, "read_counter", 2)]
+    history.append(done(3, "read_counter", None, client="b"))
+    history[-1].fail("connection refused")
+    assert repr(judge(history)).startswith("unknown: the final read of 'x' by b failed")
