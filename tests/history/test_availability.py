@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from faultline.history.availability import judge_availability
+from faultline.history.availability import judge_availability, with_availability
 from faultline.history.circumstances import Circumstances
-from faultline.history.operation import OK, UNKNOWN, Operation
+from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.history.recording import Environment, History
 from faultline.history.verdict import Verdict
 
@@ -46,7 +46,7 @@ def test_one_success_after_the_fault_does_not_hide_a_long_outage() -> None:
         "invalid: h1 had no successful operation for 9.25 s (from 11.000 to 20.250 s, limit 5 s)"
         " after the fault at 10.0 s (h1 node paused): timed out"
     )
-    assert [one.value for one in verdict.witness] == [10, 11, 19, 20]
+    assert [operation.value for operation in verdict.witness] == [10, 11, 19, 20]
     assert verdict.start == ZERO
 
 
@@ -135,7 +135,8 @@ def test_bad_arguments_are_refused(options: dict[str, Any]) -> None:
 def test_a_history_is_checked_against_the_faults_of_the_test(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    history, times = History(), iter([ZERO + 10, ZERO + 17])
+    history = History()
+    times = iter([ZERO + 10, ZERO + 17])
     monkeypatch.setattr(history, "now", lambda: next(times))
     monkeypatch.setattr(Environment, "current", Environment(lambda _: {"faults": [FAULT]}))
     with history.write("x", 1):
@@ -167,7 +168,7 @@ def test_reads_do_not_hide_writes_that_fail_after_the_heal(after, down, until, e
 
 def test_a_majority_is_a_majority_of_the_hosts():
     def clients(host, number, **options):
-        return [one for n in range(number) for one in client(f"{host}.{n}", **options)]
+        return [write for n in range(number) for write in client(f"{host}.{n}", **options)]
 
     down = {"down": range(10, 20)}
     assert check(clients("h1", 3, **down) + client("h2") + client("h3"), FAULT, clients="majority")
@@ -178,7 +179,109 @@ def test_a_majority_is_a_majority_of_the_hosts():
 
 
 def test_the_majority_is_unknown_if_it_depends_on_a_host_without_clients():
-    given = Circumstances([FAULT], hosts=["h1", "h2", "h3"])
+    circumstances = Circumstances([FAULT], hosts=["h1", "h2", "h3"])
     history = client(down=range(10, 20)) + client("h2")
-    verdict = judge_availability(history, given, 5, clients="majority")
+    verdict = judge_availability(history, circumstances, 5, clients="majority")
     assert repr(verdict).startswith("unknown: the majority depends on h3, where no client ran")
+
+
+def request(name: str, began: float, ended: float, result: str = OK) -> Operation:
+    return Operation(name, "write", "x", ZERO + began, ZERO + ended, result)
+
+
+def test_a_request_that_hangs_across_the_next_fault_is_an_outage() -> None:
+    history = [*client(idle=range(22, 29)), request("h1", 22, 28.5)]
+    assert "for 6.50 s" in check(history, FAULT, fault(25, 25)).reason
+
+
+def test_a_thread_that_hangs_keeps_trying_while_another_thread_succeeds_only_rarely() -> None:
+    history = [*client("h1/a", idle=range(12, 19)), request("h1/b", 9, 30, UNKNOWN)]
+    verdict = judge_availability(history, Circumstances([FAULT], ["h1"]), 5)
+    assert verdict.reason.startswith("h1 had no successful operation for 8.00 s")
+
+
+def test_an_outage_counts_even_if_the_client_is_paused_later_in_the_same_request() -> None:
+    history = [*client(idle=range(10, 20)), request("h1", 10, 19)]
+    assert "for at least 7.00 s" in check(history, FAULT, fault(17, 18, "client-1")).reason
+
+
+def test_refusals_that_take_no_time_make_an_outage() -> None:
+    refusals = [request("h1", second, second, FAIL) for second in range(11, 19)]
+    assert "for 8.25 s" in check(client(idle=range(11, 19)) + refusals, FAULT).reason
+
+
+def test_a_failure_just_before_a_fault_does_not_count_against_the_previous_fault() -> None:
+    history = client("h1", down=range(10, 20)) + client("h2", down=range(25, 35)) + client("h3")
+    assert check(history, FAULT, fault(25.5, 35), clients="majority")
+
+
+def test_an_outage_is_blamed_on_the_fault_that_started_closest_to_it() -> None:
+    history = client(down=range(25, 35))
+    assert "after the fault at 25.5 s" in check(history, FAULT, fault(25.5, 35)).reason
+    assert "after the fault at 25.0 s" in check(history, fault(25, 35), fault(26, 35)).reason
+
+
+def test_hosts_that_are_down_in_turn_during_one_fault_are_no_majority() -> None:
+    history = client("h1", down=range(10, 17)) + client("h2", down=range(20, 27)) + client("h3")
+    verdict = check(history, fault(10, 30), clients="majority")
+    assert repr(verdict).startswith("invalid: h1 had no successful operation for 7.25 s")
+
+
+def test_the_majority_is_unknown_if_a_second_outage_spans_two_faults() -> None:
+    history = client("h1", down=range(10, 17)) + client("h2", down=range(20, 26)) + client("h3")
+    verdict = check(history, fault(10, 30), fault(24, 24), clients="majority")
+    assert repr(verdict).startswith("unknown: h2 had an outage that spans several faults")
+
+
+def test_the_witness_only_shows_the_first_outage() -> None:
+    history = client("h1", down=range(10, 17)) + client("h2", down=range(25, 35))
+    verdict = check(history, FAULT)
+    assert verdict.reason.count("had no successful operation") == 2
+    assert {operation.process for operation in verdict.witness} == {"h1"}
+
+
+@pytest.mark.parametrize(
+    ("down", "idle", "expected"),
+    [
+        (range(0), range(19, 39), "valid"),
+        (range(24, 25), range(25, 39), "valid"),
+        (range(22, 25), range(25, 39), "unknown"),
+    ],
+)
+def test_a_client_may_rest_before_its_final_read_unless_it_was_failing(down, idle, expected):
+    assert check(client(down=down, idle=idle), FAULT).verdict == expected
+
+
+def test_a_client_without_operations_makes_the_verdict_unknown() -> None:
+    verdict = judge_availability(client(), Circumstances([FAULT], ["h1", "h2"]), 5)
+    assert repr(verdict).startswith("unknown: h2 stopped too early")
+
+
+def test_a_client_that_is_named_by_an_address_is_a_host_of_its_own() -> None:
+    history = client("10.0.0.1", down=range(10, 20)) + client("10.0.0.2") + client("10.0.0.3")
+    assert check(history, FAULT, clients="majority")
+
+
+@pytest.mark.parametrize(
+    ("consistency", "history", "expected"),
+    [
+        ("invalid", client(down=range(10, 20)), "invalid: consistency"),
+        ("unknown", client(down=range(10, 20)), "invalid: h1 had no"),
+        ("unknown", client(until=12), "unknown: consistency"),
+        ("valid", client(until=12), "unknown: h1 stopped"),
+        ("valid", client(), "valid: consistency"),
+    ],
+)
+def test_the_worse_of_consistency_and_availability_is_reported(consistency, history, expected):
+    verdict = Verdict(consistency, "consistency", given=Circumstances([FAULT]))
+    assert repr(with_availability(verdict, history, {"within": 5})).startswith(expected)
+    assert with_availability(verdict, history, None) is verdict
+
+
+def test_a_valid_verdict_gains_each_note_about_availability_once() -> None:
+    history = client(down=range(10, 13))
+    verdict = Verdict("valid", "consistency", given=Circumstances([fault(10, 13)]))
+    for _ in range(2):
+        verdict = with_availability(verdict, history, {"within": 5})
+    (note,) = verdict.evidence.notes
+    assert note.startswith("h1 only recovered after")

@@ -1,0 +1,69 @@
+"""Check that clients kept succeeding during faults, or recovered after them.
+
+An *outage* is a stretch of more than ``within`` seconds in which a client kept trying, and none of
+its operations succeeded. A run is available if it has no outage while the limit applies. A *gap* is
+any time between two successes, whether or not the client was trying.
+
+Suppose that the limit is 5 s, a partition lasts from 10 to 20 s, and a client succeeds at 10.1 s
+and then not until 17 s. If it kept trying, that gap is an outage, and the verdict is invalid. If it
+was asleep or paused, the system may have been available all along, so the verdict is unknown.
+
+Start reading at `rules.py`. The rules look at a `MeasuredRun`, which combines three things:
+
+- `periods.py` divides the time between the faults, and says when the limit applies.
+- `outages.py` finds a client's gaps and outages.
+- `quorum.py` says how many hosts may be down.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from faultline.history.availability import outage_messages
+from faultline.history.availability.measured_run import MeasuredRun
+from faultline.history.availability.requirement import HEAL, MAJORITY, START, Requirement
+from faultline.history.availability.rules import apply_rules
+from faultline.history.circumstances import Circumstances
+from faultline.history.operation import Operation
+from faultline.history.recorded_run import RecordedRun
+from faultline.history.verdict import INVALID, VALID, Verdict
+
+__all__ = ["AVAILABILITY", "HEAL", "MAJORITY", "START", "judge_availability", "with_availability"]
+
+#: The key for the arguments of the check, in a run's verdict.json or a chaos test's run.json.
+AVAILABILITY = "availability"
+
+
+def judge_availability(
+    history: Sequence[Operation],
+    circumstances: Circumstances,
+    within: float,
+    after: str = START,
+    clients: str | Sequence[str] | None = None,
+) -> Verdict:
+    """Check that no outage exceeded ``within`` seconds. See `History.judge_availability`."""
+    run = MeasuredRun(RecordedRun(history, circumstances), Requirement(within, after, clients))
+    findings = apply_rules(run)
+    verdict = Verdict.of_findings(findings, run.recorded, outage_messages.no_outage(run))
+    # Reports tell the story of the whole witness, so it must only cover the first outage.
+    witnesses = (finding.witness for finding in findings if finding.is_violation)
+    return replace(verdict, witness=next(witnesses, ()))
+
+
+def with_availability(
+    verdict: Verdict, history: Sequence[Operation], arguments: Mapping[str, Any] | None
+) -> Verdict:
+    """Return the worse of a verdict and that of `judge_availability`, if it has ``arguments``."""
+    if not arguments or verdict.verdict == INVALID:
+        return verdict
+    availability = judge_availability(history, verdict.given, **arguments)
+    if availability.verdict == INVALID:
+        return availability
+    if verdict.verdict != VALID:
+        return verdict
+    if availability.verdict != VALID:
+        return availability
+    new_notes = [note for note in availability.evidence.notes if note not in verdict.evidence.notes]
+    return verdict.with_notes(new_notes)

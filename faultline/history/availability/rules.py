@@ -1,0 +1,228 @@
+"""The rules of the availability check, and how their findings are combined.
+
+The run is invalid if one of `OUTAGE_RULES` finds a violation. Otherwise, it is unknown if one of
+`SHARED_RULES` or `RUN_RULES` lacks evidence about the run as a whole, or if in some period,
+`CLIENT_RULES` lack it for more hosts than may be down. Otherwise, it is valid, perhaps with notes.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+
+from faultline.history import fault_rules
+from faultline.history.availability import outage_messages as messages
+from faultline.history.availability.measured_run import MeasuredRun
+from faultline.history.availability.outages import Client, Outage
+from faultline.history.availability.periods import Period
+from faultline.history.availability.quorum import simultaneous
+from faultline.history.availability.requirement import HEAL, host_of
+from faultline.history.availability.spans import Span
+from faultline.history.findings import Finding, apply_all
+from faultline.history.operation import OK, READS, by_begin
+from faultline.history.recovery import LAST_TRIES
+
+
+def apply_rules(run: MeasuredRun) -> list[Finding]:
+    """Return the findings of all rules. A violation makes the clients' evidence irrelevant."""
+    violations = apply_all(OUTAGE_RULES, run)
+    findings = apply_all(SHARED_RULES, run.recorded)
+    if not violations:
+        for period, outages in zip(run.periods, run.outages_by_period, strict=True):
+            findings += _apply_client_rules(run, period, outages)
+    findings += apply_all(RUN_RULES, run)
+    return violations + findings
+
+
+def _apply_client_rules(run: MeasuredRun, period: Period, outages: list[Outage]) -> list[Finding]:
+    """Return the clients' findings in a period, unless the quorum can do without their hosts.
+
+    A host with one of the period's ``outages`` is known to be down, and uses up a spare place.
+    """
+    down = {outage.host for outage in outages}
+    doubts: dict[Client, Finding] = {}
+    notes: dict[Client, Finding] = {}
+    for client in run.clients:
+        if client.host in down:
+            continue
+        finding = _first_finding(run, client, period)
+        if finding and finding.is_unknown:
+            doubts[client] = finding
+        elif finding:
+            notes[client] = finding
+
+    unproven = down | {client.host for client in doubts}
+    if run.quorum.is_lost_without(unproven):
+        return list(doubts.values())
+    if run.quorum.is_lost_without(unproven | {client.host for client in notes}):
+        return list(notes.values())
+    return []
+
+
+def _first_finding(run: MeasuredRun, client: Client, period: Period) -> Finding | None:
+    findings = (finding for rule in CLIENT_RULES for finding in rule(run, client, period))
+    return next(findings, None)
+
+
+# Violations
+
+
+def hosts_down_at_the_same_time(run: MeasuredRun) -> Iterator[Finding]:
+    """Report an outage, or with "majority", too many that overlap for longer than the limit."""
+    reported: set[Outage] = set()
+    for outages in run.simultaneous_outages:
+        if not run.quorum.is_surely_lost_by(outages):
+            continue
+        if run.quorum.deciding_outage(outages) not in reported:
+            yield _violation(run, outages)
+            reported.update(outages)
+
+
+def hosts_down_in_turn(run: MeasuredRun) -> Iterator[Finding]:
+    """Report too many hosts that each had an outage before the next fault, at different times."""
+    for outages in run.outages_by_period:
+        overlaps = simultaneous(outages, run.requirement.within)
+        if run.quorum.is_surely_lost_by(outages) and not _any_surely_lost(run, overlaps):
+            yield _violation(run, outages)
+
+
+def _violation(run: MeasuredRun, outages: Sequence[Outage]) -> Finding:
+    witness = run.quorum.deciding_outage(outages).witness
+    return Finding.violation("outage", messages.outage(run, outages), sorted(witness, key=by_begin))
+
+
+def _any_surely_lost(run: MeasuredRun, groups: Iterable[Sequence[Outage]]) -> bool:
+    return any(run.quorum.is_surely_lost_by(outages) for outages in groups)
+
+
+# Evidence about one client in one period. Only the first rule that applies counts.
+
+
+def stopped_too_early(run: MeasuredRun, client: Client, period: Period) -> Iterator[Finding]:
+    """Require a success that started after the heal, or ended once the limit had run out."""
+    if client.successes:
+        last = client.successes[-1]
+        if last.began >= period.healed or last.ended >= period.began + client.within:
+            return
+    yield Finding.unknown(messages.stopped_too_early(run, client, period))
+
+
+def first_success_came_late(run: MeasuredRun, client: Client, period: Period) -> Iterator[Finding]:
+    """Require a success within the limit, counted from the start of the period."""
+    wait = Span(period.began, client.next_success(period.began)).clipped_to(period.limited)
+    if wait.seconds > client.within:
+        yield Finding.unknown(messages.gap(run, client, period, wait))
+
+
+def long_gap_during_a_fault(run: MeasuredRun, client: Client, period: Period) -> Iterator[Finding]:
+    """Require regular successes for as long as a fault is active and any client makes requests."""
+    active = Span(period.active_since, min(period.healed, run.last_request))
+    for gap in client.long_gaps_in(period):
+        if gap.clipped_to(active).seconds > client.within:
+            yield Finding.unknown(messages.gap(run, client, period, gap))
+
+
+def long_gap_with_failures(run: MeasuredRun, client: Client, period: Period) -> Iterator[Finding]:
+    """Let a client rest or stop only if it was not failing, apart from a few brief failures."""
+    for gap in client.long_gaps_in(period):
+        failures = [operation for operation in client.ended_in(gap) if operation.result != OK]
+        if not failures:
+            continue
+        failing = Span(min(map(by_begin, failures)), failures[-1].ended).clipped_to(gap)
+        # A swap that lost a race is normal, however often it happens in a short time.
+        unserved = [failure for failure in failures if not failure.was_served]
+        if len(unserved) > LAST_TRIES or failing.seconds > client.within / 2:
+            yield Finding.unknown(messages.gap(run, client, period, gap))
+
+
+def next_fault_came_first(run: MeasuredRun, client: Client, period: Period) -> Iterator[Finding]:
+    """Note a client that did not succeed between a heal and a fault that soon followed."""
+    if client.next_success(period.began) > period.limited.ended:
+        yield Finding.note(messages.next_fault_came_first(run, client, period))
+
+
+def waited_for_the_heal(run: MeasuredRun, client: Client, period: Period) -> Iterator[Finding]:
+    """Note a client that had no success in the second half of a fault, which was too short."""
+    halfway = Span(period.began, period.healed).middle
+    if halfway < period.healed < client.next_success(halfway) < math.inf:
+        yield Finding.note(messages.waited_for_the_heal(run, client, period))
+
+
+# Evidence about the whole run
+
+
+def no_fault_while_clients_ran(run: MeasuredRun) -> Iterator[Finding]:
+    """Require a fault that was active between the first operation and the last."""
+    if not run.fault_periods:
+        yield Finding.unknown(messages.NO_FAULT)
+
+
+def stopped_before_the_last_heal(run: MeasuredRun) -> Iterator[Finding]:
+    """Require the clients to outlast the faults, if outages are measured from the heal."""
+    if run.requirement.after == HEAL and run.fault_periods:
+        last = run.fault_periods[-1]
+        if last.healed > run.end:
+            yield Finding.unknown(messages.stopped_before_heal(last.last_healed))
+
+
+def majority_depends_on_hosts_without_clients(run: MeasuredRun) -> Iterator[Finding]:
+    """Report outages that would be a violation, unless the servers without clients were up."""
+    for outages in run.simultaneous_outages + run.outages_by_period:
+        if run.quorum.is_lost_by(outages) and not run.quorum.is_surely_lost_by(outages):
+            yield Finding.unknown(messages.majority_is_unknown(run, outages))
+
+
+def did_not_recover(run: MeasuredRun) -> Iterator[Finding]:
+    """Require what worked before the faults to work afterwards, except on the spare hosts."""
+    selected = {client.name for client in run.clients}
+    client_findings = []
+    hosts = set()
+    for shortfall in run.recovery.shortfalls():
+        if shortfall.finding.is_note:
+            continue
+        finding = Finding.unknown(shortfall.finding.reason, waived_by=shortfall.finding.waived_by)
+        if shortfall.client is None:
+            yield finding
+        elif shortfall.client in selected:
+            client_findings.append(finding)
+            hosts.add(host_of(shortfall.client))
+    if run.quorum.is_lost_without(hosts):
+        yield from client_findings
+
+
+def only_reads_succeeded(run: MeasuredRun) -> Iterator[Finding]:
+    """Note an outage that the clients would have had without their reads."""
+    if _any_surely_lost(run, run.simultaneous_outages):
+        return
+    outages: list[Outage] = []
+    for client in run.clients:
+        updates = [operation for operation in client.operations if operation.kind not in READS]
+        outages += client.restricted_to(updates).outages_in(run.limited_time)
+    for group in simultaneous(outages, run.requirement.within):
+        if run.quorum.is_surely_lost_by(group):
+            yield Finding.note(messages.only_reads_succeeded(run, group))
+
+
+OUTAGE_RULES = (hosts_down_at_the_same_time, hosts_down_in_turn)
+#: The rules that this check shares with the consistency checkers.
+SHARED_RULES = (
+    fault_rules.fault_ended_early,
+    fault_rules.recording_has_gaps,
+    fault_rules.partition_affected_no_packets,
+    fault_rules.no_operation_during_any_fault,
+)
+CLIENT_RULES = (
+    stopped_too_early,
+    first_success_came_late,
+    long_gap_during_a_fault,
+    long_gap_with_failures,
+    next_fault_came_first,
+    waited_for_the_heal,
+)
+RUN_RULES = (
+    no_fault_while_clients_ran,
+    stopped_before_the_last_heal,
+    majority_depends_on_hosts_without_clients,
+    did_not_recover,
+    only_reads_succeeded,
+)
