@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from faultline.api import COMMANDS
-from faultline.chaos.checkers import COUNTS, LEFTOVERS, OWN_PROGRAMS, SHRINKS, judge
+from faultline.chaos.checkers import READY, SHRINKS, judge, lines
+from faultline.chaos.checkers.checks import ALL_CHECKS, LEFTOVERS_CHECK, WORD_COUNT_CHECKS
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from faultline.runs.run_folders import RunFolders
 from tests.chaos.example_histories import FINAL, KILLED, READS, run, snapshot
@@ -23,7 +24,7 @@ def violations(history: Sequence[Operation]) -> list[str]:
 
 def test_a_correct_history_is_valid() -> None:
     judged = judge(run(*READS, FINAL))
-    checked = {name: [] for name in COUNTS | LEFTOVERS}
+    checked = {check.key: [] for check in (*WORD_COUNT_CHECKS, LEFTOVERS_CHECK)}
     assert (judged["verdict"], judged["findings"]) == ("valid", checked)
     assert list(judged["seen"].values()) == [2, 1, 2, 1, 1, 1]
 
@@ -31,7 +32,7 @@ def test_a_correct_history_is_valid() -> None:
 def test_fab_check_lists_the_logs_around_a_lost_split(tmp_path: Path) -> None:
     history = run(*READS, KILLED, snapshot(8, "h1", "80", "final", the=5))
     files = {
-        "history.jsonl": "".join(f"{one.line()}\n" for one in history),
+        "history.jsonl": "".join(f"{operation.line()}\n" for operation in history),
         "verdict.json": json.dumps(judge(history)),
         "h1-redis.log": "1800000002.5 DB loaded from disk\n",
     }
@@ -75,7 +76,7 @@ def test_a_run_without_a_workload_checks_readiness_instead_of_counts() -> None:
     ready = replace(settled, kind="ready")
     judged = judge([waited, ready, settled])
     assert judged["verdict"] == "valid"
-    assert judged["findings"].keys() == OWN_PROGRAMS.keys() | LEFTOVERS.keys()
+    assert judged["findings"].keys() == {READY, LEFTOVERS_CHECK.key}
     not_ready = replace(ready, value=["h1: node is not ready: it does not run"])
     assert violations([waited, not_ready, settled]) == not_ready.value
     assert judge([waited, ready])["verdict"] == "unknown"
@@ -125,9 +126,8 @@ def test_the_evidence_includes_the_number_of_reads_during_each_fault() -> None:
     away = Operation("h1", "read", "j", 4, 4, FAIL, "away")
     evidence = judge(run(*READS, stopped, away, FINAL))["evidence"]
     assert evidence["clients"] == {"h1": {"answered": 3, "refused": 0, "unanswered": 1}}
-    assert [(one["text"], one["answered"], one["unanswered"]) for one in evidence["faults"]] == [
-        ("stop-redis", 0, 1)
-    ]
+    (fault,) = evidence["faults"]
+    assert (fault["text"], fault["answered"], fault["unanswered"]) == ("stop-redis", 0, 1)
 
 
 def test_a_fault_after_the_last_read_makes_the_verdict_unknown() -> None:
@@ -137,7 +137,7 @@ def test_a_fault_after_the_last_read_makes_the_verdict_unknown() -> None:
 
 
 @pytest.mark.parametrize(
-    ("history", "found"),
+    ("history", "expected"),
     [
         (
             run(snapshot(1, "h2", "e0"), FINAL),
@@ -152,7 +152,53 @@ def test_a_fault_after_the_last_read_makes_the_verdict_unknown() -> None:
         (run(FINAL, Operation("work", "settled", "", 8, 8, OK, ["h1: a rule"])), "h1: a rule"),
     ],
 )
-def test_each_violation_is_reported_once(history: list[Operation], found: str) -> None:
+def test_each_violation_is_reported_once(history: list[Operation], expected: str) -> None:
     assert judge(history)["verdict"] == "invalid"
-    assert len(texts := violations(history)) == 1
-    assert found in texts[0]
+    (violation,) = violations(history)
+    assert expected in violation
+
+
+def test_the_keys_of_the_checks_are_the_released_ones() -> None:
+    assert [check.key for check in ALL_CHECKS] == [
+        "every split that was seen counted is in the end",
+        "no replica loses a split while its Redis lives",
+        "no count is ever above the last one",
+        "results are those of a serial recount",
+        "every job comes to its end",
+        "every program is ready again",
+        "no program ends unless a fault ends it",
+        "every fault ends, and leaves nothing",
+    ]
+
+
+def test_a_vanished_fault_makes_the_verdict_unknown_and_ends_in_the_evidence() -> None:
+    stopped = replace(KILLED, value={"forgets": ["h1"], "until": 7})
+    vanished = Operation("work", "vanished", "it ended early", 9, 9, OK, {"step": 2, "ended": 4})
+    judged = judge(run(*READS, stopped, FINAL, vanished))
+    assert (judged["verdict"], judged["reason"]) == ("unknown", "it ended early")
+    assert judged["evidence"]["faults"][0]["ended"] == 4
+
+
+def test_the_report_shows_the_first_few_findings_under_their_check() -> None:
+    away = Operation("h2", "final", "j", 8, 8, FAIL, "away")
+    judged = judge(run(snapshot(1, "h1", "ff"), KILLED, FINAL, away), "chaos-1")
+    headline, lost, *details = lines(judged | {"seed": 5})
+    assert headline == "chaos-1 (seed 5): invalid: 1 job, 1 read, faults: 1 kill-redis"
+    assert lost == "  failed   no counted split was lost (1 read)"
+    assert re.findall(r"h1/(\d)", " ".join(details)) == ["2", "3", "4", "5", "6"]
+    assert [line.strip() for line in details[5:8]] == [
+        "and 1 more",
+        "not checked: the final read of j failed on h2: away",
+        "unknown  no replica lost a split while its Redis was up (0 reads)",
+    ]
+
+
+def test_the_report_of_a_run_without_a_workload_says_what_was_skipped() -> None:
+    waited = Operation("work", "none", "", 0, 8, OK)
+    settled = Operation("work", "settled", "h1", 9, 9, OK, [])
+    note = Operation("work", "note", "the disk was full", 9, 9, OK)
+    headline, healed, skipped, noted = lines(judge([waited, settled, note], "chaos-1"))
+    assert headline == "chaos-1: recovered, but no history was checked: faults: none"
+    assert healed == "  passed   every fault healed cleanly (1 host)"
+    assert skipped.startswith("  skipped  what your clients saw")
+    assert noted == "note: the disk was full"

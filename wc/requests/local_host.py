@@ -76,7 +76,7 @@ class LocalHost:
                 return replica.job(spec.name), spec
         if reason := replica.registry.unreadable().get(name):
             raise SpecError(reason)
-        # NO_SUCH_JOB in faultline/chaos/checkers.py matches the start of these messages.
+        # NO_SUCH_JOB in faultline/chaos/checkers/chaos_history.py matches how these begin.
         if not name:
             raise NoSuchJob("This host has no jobs yet.")
         latest = ", ".join(spec.name for spec in jobs[-5:]) or "none"

@@ -237,7 +237,7 @@ class _Chains:
         heads = []
         values = list(self._proofs)
         while values:
-            old_values = []
+            old_values: list[str | None] = []
             for value in timed(values, self._deadline):
                 update = self._updates.get(value)
                 if update is None:
