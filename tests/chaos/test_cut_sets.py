@@ -10,16 +10,22 @@ import signal
 import subprocess
 import sys
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
 from cgroups import dispositions
-from faultline.chaos.cuts.__main__ import EXACT, INEXACT, UNKNOWN, Coverage, Trial, page
+from faultline.chaos.checkers import Judgement, judge
+from faultline.chaos.cuts.cut_coverage import Coverage
+from faultline.chaos.cuts.cut_report import page
+from faultline.chaos.cuts.cut_trials import EXACT, INEXACT, UNKNOWN, Trial, run_trial
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.dispatch.temporary_cluster import own_cluster
+from faultline.history.operation import OK, Operation
 from faultline_common.reporting.printer import code_of
+from provision.inventory.inventory_file import load
 from tests import forked
+from tests.chaos.example_histories import FINAL, KILLED, READS, run
 from tests.end_to_end.support import holding, host_names
 from tests.faults.network.test_partition_job import has_recorded_progress_since_a_partition
 from tests.large import large
@@ -44,17 +50,18 @@ def start(*arguments: str) -> subprocess.Popen[str]:
 
 def leftovers(name: str) -> list[Path]:
     """Return the namespaces and the directory of the cluster with this name, if they exist."""
-    found = list(Path("/run/netns").glob(f"fl-{name}-*"))
-    return found + list(Path("/var/lib/faultline").glob(name))
+    namespaces = list(Path("/run/netns").glob(f"fl-{name}-*"))
+    return namespaces + list(Path("/var/lib/faultline").glob(name))
 
 
 @pytest.mark.cluster
 @large
 def test_a_trial_produces_exact_counts_on_a_temporary_cluster(tmp_path: Path) -> None:
     require_root()
-    name, page = unique_name(), tmp_path / "cuts.md"
+    name = unique_name()
+    report = tmp_path / "cuts.md"
     links = "h1:h2,h1:h3,h2:h1,h3:h1"
-    process = start("--links", links, "--name", name, "--json", "--report", str(page))
+    process = start("--links", links, "--name", name, "--json", "--report", str(report))
     poll(lambda: leftovers(name))
     inventories = Path("/var/tmp").glob("faultline-*/inventory.toml")
     cluster = TestCluster(next(path for path in inventories if name in path.read_text()))
@@ -68,7 +75,7 @@ def test_a_trial_produces_exact_counts_on_a_temporary_cluster(tmp_path: Path) ->
     answer = json.loads(out)
     assert (answer["sets"], answer["run"], answer["exact"]) == (1, 1, 1)
     assert answer["adoptions"] > 0 or not answer["long"]
-    assert "1 exact, 0 not exact, 0 unknown" in page.read_text()
+    assert "1 exact, 0 not exact, 0 unknown" in report.read_text()
     assert leftovers(name) == []
 
 
@@ -139,6 +146,33 @@ def test_the_exit_code_is_0_only_if_every_cut_set_gave_exact_counts(
     trials: list[Trial], code: int
 ) -> None:
     assert code_of(Coverage(2, "all", 1, trials).result()) == code
+
+
+def judgement(*operations: Operation, after: int = 5) -> Judgement:
+    """Return the verdict on a correct job that had ``after`` splits left at the partition."""
+    return judge(run(*READS, KILLED, FINAL, *operations)) | {
+        "figures": {"before": 4, "after": after}
+    }
+
+
+def trial_with(*judgements: Judgement) -> Trial:
+    runner = Mock(inventory=load("inventory.toml"), runs=Mock(path=Path("runs")))
+    runner.play.side_effect = judgements
+    return run_trial(runner, frozenset({("h1", "h2")}))
+
+
+def test_a_trial_is_repeated_until_the_partition_starts_during_the_job() -> None:
+    too_late = judgement(after=0)
+    second_try = trial_with(too_late, judgement())
+    assert (second_try.tries, second_try.problem) == (2, "")
+    assert "no job was in progress" in trial_with(too_late, too_late, too_late).problem
+
+
+def test_a_set_is_untested_if_its_partition_ended_early() -> None:
+    vanished = Operation("work", "vanished", "it ended early", 9, 9, OK, {"step": 2, "ended": 2})
+    untested = trial_with(judgement(vanished))
+    assert (untested.verdict, untested.problem) == (UNKNOWN, "it ended early")
+    assert code_of(Coverage(1, "all", 1, [untested]).result()) == 2
 
 
 def test_the_report_shows_how_to_repeat_each_unsuccessful_trial() -> None:
