@@ -11,6 +11,7 @@ from typing import NamedTuple
 import pytest
 
 from faultline.history.checker import judge
+from faultline.history.linearizability import search
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
 from tests.history.linearizability.register_specification import INITIAL_VALUES, is_linearizable
 
@@ -122,5 +123,17 @@ def test_every_small_history_gets_the_specified_verdict(length: int, calls: list
 @pytest.mark.parametrize("is_unique", [True, False])
 def test_random_histories_get_the_specified_verdict(is_unique: bool) -> None:
     histories = (random_history(random.Random(seed), is_unique) for seed in range(800))
+    verdicts = compare_with_specification(histories)
+    assert min(verdicts["valid"], verdicts["invalid"]) > 130
+
+
+@pytest.mark.parametrize("patience", [1, 4])
+def test_a_search_that_keeps_getting_stuck_gets_the_specified_verdict(
+    patience: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Normally, only long histories make the walks take turns and check the last steps alone."""
+    monkeypatch.setattr(search, "PATIENCE", patience)
+    monkeypatch.setattr(search, "SHORTEST_TAIL", 1)
+    histories = (random_history(random.Random(seed), is_unique=False) for seed in range(800))
     verdicts = compare_with_specification(histories)
     assert min(verdicts["valid"], verdicts["invalid"]) > 130
