@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from faultline.chaos.checkers import chaos_messages as messages
 from faultline.chaos.checkers import chaos_rules as rules
 from faultline.chaos.checkers.chaos_history import ChaosHistory
-from faultline.history.findings import Finding
+from faultline.history.findings import Finding, apply_all
 
 Rule = Callable[[ChaosHistory], Iterable[Finding]]
 
@@ -30,7 +30,7 @@ class Check:
 
     def run(self, history: ChaosHistory) -> CheckResult:
         """Apply the rules. A check that had nothing to examine does not pass."""
-        findings = [finding for rule in self.rules for finding in rule(history)]
+        findings = apply_all(self.rules, history)
         examined = len(self.examined(history))
         if not examined and not findings:
             findings.append(Finding.unknown(messages.NOTHING_TO_COMPARE))
@@ -107,6 +107,8 @@ LEFTOVERS_CHECK = Check(
     unit="host",
 )
 ALL_CHECKS = (*WORD_COUNT_CHECKS, READINESS_CHECK, EXITS_CHECK, LEFTOVERS_CHECK)
+#: These rules concern the run as a whole, so they have no line in the report.
+FAULT_RULES = (rules.no_fault_vanished, rules.some_fault_took_effect)
 
 
 def applicable_checks(history: ChaosHistory) -> list[Check]:

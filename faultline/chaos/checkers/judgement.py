@@ -8,12 +8,11 @@ from dataclasses import replace
 from typing import Any, NotRequired, TypedDict
 
 from faultline.chaos.checkers import chaos_messages as messages
-from faultline.chaos.checkers import chaos_rules as rules
 from faultline.chaos.checkers.chaos_history import ChaosHistory, FailedRead, PlannedFault, decode
-from faultline.chaos.checkers.checks import applicable_checks
+from faultline.chaos.checkers.checks import FAULT_RULES, applicable_checks
 from faultline.history.circumstances import Circumstances, Fault
-from faultline.history.findings import Finding
-from faultline.history.inconclusive import last_fault
+from faultline.history.fault_rules import no_success_after_last_fault
+from faultline.history.findings import Finding, apply_all
 from faultline.history.operation import OK, UNKNOWN, Operation
 from faultline.history.operation import read as read_history
 from faultline.history.recorded_run import RecordedRun
@@ -95,7 +94,7 @@ def judge(operations: Sequence[Operation], run: str = "") -> Judgement:
     reads = _reads_during_faults(history)
     results = {check.key: check.run(history) for check in applicable_checks(history)}
 
-    findings = [*rules.no_fault_vanished(history), *rules.some_fault_took_effect(history)]
+    findings = apply_all(FAULT_RULES, history)
     if reads.operations:
         findings += no_success_after_last_fault(reads)
     for result in results.values():
@@ -121,14 +120,6 @@ def judge(operations: Sequence[Operation], run: str = "") -> Judgement:
         failed_reads=len(_failed_client_reads(history)),
         figures=history.figures,
     )
-
-
-def no_success_after_last_fault(run: RecordedRun) -> Iterable[Finding]:
-    reason, note = last_fault(run.operations, run.evidence)
-    if reason:
-        yield Finding.unknown(reason)
-    if note:
-        yield Finding.note(note)
 
 
 def _verdict(findings: Sequence[Finding], reads: RecordedRun, if_valid: str) -> Verdict:
