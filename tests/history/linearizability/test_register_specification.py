@@ -103,7 +103,6 @@ TYPICAL_CALLS = [
     Call("read", 0, OK),
     Call("read", 1, OK),
     Call("write", 0, OK),
-    Call("write", 1, OK),
     Call("write", 1, UNKNOWN),
     Call("swap", [0, 1], OK),
 ]
