@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 import re
 import time
-from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
@@ -291,17 +290,12 @@ def _first_impossible_read(
     The reads must be in order of completion. Raises TooManySumsError if no read is clearly
     impossible, but some could not be checked.
     """
-    increments = sorted(increments, key=by_begin)
-    start_times = [increment.began for increment in increments]
-    amounts = _amounts(increments)
-    sums = SubsetSums(unit=math.gcd(*amounts))
-    added = 0
+    unsent = sorted(increments, key=by_begin, reverse=True)
+    sums = SubsetSums(unit=math.gcd(*_amounts(increments)))
     skipped_a_read = False
     for read in reads:
-        started = bisect_right(start_times, read.ended, lo=added)
-        for amount in amounts[added:started]:
-            sums.add(amount)
-        added = started
+        while unsent and unsent[-1].began <= read.ended:
+            sums.add(unsent.pop().value)
         try:
             if read.value not in sums:
                 return read

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from faultline.history.convergence import messages
 from faultline.history.convergence.final_reads import FINAL_READ_RULES, ReplicatedKey
 from faultline.history.findings import INVALID, Finding, apply_all
-from faultline.history.operation import FAIL, SETS, Operation, by_begin, by_end, grouped
+from faultline.history.operation import FAIL, OK, SETS, Operation, by_begin, by_end, grouped
 from faultline.history.values import canonical, is_tagged
 
 #: How many of an element's `add` operations a witness shows.
@@ -25,6 +25,14 @@ SHOWN_ADDS = 3
 class _Repeat(NamedTuple):
     element: str
     copies: int
+    read: Operation
+
+
+class _Absence(NamedTuple):
+    """An element that ``confirmation`` shows to be in the set, but that a final read lacks."""
+
+    element: str
+    confirmation: Operation
     read: Operation
 
 
@@ -52,8 +60,11 @@ class SetKey(ReplicatedKey):
 
     def times_added(self, element: str, read: Operation) -> int:
         """Return the most copies of an element that a read may contain."""
-        adds = self.adds.get(element, ())
-        return sum(add.result != FAIL and add.began <= read.ended for add in adds)
+        count = 0
+        for add in self.adds.get(element, ()):
+            if add.result != FAIL and add.began <= read.ended:
+                count += 1
+        return count
 
     @cached_property
     def sightings(self) -> _Sightings:
@@ -65,19 +76,13 @@ class SetKey(ReplicatedKey):
                     sightings.repeats.append(_Repeat(element, copies, read))
         return sightings
 
-    @cached_property
-    def confirmations(self) -> dict[str, Operation]:
-        """The first operation to prove that each element is in the set, in order of completion."""
-        proofs = [(canonical(add.value), add) for add in self.acknowledged]
-        acknowledged = {element: add.ended for element, add in proofs}
-        for element, read in self.sightings.first_reads.items():
-            is_redundant = element in acknowledged and acknowledged[element] <= read.ended
-            if not is_redundant and self.times_added(element, read):
-                proofs.append((element, read))
-        confirmations: dict[str, Operation] = {}
-        for element, proof in sorted(proofs, key=lambda pair: pair[1].ended):
-            confirmations.setdefault(element, proof)
-        return confirmations
+    def confirmation(self, element: str) -> Operation | None:
+        """Return the first operation to prove that an element is in the set: an add or a read."""
+        proofs = [add for add in self.adds[element] if add.result == OK]
+        read = self.sightings.first_reads.get(element)
+        if read and self.times_added(element, read):
+            proofs.append(read)
+        return min(proofs, key=by_end, default=None)
 
     @cached_property
     def final_contents(self) -> dict[str, set[str]]:
@@ -89,25 +94,24 @@ class SetKey(ReplicatedKey):
         return self.late_reads[client][-1]
 
     @cached_property
-    def lost(self) -> dict[str, Operation]:
-        """The elements that a final read lacks although they were confirmed before it started.
-
-        Each element is mapped to the first such read, and the earliest loss comes first.
-        """
-        lost: dict[str, Operation] = {}
-        for read in sorted(map(self.final_read, self.final_contents), key=by_end):
-            for element in self.confirmations.keys() - self.final_contents[read.process]:
-                if self.confirmations[element].ended < read.began:
-                    lost.setdefault(element, read)
-        return {element: lost[element] for element in self.confirmations if element in lost}
+    def absences(self) -> list[_Absence]:
+        """Each confirmed element that a final read lacks, starting with the earliest."""
+        absences = []
+        for client, contents in self.final_contents.items():
+            for element in self.adds:
+                if element not in contents and (confirmation := self.confirmation(element)):
+                    absences.append(_Absence(element, confirmation, self.final_read(client)))
+        absences.sort(key=lambda absence: (absence.confirmation.ended, absence.read.ended))
+        return absences
 
     @cached_property
-    def latecomers(self) -> set[str]:
-        """The elements that a final read lacks, but that were first seen during or after it."""
-        missing: set[str] = set()
-        for contents in self.final_contents.values():
-            missing |= self.confirmations.keys() - contents
-        return missing - self.lost.keys()
+    def lost(self) -> dict[str, _Absence]:
+        """The elements that a final read lacks although they were confirmed before it started."""
+        lost: dict[str, _Absence] = {}
+        for absence in self.absences:
+            if absence.confirmation.ended < absence.read.began:
+                lost.setdefault(absence.element, absence)
+        return lost
 
 
 def read_is_not_a_collection(key: SetKey) -> Iterator[Finding]:
@@ -122,11 +126,13 @@ def element_was_lost(key: SetKey) -> Iterator[Finding]:
     if not key.lost:
         return
     last_start = max(map(by_begin, key.final_reads))
-    required = sum(proof.ended < last_start for proof in key.confirmations.values())
+    confirmations = filter(None, map(key.confirmation, key.adds))
+    required = sum(confirmation.ended < last_start for confirmation in confirmations)
     reason = messages.element_was_lost(key.name, list(key.lost), required, key.final_contents)
-    proofs = tuple(key.confirmations[element] for element in key.lost)
-    first_miss = next(iter(key.lost.values()))
-    yield Finding(INVALID, reason, (proofs[0], first_miss), _types_of_loss(key), lost=proofs)
+    first_loss = next(iter(key.lost.values()))
+    witness = (first_loss.confirmation, first_loss.read)
+    lost = tuple(loss.confirmation for loss in key.lost.values())
+    yield Finding(INVALID, reason, witness, _types_of_loss(key), lost)
 
 
 def element_was_duplicated(key: SetKey) -> Iterator[Finding]:
@@ -160,9 +166,11 @@ def final_sets_disagree(key: SetKey) -> Iterator[Finding]:
     They may have arrived after that final read. This cannot explain two final reads that each have
     an element that the other lacks.
     """
-    if not key.latecomers:
+    late = [absence for absence in key.absences if absence.element not in key.lost]
+    if not late:
         return
-    extras = {client: contents & key.latecomers for client, contents in key.final_contents.items()}
+    late_elements = {absence.element for absence in late}
+    extras = {client: contents & late_elements for client, contents in key.final_contents.items()}
     clients = sorted(extras, key=lambda client: len(extras[client]))
     for smaller, larger in pairwise(clients):
         if only_in_smaller := extras[smaller] - extras[larger]:
@@ -171,9 +179,9 @@ def final_sets_disagree(key: SetKey) -> Iterator[Finding]:
             reason = messages.final_sets_diverged(key.name, examples)
             yield Finding.violation("diverged", reason, map(key.final_read, examples))
             return
-    example = min(key.latecomers - extras[clients[0]])
-    seen_by = key.confirmations[example].process
-    yield Finding.unknown(messages.element_came_late(key.name, example, seen_by, clients[0]))
+    element, confirmation, read = late[0]
+    reason = messages.element_came_late(key.name, element, confirmation.process, read.process)
+    yield Finding.unknown(reason)
 
 
 SET_RULES = (

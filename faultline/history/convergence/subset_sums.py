@@ -30,27 +30,25 @@ class SubsetSums:
     """
 
     def __init__(self, amounts: Sequence[int] = (), unit: int = 0) -> None:
-        self.low = 0
-        self.high = 0
+        self.low = sum(amount for amount in amounts if amount < 0)
+        self.high = sum(amounts) - self.low
         self._unit = math.gcd(unit, *amounts) or 1
         self._distances: Ranges = [(0, 0)]
-        self._pending_sizes: list[int] = []
+        self._pending = list(amounts)
         self._gaps = 0
-        for amount in amounts:
-            self.add(amount)
 
     def add(self, amount: int) -> None:
         if amount < 0:
             self.low += amount
         else:
             self.high += amount
-        self._pending_sizes.append(abs(amount) // self._unit)
+        self._pending.append(amount)
 
     def with_amount(self, amount: int) -> SubsetSums:
         """Return a copy that has one more amount."""
         self._include_pending()
         extended = copy.copy(self)
-        extended._pending_sizes = []
+        extended._pending = []
         extended.add(amount)
         return extended
 
@@ -60,7 +58,8 @@ class SubsetSums:
         if total in (0, self.low + self.high):  # none of the amounts, or all of them
             return True
         distance = min(total - self.low, self.high - total) // self._unit
-        return self._has_distance_between(distance, distance)
+        is_before_first_gap = distance <= self._distances[0][1]
+        return is_before_first_gap or self._has_distance_between(distance, distance)
 
     def has_sum_between(self, lowest: int, highest: int) -> bool:
         if highest < self.low or lowest > self.high:
@@ -78,13 +77,14 @@ class SubsetSums:
     def _include_pending(self) -> None:
         if self._gaps > MAX_GAPS:
             raise TooManySumsError
-        for size in sorted(_batches(self._pending_sizes)):  # small sizes leave the fewest gaps
+        sizes = (abs(amount) // self._unit for amount in self._pending)
+        for size in sorted(_batches(sizes)):  # small sizes leave the fewest gaps
             self._gaps += len(self._distances) - 1
             if self._gaps > MAX_GAPS:
                 raise TooManySumsError
             shifted = [(first + size, last + size) for first, last in self._distances]
             self._distances = _merged(self._distances + shifted)
-        self._pending_sizes = []
+        self._pending = []
 
 
 def subsets_with_sum(amounts: Sequence[int], total: int) -> Iterator[list[bool]]:
