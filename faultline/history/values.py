@@ -19,6 +19,7 @@ import json
 import math
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
+from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -34,7 +35,7 @@ from uuid import UUID
 UNRECORDABLE = "<unrecordable>"
 _JSON_SCALARS = frozenset((str, int, float, bool, type(None)))
 #: Two objects of one of these types are equal if `str` gives the same text for both.
-_EQUAL_BY_TEXT = (date, timedelta, UUID, PurePath, IPv4Address, IPv6Address)
+_EQUAL_BY_TEXT = (date, UUID, PurePath, IPv4Address, IPv6Address)
 #: Matches the default `repr` of an object, which other tools and older histories record.
 _ADDRESS = re.compile(r"<[^<>]* at 0x[0-9a-f]+>")
 
@@ -68,9 +69,10 @@ def _plain_number(value: Real | Decimal) -> object:
     exact = Fraction(value)
     if exact.denominator == 1:
         return exact.numerator
-    rounded = float(exact)
-    if exact in (Fraction(rounded), Fraction(repr(rounded))):
-        return rounded
+    with suppress(OverflowError):
+        rounded = float(exact)
+        if exact in (Fraction(rounded), Fraction(repr(rounded))):
+            return rounded
     return {"<number>": str(exact)}  # different numbers must not be rounded to the same float
 
 
@@ -100,12 +102,17 @@ def _plain_datetime(value: datetime) -> object:
     """Convert a datetime. If it has a time zone, only the instant matters."""
     try:
         return {"<datetime>": str(value if value.utcoffset() is None else value.astimezone(UTC))}
-    except OverflowError:
+    except (OverflowError, ValueError):  # it is out of range, or is the NaT of pandas
         return _unrecordable(value)
 
 
 def _plain_time(value: time) -> object:
     return {"<time>": str(value)} if value.utcoffset() is None else _unrecordable(value)
+
+
+def _plain_timedelta(value: timedelta) -> object:
+    standard = timedelta(value.days, value.seconds, value.microseconds)
+    return {"<timedelta>": str(standard if value == standard else value)}
 
 
 def _plain_enum(member: Enum) -> object:
@@ -122,6 +129,7 @@ _CONVERSIONS: Sequence[tuple[type | UnionType, Callable[[Any], object]]] = (
     (Sequence | Iterator, _plain_list),
     (datetime, _plain_datetime),
     (time, _plain_time),
+    (timedelta, _plain_timedelta),
     (Enum, _plain_enum),
 )
 

@@ -60,6 +60,11 @@ class Table:
     __hash__ = None
 
 
+class Duration(timedelta):
+    def __str__(self):
+        return "a while"
+
+
 class Vector:
     def tolist(self):
         return [1, 2]
@@ -99,7 +104,8 @@ def judged(*steps: tuple[Any, ...]) -> Verdict:
         (0.1, Decimal(0.1)),  # noqa: RUF032 - the float's exact value
         (float("inf"), Decimal("Infinity")),
         (NOON, NOON.astimezone(timezone(timedelta(hours=1)))),
-        (timedelta(days=1), timedelta(hours=24)),
+        (timedelta(days=1), Duration(hours=24)),
+        (Fraction(10**400, 3), Fraction(10**400, 3)),
         (time(12), time(12, 0)),
         (UUID(int=1), UUID(int=1)),
         (Path("a/b"), PurePosixPath("a//b")),
