@@ -33,9 +33,9 @@ def no_operation_succeeded(run: RecordedRun) -> Iterator[Finding]:
 def client_recorded_nothing(run: RecordedRun) -> Iterator[Finding]:
     """Report each client that faultline ran, but that recorded no operation in any thread."""
     processes = [name for name, tally in run.evidence.clients.items() if any(tally)]
-    active_clients = {process.partition("/")[0] for process in processes}
+    parents = {process.partition("/")[0] for process in processes}
     for name in run.circumstances.clients:
-        if name not in active_clients:
+        if name not in processes and name not in parents:
             yield Finding.unknown(messages.client_recorded_nothing(name))
 
 

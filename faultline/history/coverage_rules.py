@@ -28,6 +28,8 @@ from provision.agent.history import intended_end
 
 #: A key with at most this many updates or attempts may lack evidence by chance.
 RARE_USES = 10
+#: If no more keys than this worked, they must outnumber the keys that did not.
+FEW_KEYS = 10
 #: A client may happen to fail this many times on keys that it never gets to try again.
 CHANCE_FAILURES = 5
 #: A counter with at least this share of all increments must have a narrow range of totals.
@@ -49,15 +51,15 @@ class Coverage:
     def unserved(self) -> list[Key]:
         return [key for key in self.keys if not key.was_served]
 
-    def isolated_failures(self, key: Key) -> list[Operation]:
+    def failures_followed_by_success(self, key: Key) -> list[Operation]:
         """Return the failures on a key after which the client's very next operation succeeded.
 
         A total outage causes only one such failure for each client, however long it lasts.
         """
-        return self._isolated_failures.get(key.name, [])
+        return self._failures_followed_by_success.get(key.name, [])
 
     @cached_property
-    def _isolated_failures(self) -> dict[str, list[Operation]]:
+    def _failures_followed_by_success(self) -> dict[str, list[Operation]]:
         operations = sorted(self.run.operations, key=by_begin) if self.run.unsuccessful else []
         failures = []
         for client_operations in grouped(operations, attrgetter("process")).values():
@@ -74,7 +76,7 @@ def key_never_worked(coverage: Coverage) -> Iterator[Finding]:
         return
     reason = messages.key_never_worked(unserved, len(coverage.keys))
     served = len(coverage.keys) - len(unserved)
-    too_few_worked = served <= min(len(unserved), RARE_USES)
+    too_few_worked = served <= min(len(unserved), FEW_KEYS)
     if too_few_worked or _a_key_kept_failing(coverage) or _keys_failed_after_all_outages(coverage):
         yield Finding.unknown(reason, waived_by=NO_RECOVERY)
     else:
@@ -91,7 +93,7 @@ def no_update_was_observed(coverage: Coverage) -> Iterator[Finding]:
     others_were_observed = len(unobserved) < len(coverage.passed)
     rare_keys = []
     for key in filter(_needs_an_observed_update, unobserved):
-        uses = len(key.acknowledged) + len(coverage.isolated_failures(key))
+        uses = len(key.acknowledged) + len(coverage.failures_followed_by_success(key))
         if others_were_observed and uses <= RARE_USES:
             rare_keys.append(key)
         else:
@@ -149,7 +151,9 @@ COVERAGE_RULES = (
 
 def _a_key_kept_failing(coverage: Coverage) -> bool:
     """Return True if one key failed again and again while its clients succeeded on other keys."""
-    return any(len(coverage.isolated_failures(key)) > RARE_USES for key in coverage.unserved)
+    return any(
+        len(coverage.failures_followed_by_success(key)) > RARE_USES for key in coverage.unserved
+    )
 
 
 def _keys_failed_after_all_outages(coverage: Coverage) -> bool:
@@ -167,7 +171,11 @@ def _keys_failed_after_all_outages(coverage: Coverage) -> bool:
     calm_since = max(map(by_end, other_failures), default=run.start)
     last_heal = max(map(intended_end, run.circumstances.faults), default=-math.inf)
     halfway = (max(calm_since, last_heal) + max(map(by_end, run.operations))) / 2
-    failures = [failure for key in coverage.unserved for failure in coverage.isolated_failures(key)]
+    failures = [
+        failure
+        for key in coverage.unserved
+        for failure in coverage.failures_followed_by_success(key)
+    ]
     return sum(failure.began > halfway for failure in failures) > CHANCE_FAILURES
 
 

@@ -21,7 +21,7 @@ TITLE_CHARACTERS = 120
 
 
 class Tally(NamedTuple):
-    """Operation counts by outcome. ``refused`` counts the ones that were rejected."""
+    """How many operations succeeded, were rejected, and ended with any other error."""
 
     answered: int = 0
     refused: int = 0

@@ -73,7 +73,8 @@ class Operation:
     def was_refused(self) -> bool:
         """True if the operation was rejected, rather than left without a response.
 
-        A read has no effect either way, so one that times out also fails, but with an error.
+        Every failed update was rejected, because one that times out has the result "unknown". A
+        read has no effect either way, so one that times out also fails, but with an error.
         """
         return self.result == FAIL and (self.refused or self.kind not in READS or not self.error)
 

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from operator import attrgetter
 from typing import NamedTuple
 
 from faultline.history import messages
 from faultline.history.circumstances import NO_RECOVERY, STOPPED_CLIENTS, is_on_client
-from faultline.history.findings import INVALID, Finding
+from faultline.history.findings import Finding
 from faultline.history.operation import OK, READS, Operation, by_begin, grouped
 from faultline.history.recorded_run import RecordedRun
 from provision.agent.history import intended_end
@@ -37,7 +38,7 @@ class Recovery:
     """A run's operations in the order that they started, and the times of its faults.
 
     - ``faults_began``: when the first fault started.
-    - ``calm_since``: the last time that a fault started or ended while the clients were running.
+    - ``last_fault_change``: the last time that a fault started or ended while the clients ran.
     - ``is_healed``: False if a fault was still active when the clients stopped.
     """
 
@@ -54,11 +55,11 @@ class Recovery:
         faults = [fault for fault in run.circumstances.faults if fault["began"] <= end]
         self.is_healed = all(intended_end(fault) <= end for fault in faults)
         self.faults_began: float = min((fault["began"] for fault in faults), default=-math.inf)
-        self.calm_since = self.faults_began
+        self.last_fault_change = self.faults_began
         for fault in faults:
             if not is_on_client(fault):  # a client may pause itself in every iteration
-                last_change = intended_end(fault) if intended_end(fault) <= end else fault["began"]
-                self.calm_since = max(self.calm_since, last_change)
+                change = intended_end(fault) if intended_end(fault) <= end else fault["began"]
+                self.last_fault_change = max(self.last_fault_change, change)
 
     def all_shortfalls(self) -> list[Shortfall]:
         """Apply the rules. Each problem is reported once, by the broadest rule that sees it."""
@@ -100,10 +101,10 @@ class Recovery:
 
     def after_faults(self, attempts: Sequence[Operation]) -> list[Operation]:
         """Return the attempts since the faults, or else one that has been waiting ever since."""
-        if later := [attempt for attempt in attempts if attempt.began >= self.calm_since]:
+        if later := [attempt for attempt in attempts if attempt.began >= self.last_fault_change]:
             return later
         last = attempts[-1]
-        is_waiting = last.result != OK and last.ended > self.calm_since
+        is_waiting = last.result != OK and last.ended > self.last_fault_change
         return [last] if is_waiting else []
 
 
@@ -164,7 +165,7 @@ def kind_did_not_recover_for_a_key(recovery: Recovery, kind: str) -> Iterator[Sh
 def client_did_not_recover(recovery: Recovery) -> Iterator[Shortfall]:
     """Report each client that no longer gets any response, not even a refusal."""
     for name, attempts in recovery.required_clients().items():
-        if finding := _still_failing(recovery, f"client {name}", attempts, _was_answered):
+        if finding := _still_failing(recovery, f"client {name}", attempts, _got_a_response):
             yield Shortfall(name, finding)
 
 
@@ -183,7 +184,11 @@ def _still_failing(
     attempts: Sequence[Operation],
     worked: Callable[[Operation], bool],
 ) -> Finding | None:
-    """Report attempts that once worked, if they have not since the faults, or have relapsed."""
+    """Report attempts that once worked, if they have not since the faults, or have relapsed.
+
+    This is a violation if the run waited for as long as its ``patience`` after healing everything.
+    Otherwise, it is unknown if the system had time to recover, and a note if it may not have had.
+    """
     index = _index_of_last(attempts, worked)
     if index is None or index == len(attempts) - 1:
         return None
@@ -191,15 +196,15 @@ def _still_failing(
     failures = recovery.after_faults(attempts[index + 1 :])
     if not failures:
         return None
-    has_recovered = last_success.began >= recovery.calm_since
+    has_recovered = last_success.began >= recovery.last_fault_change
     if has_recovered and failures[-1].began - failures[0].began <= recovery.relapse_seconds:
         return None
 
-    seconds = failures[-1].ended - max(recovery.calm_since, failures[0].began)
+    seconds = failures[-1].ended - max(recovery.last_fault_change, failures[0].began)
     reason = messages.did_not_recover(description, failures, seconds)
-    if 0 < recovery.circumstances.patience <= seconds:
+    if recovery.is_healed and 0 < recovery.circumstances.patience <= seconds:
         witness = (*attempts[index:-1][:2], attempts[-1])
-        return Finding(INVALID, reason, witness, (NO_RECOVERY,), waived_by=NO_RECOVERY)
+        return replace(Finding.violation(NO_RECOVERY, reason, witness), waived_by=NO_RECOVERY)
     had_time_to_recover = bool(recovery.circumstances.clients) or seconds > LATE_SECONDS
     if had_time_to_recover or _other_operations_recovered(recovery, failures):
         return Finding.unknown(reason, waived_by=NO_RECOVERY)
@@ -239,5 +244,5 @@ def _was_served(operation: Operation) -> bool:
     return operation.was_served
 
 
-def _was_answered(operation: Operation) -> bool:
+def _got_a_response(operation: Operation) -> bool:
     return operation.result == OK or operation.was_refused

@@ -23,7 +23,7 @@ class RegisterKey(Key):
         if any(update.kind == "swap" for update in self.acknowledged):
             return True
         first_written: dict[str, float] = {}
-        for update in self.updates:
+        for update in sorted(self.updates, key=by_begin):
             first_written.setdefault(_value_after(update), update.began)
         return any(
             first_written.get(_value_after(read), math.inf) <= read.ended for read in self.reads

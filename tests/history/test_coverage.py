@@ -70,6 +70,10 @@ def test_a_key_that_can_be_read_but_never_written_is_not_put_down_to_an_outage()
     assert repr(judge(history)).startswith("unknown: no read observed an update to 'y'")
 
 
+def test_an_update_is_observed_whatever_the_order_of_the_operations():
+    assert judge([done(5, "write", 1), done(0, "write", 1), done(1, "read", 1)])
+
+
 def rejected_swaps(seconds, expects):
     """Write, fail to swap and read in each second. ``expects`` maps the value to the swap's."""
     swaps = [done(at + 0.2, "swap", [expects(at), -at], FAIL) for at in seconds]

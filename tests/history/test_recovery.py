@@ -136,3 +136,13 @@ def test_clients_may_stay_cut_off_by_a_fault_that_outlasts_them():
 
 def test_the_threads_of_a_client_count_as_that_client():
     assert judge([replace(one, process=f"{one.process}/Thread-1") for one in run()], **GIVEN)
+
+
+def test_not_recovering_is_no_violation_while_a_fault_is_still_active():
+    history = run(UNKNOWN, kinds=["write"])
+    assert judge(history, faults=[fault(10, 100)], patience=10).verdict == "unknown"
+
+
+def test_a_thread_may_be_listed_as_a_client():
+    history = [done(0, "write", 1, client="h1.2/Thread-1"), done(1, "read", 1, client="h1.2")]
+    assert judge(history, clients=["h1.2", "h1.2/Thread-1"])

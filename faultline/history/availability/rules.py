@@ -79,7 +79,11 @@ def hosts_down_at_the_same_time(run: MeasuredRun) -> Iterator[Finding]:
 
 
 def hosts_down_in_turn(run: MeasuredRun) -> Iterator[Finding]:
-    """Report too many hosts that each had an outage before the next fault, at different times."""
+    """Report too many hosts that each had an outage before the next fault, at different times.
+
+    A majority that can reach each other stays the same for as long as the faults do. So if h1 is
+    down early in a partition and h2 later on, one of the two belongs to it and should have been up.
+    """
     for outages in run.outages_by_period:
         overlaps = simultaneous(outages, run.requirement.within)
         if run.quorum.is_surely_lost_by(outages) and not _any_surely_lost(run, overlaps):

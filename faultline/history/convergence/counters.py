@@ -92,13 +92,18 @@ class CounterKey(ReplicatedKey):
         return sorted((read for read in self.reads if id(read) not in final_reads), key=by_end)
 
     def could_hide_doubling(self) -> bool:
-        """Return True if about twice or half the final total would also have been possible."""
+        """Return True if about twice or half the final total would also have been possible.
+
+        Suppose that 20 increments were acknowledged and 20 unanswered. A final total of 40 could be
+        20 increments counted twice, and 20 could be half of 40. A total of 30 can be neither. The
+        rule that reports this is in coverage_rules.py, because it compares all the counters.
+        """
         if not self.unanswered or not self.agreed_read or not self.agreed_read.value:
             return False
-        for true_total in (Fraction(self.agreed_read.value, 2), 2 * self.agreed_read.value):
-            margin = abs(true_total) * TOLERANCE
-            lowest = math.ceil(true_total - margin) - self.totals.acknowledged
-            highest = math.floor(true_total + margin) - self.totals.acknowledged
+        for other_total in (Fraction(self.agreed_read.value, 2), 2 * self.agreed_read.value):
+            margin = abs(other_total) * TOLERANCE
+            lowest = math.ceil(other_total - margin) - self.totals.acknowledged
+            highest = math.floor(other_total + margin) - self.totals.acknowledged
             try:
                 if self.unanswered_sums.has_sum_between(lowest, highest):
                     return True
