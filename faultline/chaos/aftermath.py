@@ -1,26 +1,64 @@
-"""Inspect the cluster after a chaos run, and delete the run's jobs."""
+"""Heal the faults of a chaos run, wait for the user's programs, and find out whether any exited."""
 
 from __future__ import annotations
 
+import math
 import time
-from collections.abc import Callable, Container, Iterable, Mapping
-from typing import Any, TypeVar, cast
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, TypeVar, cast
 
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.faults.past_faults import WHILE_FULL, exit_lines
-from faultline.history.operation import OK, UNKNOWN
-from faultline.history.recording import History
+from faultline.faults.past_faults import Exit, Faults
+from faultline.history.recording import History, wall_clock
 from faultline.tasks.command import Error
-from faultline_common.reporting.exit_codes import FAILED, CommandError
+from faultline_common.reporting.exit_codes import FAILED
 from faultline_common.reporting.formats import format_not_ready
-from faultline_common.reporting.result import Listener
 from faultline_common.wording import sentence
+from provision.inventory.schema import Inventory
 
 A = TypeVar("A")
-CHANGED_BEFORE = "already differed from its provisioned state, so fault cleanup cannot be checked"
+HEAL_TRIES = 5
+#: How long to wait before healing again, because a partitioned host may not be reachable yet.
+HEAL_PAUSE_SECONDS = 1.0
+#: `fab faults --last` counts back from the moment it runs, which can be this much later.
+STARTUP_SECONDS = 60.0
 
 
-def even_if_failed(command: Callable[..., A], **options: Any) -> A:
+class NotReady(NamedTuple):
+    """A program that did not become ready."""
+
+    host: str
+    program: str
+    reason: str
+
+
+@dataclass(frozen=True)
+class Readiness:
+    """The programs that are not ready, and the error for each host that could not be asked."""
+
+    not_ready: Sequence[NotReady] = ()
+    errors: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Exits:
+    """The exits that no fault asked for, and the error for each host that could not be asked.
+
+    Those in ``while_full`` happened while a disk was full, which may have been the cause.
+    """
+
+    unexpected: Sequence[Exit] = ()
+    while_full: Sequence[Exit] = ()
+    errors: Mapping[str, str] = field(default_factory=dict)
+
+    def first_since(self, start: float) -> float:
+        """Return the Unix time of the first unexpected exit since ``start``, or infinity."""
+        times = [ending["at"] for ending in self.unexpected if ending["at"] >= start]
+        return min(times, default=math.inf)
+
+
+def even_if_failed(command: Callable[..., A], **options: object) -> A:
     """Return a command's result even if it exits with code 1. Other errors propagate."""
     try:
         return command(**options)
@@ -30,113 +68,80 @@ def even_if_failed(command: Callable[..., A], **options: Any) -> A:
         return cast(A, error.answer)
 
 
-def record(history: History, kind: str, of: str, found: Any = None, error: object = "") -> None:
-    """Add a finding to the history. If there is an ``error``, its result is unknown."""
-    with history.operation("work", kind, of) as outcome:
-        outcome.result, outcome.value = (UNKNOWN, error) if error else (OK, found)
-
-
-def changed_hosts(cluster: CoreCluster, listener: Listener) -> set[str]:
-    """Return the hosts that `fab provision` would change, and warn about each one."""
-    hosts = even_if_failed(cluster.provision, check=True)["hosts"]
-    changed = {name for name, state in hosts.items() if state["changed"]}
-    for name in sorted(changed):
-        listener.warn(f"{name} {CHANGED_BEFORE}. Run `fab provision` first.")
-    return changed
-
-
-def look(cluster: CoreCluster, history: History, changed_before: Container[str]) -> None:
-    """Check each host for leftover faults and configuration changes, and record the results."""
-    try:
-        status = even_if_failed(cluster.status)
-        hosts = even_if_failed(cluster.provision, check=True)["hosts"]
-    except Error as error:
-        record(history, "settled", "cluster", error=str(error))
-        return
-    for name, state in hosts.items():
-        problem = state.get("error") or (name in status["hosts"] and status["hosts"][name]["error"])
-        if not problem and name in changed_before:
-            problem = CHANGED_BEFORE
-        faults = [fault["text"] for fault in status["faults"] if fault["host"] == name]
-        found = [f"{name}: a fault is still active ({text})" for text in faults]
-        if state["changed"]:
-            found.append(f"{name}: no longer in its provisioned state")
-        record(history, "settled", name, found, problem)
-
-
-def await_programs(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
-    """Wait for the user's programs on ``hosts`` to become ready, and record any failures."""
-    try:
-        answer = even_if_failed(cluster.wait_ready)
-    except Error as error:
-        errors = error.answer.get("errors") or dict.fromkeys(hosts, str(error))
-        answer = {"ready": False, "not_ready": error.answer.get("not_ready", {}), "errors": errors}
-    for name in hosts:
-        found = [
-            f"{name}: {program} is not ready: {format_not_ready(why)}"
-            for program, why in answer["not_ready"].get(name, {}).items()
-        ]
-        record(history, "ready", name, found, answer["errors"].get(name))
-
-
-def find_exits(cluster: CoreCluster, history: History, hosts: Iterable[str]) -> None:
-    """Record any programs on ``hosts`` that exited unexpectedly during the run."""
-    zero = time.time() - history.now()
-    try:
-        answer: Mapping[str, Any] = cluster.faults(last=history.now())
-    except Error as error:
-        unread = {"exits": [], "errors": dict.fromkeys(hosts, str(error))}
-        answer = error.answer if "exits" in error.answer else unread
-    for name in hosts:
-        found = [
-            f"{name}: {one['process']} {one['text']} at {one['at'] - zero:.1f} s"
-            f" (see `fab logs --host {name} --process {one['process']}`)"
-            for one in answer["exits"]
-            if one["host"] == name
-        ]
-        record(history, "exits", name, found, answer["errors"].get(name))
-    while_full = answer.get("exits_while_full", ())
-    for text in exit_lines(while_full, lambda at: f"{at - zero:.1f} s", WHILE_FULL):
-        record(history, "note", text)
-
-
-def _jobs_of(cluster: CoreCluster, run: str) -> list[str]:
-    jobs = even_if_failed(cluster.jobs)["jobs"]
-    return [job["name"] for job in jobs if job["name"].startswith(f"{run}-")]
-
-
-def require_no_jobs(cluster: CoreCluster, run: str) -> None:
-    """Raise CommandError if `delete_jobs` would delete a job that existed before the run."""
-    if names := _jobs_of(cluster, run):
-        raise CommandError(
-            f"Cannot name this run {run}, because job {names[0]} already exists. Run the command "
-            "again to get a new name."
-        )
-
-
-def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:
-    """Delete all jobs that belong to a chaos run, and warn if any cannot be deleted."""
-    try:
-        names = _jobs_of(cluster, run)
-    except Error as error:
-        listener.warn(f"Could not delete the jobs named {run}-*. {error}")
-        return
-    for name in names:
-        try:
-            remove_job(cluster, name)
-        except Error as error:
-            listener.warn(f"Could not delete job {name}. {error}")
-
-
-def remove_job(cluster: CoreCluster, name: str) -> None:
-    """Delete a job, cancelling it if it is still running. Raises Error on failure."""
-    try:
-        even_if_failed(cluster.cancel_job, job=name)
-    except Error:
-        even_if_failed(cluster.delete_job, job=name)
-
-
 def reason(answer: Mapping[str, Any]) -> str:
     """Extract the error message from a command's result, or return "" if there is none."""
     errors = [f"{error['target']}: {error['error']}" for error in answer.get("errors", ())]
     return " ".join(map(sentence, errors)) or str(answer.get("error", {}).get("message", ""))
+
+
+def program_hosts(inventory: Inventory) -> list[str]:
+    """Return the names of the hosts that run the user's programs."""
+    return [host.name for host in inventory.hosts if inventory.programs_of(host)]
+
+
+def heal(cluster: CoreCluster, history: History) -> str:
+    """Heal all faults, and record each attempt. Return the last error, or "" on success."""
+    problem = ""
+    for _ in range(HEAL_TRIES):
+        if problem:
+            time.sleep(HEAL_PAUSE_SECONDS)
+        with history.operation("nemesis", "heal", "heal --all") as attempt:
+            try:
+                answer = cluster.heal(all=True)
+                attempt.value = answer.get("errors")
+                problem = reason(answer)
+            except Error as error:
+                attempt.value = error.answer.get("error") or error.answer.get("errors")
+                problem = reason(error.answer) or str(error)
+        if not problem:
+            break
+    return problem
+
+
+def await_programs(cluster: CoreCluster, hosts: Sequence[str]) -> Readiness:
+    """Wait for the programs on ``hosts`` to become ready, and return those that do not."""
+    if not hosts:
+        return Readiness()
+    try:
+        answer = even_if_failed(cluster.wait_ready)
+        reasons = answer["not_ready"]
+        errors = answer["errors"]
+    except Error as error:
+        reasons = error.answer.get("not_ready", {})
+        errors = error.answer.get("errors") or dict.fromkeys(hosts, str(error))
+    not_ready = [
+        NotReady(host, program, format_not_ready(why))
+        for host in hosts
+        for program, why in reasons.get(host, {}).items()
+    ]
+    return Readiness(not_ready, _only(hosts, errors))
+
+
+def find_exits(cluster: CoreCluster, hosts: Sequence[str], since: float) -> Exits:
+    """Return the exits of the programs on ``hosts`` since a Unix time."""
+    if not hosts:
+        return Exits()
+    records = recent_faults(cluster, wall_clock() - since, hosts)
+    return Exits(
+        unexpected=[ending for ending in records["exits"] if ending["at"] >= since],
+        while_full=[ending for ending in records["exits_while_full"] if ending["at"] >= since],
+        errors=_only(hosts, records["errors"]),
+    )
+
+
+def recent_faults(cluster: CoreCluster, seconds: float, hosts: Sequence[str] = ()) -> Faults:
+    """Return what the reachable hosts have recorded, going back at least ``seconds``.
+
+    If the command cannot run at all, its error is reported for each of ``hosts``.
+    """
+    try:
+        return cluster.faults(last=round(seconds + STARTUP_SECONDS, 3))
+    except Error as error:
+        if "exits" in error.answer:
+            return cast(Faults, error.answer)
+        errors = dict.fromkeys(hosts, str(error))
+        return Faults(faults=[], exits=[], exits_while_full=[], errors=errors)
+
+
+def _only(hosts: Sequence[str], errors: Mapping[str, str]) -> dict[str, str]:
+    return {host: errors[host] for host in hosts if host in errors}

@@ -2,42 +2,39 @@
 
 from __future__ import annotations
 
-import os
-import shlex
-from collections.abc import Callable, Sequence
+import itertools
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from functools import partial
-from pathlib import Path
+from random import Random
 from typing import TypedDict, cast
 
-from faultline.chaos import scenario
-from faultline.chaos.aftermath import reason
+from faultline.chaos import chaos_messages, scenario
 from faultline.chaos.chaos_options import ChaosOptions
 from faultline.chaos.checkers import CheckedRun, Judgement, judged, lines
-from faultline.chaos.scenario import NONE, WORKLOADS, Scenario
-from faultline.chaos.scenario_runner import SCENARIO, trials
-from faultline.dispatch.command_line import parse
-from faultline.dispatch.core_cluster import CoreCluster
-from faultline.faults.fault_call import FaultCall
-from faultline.faults.injection import end
-from faultline.faults.kind import HOST, LINKS
-from faultline.faults.registry import KINDS, ended_by
+from faultline.chaos.run_series import Planned, SavedRun, play_series, shrink_run
+from faultline.chaos.scenario import NONE, SMALLEST, WORKLOADS, Scenario
+from faultline.chaos.seeds import choose_seeds
+from faultline.chaos.word_count_runs import PlayedJobs, WordCount, word_count
+from faultline.chaos.written_scenarios import load_written, read_run_file, rehearse
+from faultline.faults.kind import HOST
+from faultline.faults.registry import KINDS
 from faultline.history import operation as history
 from faultline.history.availability import AVAILABILITY, with_availability
 from faultline.history.checker import judge
 from faultline.history.verdict import INVALID, VALID, Verdict
 from faultline.runs.moment import moment
 from faultline.runs.run_folders import HISTORY, Run, RunError, RunFolders, find_run
-from faultline.tasks.command import Error
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener, Result, Verbatim
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Inventory
 from provision.inventory.units import TextOption, one_of
-from provision.named_inventory import open_inventory
-from provision.text_files import read_text
 
-SCENARIOS = Path(__file__).with_name("scenarios")
+#: The default length of a run, and the default time between faults, in seconds.
+RUN_SECONDS = 60.0
+INTERVAL = 5.0
+#: Shrinking may take this many times as long as the run that failed.
+SHRINK_FACTOR = 20
 
 
 class Judgements(TypedDict):
@@ -64,85 +61,144 @@ def chaos(
     inputs: TextOption,
 ) -> Result[Judgements]:
     """Run a chaos test without clients of your own."""
-    faults, schedule, replay = options.faults, options.schedule, options.replay
-    scenario.require_faults(inventory, faults)
+    scenario.require_faults(inventory, options.faults)
     workloads = WORKLOADS if inventory.cluster.counting else (NONE,)
-    draw = partial(
-        scenario.draw,
-        inventory,
-        one_of(*workloads).option("--workload", workload or workloads[0]),
-        faults or [*scenario.faults_of(inventory)],
-        seconds=options.seconds or 60.0,
-        interval=options.interval or 5.0,
-        intensity=options.intensity,
-    )
-    written = load_written(inventory, options, workloads) if schedule or replay else None
-    counts = (written.workload if written else workload or workloads[0]) != NONE
-    if written:
-        _require_agreement(written, options.seconds, workload, faults)
-    if inputs and not counts:
-        raise UsageError(
-            f"--input cannot be used with the workload {NONE!r}, which counts nothing."
+    chosen_workload = one_of(*workloads).option("--workload", workload or workloads[0])
+    plans: Iterator[Planned]
+    if written := load_written(inventory, options, workloads):
+        _require_agreement(written, options.seconds, workload, options.faults)
+        _require_suitable_input(inventory, written.workload, inputs)
+        if options.schedule or not capabilities(inventory).has_firewall:
+            rehearse(str(inventory.path), written.steps, options.schedule or str(options.replay))
+        plans = itertools.repeat(Planned(written))
+    else:
+        _require_suitable_input(inventory, chosen_workload, inputs)
+        if not options.faults:
+            _warn_of_skipped_faults(inventory, listener)
+        plans = random_plans(inventory, chosen_workload, options, Random())  # noqa: S311
+
+    with word_count(inventory, listener, inputs) as jobs:
+        runs = play_series(jobs, plans, options.runs, listener)
+        judgements = [_shrink_and_report(jobs, run, options) for run in runs]
+    return _result(judgements)
+
+
+def random_plans(
+    inventory: Inventory, workload: str, options: ChaosOptions, rng: Random
+) -> Iterator[Planned]:
+    """Yield scenarios without end, from the user's seed or else from well-chosen ones."""
+    faults = options.faults or list(scenario.faults_of(inventory))
+
+    def draw(seed: int) -> Scenario:
+        return scenario.draw(
+            inventory,
+            workload,
+            faults,
+            seconds=options.seconds or RUN_SECONDS,
+            interval=options.interval or INTERVAL,
+            intensity=options.intensity,
+            seed=seed,
         )
-    if counts and not inputs and not capabilities(inventory).is_local:
-        raise UsageError("--input is required with SSH hosts. Use files that exist on every host.")
-    if written and (schedule or not capabilities(inventory).has_firewall):
-        rehearse(str(inventory.path), written, schedule or str(replay))
-    for kind, why in () if written or faults else scenario.refusals(inventory).items():
-        if KINDS[kind].program != HOST:  # disk faults are opt-in, so they need no warning
-            listener.warn(f"Skipping {kind} faults. {why}")
-    judgements = []
-    with trials(inventory, listener, inputs) as runner:
-        for number in options.seeds:
-            seed = None if written else number
-            with listener.activity(0) as show:
-                plan = written or draw(seed=number)
-                judgement = runner.play(plan, show, shrinks=options.shrinks, seed=seed)
-            judgements.append(judgement | {"seed": seed})
-            if listener.is_person:
-                listener.say("\n".join(lines(judgements[-1])))
-                for line in moment(runner.runs.find(judgement["run"])):
-                    listener.say(Verbatim(line))
-    bad = [one for one in judgements if one["verdict"] != VALID]
-    wrong = [one["reason"] for one in bad if one["verdict"] == INVALID]
-    worst = Verdict.of(wrong, [one["reason"] for one in bad])
-    result = worst.result(Judgements(runs=judgements), [text for one in bad for text in lines(one)])
+
+    def faults_of_seed(seed: int) -> set[str]:
+        return {step.fault_name(faults) for step in draw(seed).steps}
+
+    if options.seed is None:
+        reachable = set(scenario.reachable_faults(inventory, workload, faults))
+        seeds = choose_seeds(reachable, faults_of_seed, options.runs, 1, rng)
+    else:
+        seeds = itertools.count(options.seed)
+    for seed in seeds:
+        yield Planned(draw(seed), seed)
+
+
+def _shrink_and_report(
+    jobs: WordCount, run: SavedRun[PlayedJobs], options: ChaosOptions
+) -> Judgement:
+    """Shrink a run if it is invalid, and print its judgement."""
+    listener = jobs.listener
+    if run.played.is_invalid and options.shrinks:
+        run = shrink_run(jobs, run, SHRINK_FACTOR * run.seconds, INTERVAL, listener)
+    judgement = run.played.judgement.copy()
+    if run.shrunk:
+        judgement["smallest"] = str(run.path / SMALLEST)
+    judgement["seed"] = run.seed
+    if listener.is_person:
+        listener.say("\n".join(lines(judgement)))
+        if run.shrunk:
+            listener.say(chaos_messages.smallest_scenario(run.shrunk))
+        for line in moment(jobs.runs.find(judgement["run"])):
+            listener.say(Verbatim(line))
+    return judgement
+
+
+def _result(judgements: list[Judgement]) -> Result[Judgements]:
+    """Return a result whose exit code is that of the worst run."""
+    failed = [run for run in judgements if run["verdict"] != VALID]
+    violations = [run["reason"] for run in failed if run["verdict"] == INVALID]
+    worst = Verdict.of(violations, [run["reason"] for run in failed])
+    report = [line for run in failed for line in lines(run)]
+    result = worst.result(Judgements(runs=judgements), report)
     return replace(result, text=())  # already printed after each run
 
 
 def _require_agreement(
-    written: Scenario, seconds: float | None, workload: TextOption, faults: list[str]
+    written: Scenario, seconds: float | None, workload: TextOption, faults: Sequence[str]
 ) -> None:
     """Raise UsageError if an option contradicts the scenario of --schedule or --replay."""
-    names = {step.words[0] for step in written.steps if not step.is_end}
-    used = {KINDS[name].drawn_as or name for name in names if name in KINDS}
-    if any(kind.drawn_as in faults for kind in scenario.LINK_FAULTS):
-        used.discard("partition")
-    for option, differs, fact in (
-        ("--duration", seconds not in (None, written.seconds), f"lasts {written.seconds:g} s"),
-        ("--workload", workload and workload != written.workload, f"runs {written.workload!r}"),
-        ("--faults", faults and used - {*faults}, f"injects {', '.join(sorted(used))}"),
-    ):
-        if differs:
-            raise UsageError(
-                f"{option} does not match the scenario, which {fact}. Leave out {option}, or edit "
-                "the scenario."
-            )
+    injected = {step.fault_name(faults) for step in written.steps if not step.is_end}
+    if seconds not in (None, written.seconds):
+        raise _mismatch("--duration", f"lasts {written.seconds:g} s")
+    if workload and workload != written.workload:
+        raise _mismatch("--workload", f"runs {written.workload!r}")
+    if set(faults) & scenario.LINK_EFFECTS.keys():
+        injected.discard("partition")
+    if faults and not injected.issubset(faults):
+        raise _mismatch("--faults", f"injects {', '.join(sorted(injected))}")
+
+
+def _mismatch(option: str, fact: str) -> UsageError:
+    return UsageError(
+        f"{option} does not match the scenario, which {fact}. Leave out {option}, or edit the"
+        " scenario."
+    )
+
+
+def _require_suitable_input(inventory: Inventory, workload: str, inputs: TextOption) -> None:
+    if workload == NONE and inputs:
+        raise UsageError(
+            f"--input cannot be used with the workload {NONE!r}, which counts nothing."
+        )
+    if workload != NONE and not inputs and not capabilities(inventory).is_local:
+        raise UsageError("--input is required with SSH hosts. Use files that exist on every host.")
+
+
+def _warn_of_skipped_faults(inventory: Inventory, listener: Listener) -> None:
+    for name, why in scenario.refusals(inventory).items():
+        if KINDS[name].program != HOST:  # disk faults are opt-in, so they need no warning
+            listener.warn(f"Skipping {name} faults. {why}")
 
 
 def check(open_inventory: Callable[[], Inventory], name: TextOption) -> Result[Checked]:
+    """Check a recorded run again. The default is the latest run that has a history."""
     run = find_run(name, open_inventory) if name else _latest(open_inventory())
-    recorded = _file(run, HISTORY)
+    recorded = read_run_file(run, HISTORY)
     if run.facts["kind"] == "history":
-        operations, given = history.read(recorded, HISTORY), run.facts.get("given", {})
-        arguments = run.facts.get(AVAILABILITY) or run.saved_verdict.get(AVAILABILITY)
-        verdict = with_availability(judge(operations, **given), operations, arguments)
-        answer, text = {"run": run.name, **verdict.as_json()}, f"{run.name}: {verdict}"
-        around = moment(run) if verdict.verdict == INVALID else []
-        return verdict.result(cast(Checked, answer), [text, *map(Verbatim, around)])
-    found = judged(run.name, recorded)
-    report = ["\n".join(lines(found)), *map(Verbatim, moment(run))]
-    return Verdict(found["verdict"], found["reason"]).result(found, report)
+        return _check_clients(run, recorded)
+    judgement = judged(run.name, recorded)
+    report = ["\n".join(lines(judgement)), *map(Verbatim, moment(run))]
+    return Verdict(judgement["verdict"], judgement["reason"]).result(judgement, report)
+
+
+def _check_clients(run: Run, recorded: str) -> Result[Checked]:
+    operations = history.read(recorded, HISTORY)
+    verdict = judge(operations, **run.facts.get("given", {}))
+    availability = run.facts.get(AVAILABILITY) or run.saved_verdict.get(AVAILABILITY)
+    verdict = with_availability(verdict, operations, availability)
+    report = [f"{run.name}: {verdict}"]
+    if verdict.verdict == INVALID:
+        report += map(Verbatim, moment(run))
+    return verdict.result(cast(Checked, {"run": run.name, **verdict.as_json()}), report)
 
 
 def _latest(inventory: Inventory) -> Run:
@@ -151,65 +207,3 @@ def _latest(inventory: Inventory) -> Run:
         if run.facts["kind"] in ("chaos", "history"):
             return run
     raise RunError("There are no runs to check. Run `fab chaos` or `fab record-history` first.")
-
-
-def load_written(
-    inventory: Inventory, options: ChaosOptions, workloads: Sequence[str], *, clients: bool = False
-) -> Scenario:
-    """Load a built-in scenario, a scenario file or the scenario from an earlier run.
-
-    Raises UsageError or RunError if the scenario is missing or invalid, or if it comes from a run
-    with clients and ``clients`` is not set.
-    """
-    schedule, replay = options.schedule, options.replay
-    if replay:
-        run = find_run(replay, lambda: inventory)
-        if "test" in run.facts and not clients:
-            raise UsageError(
-                f"Cannot replay {run.name} without its clients. Use `{replay_command(run)}`."
-            )
-        return scenario.load(_file(run, SCENARIO), replay, workloads)
-    built_in = {path.stem: path for path in SCENARIOS.glob("*.toml")}
-    path = built_in.get(str(schedule), Path(str(schedule)))
-    try:
-        return scenario.load(read_text(path), str(schedule), workloads)
-    except OSError as error:
-        raise UsageError(
-            f"Cannot read the --schedule file {schedule}: {error.strerror}."
-            f" Specify a file or a built-in scenario ({', '.join(sorted(built_in))})."
-        ) from None
-
-
-def replay_command(run: Run) -> str:
-    """Return the command that replays a run with clients, or the call if it was not a test."""
-    if test := run.facts["test"]:
-        return shlex.join(["pytest", test, f"--faultline-replay={os.path.relpath(run.path)}"])
-    return f"cluster.chaos(clients=..., replay={str(run.path)!r})"
-
-
-def _file(run: Run, file: str) -> str:
-    try:
-        with RunFolders(run.path).as_owner():
-            return (run.path / file).read_text("utf-8")
-    except RunError:
-        raise RunError(f"{run.name} is not a chaos run (it has no {file}).") from None
-
-
-def rehearse(inventory_path: TextOption, scenario: Scenario, name: str) -> None:
-    """Dry-run a scenario before injecting any faults. Raises UsageError if a step is invalid."""
-    cluster = CoreCluster(inventory_path)
-    for number, step in enumerate(scenario.steps, 1):
-        try:
-            kind = ended_by(step.words)
-            if kind is None or kind.name == step.words[0]:
-                cluster.run(*step.words, "--dry-run")
-                continue
-            # Commands that only heal faults have no --dry-run.
-            _, options = parse(step.words, cluster.commands())
-            if kind.program != LINKS:
-                inventory = open_inventory(inventory_path, reaches_hosts=False)
-                host, process, worker = map(options.get, ("host", "process", "worker"))
-                end(FaultCall(inventory, Listener(), host, process, worker, dry_run=True), kind)
-        except (Error, UsageError) as error:
-            why = (isinstance(error, Error) and reason(error.answer)) or error
-            raise UsageError(f"{name}, step {number}: Cannot run {step.run!r}. {why}") from None

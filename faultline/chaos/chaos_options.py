@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import secrets
 from dataclasses import dataclass
 
 from faultline.tasks.option_types import Duration, File, Names, Number, path_of
@@ -12,13 +11,14 @@ from provision.inventory import units
 
 @dataclass(frozen=True)
 class ChaosOptions:
-    """Validated options. There is one seed for each run.
+    """Validated options. ``seed`` is the seed of the first run, if the user chose one.
 
     ``seconds`` and ``interval`` are None if omitted, because tests with clients use other defaults.
     """
 
     seconds: float | None
-    seeds: range
+    seed: int | None
+    runs: int
     faults: list[str]
     interval: float | None
     intensity: int
@@ -43,10 +43,10 @@ class ChaosOptions:
         """Validate the options of `fab chaos`. Raises UsageError if one is invalid."""
         if schedule and replay:
             raise UsageError("--schedule and --replay cannot be used together.")
-        first = units.count().optional("--seed", seed, secrets.randbelow(10**6))
         return cls(
             seconds=units.duration(1, 86400).optional("--duration", duration, None),
-            seeds=range(first, first + units.count(1, 1000).option("--runs", runs)),
+            seed=units.count().optional("--seed", seed, None),
+            runs=units.count(1, 1000).option("--runs", runs),
             faults=units.listed(faults or None),
             interval=units.duration(0.1, 3600).optional("--interval", interval, None),
             intensity=units.count(1, 8).optional("--intensity", intensity, 1),

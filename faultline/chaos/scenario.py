@@ -19,10 +19,9 @@ from __future__ import annotations
 import math
 import random
 import shlex
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
 
 import toml  # only for writing: tomllib cannot write, and toml rejects some valid TOML 1.0
 
@@ -39,7 +38,15 @@ from provision.text_files import parse_toml
 NONE = "none"
 WORKLOADS = ("job", "stream", "map-reduce", "mixed", "slow-job", NONE)
 #: The minimum and maximum duration of a fault, in seconds.
-SHORTEST, LONGEST = 2, 10
+SHORTEST = 2
+LONGEST = 10
+#: How long the user's clients run before the first fault, in seconds.
+START_SECONDS = 1.0
+#: The files in a run's directory that hold its scenario, and the result of shrinking it.
+SCENARIO = "scenario.toml"
+SMALLEST = "smallest.toml"
+#: The words that mark a fault as one that slows the system down, rather than stopping it.
+SLOWDOWNS = frozenset(("--delay", "--loss", "--rate", "slow"))
 #: These kinds always come first, in this order, so that old seeds produce the same scenarios.
 FIRST = (
     "kill-worker", "pause-worker", "slow-worker", "crash-worker", "kill-driver", "kill-redis",
@@ -67,12 +74,34 @@ class Step:
         return ended_by(self.words) is not None
 
     @property
-    def until(self) -> float:
-        """The time at which the step is over. A kill gets a second, for the program to restart."""
+    def kind(self) -> Kind | None:
+        """The kind of fault that the command injects, or None if it heals faults."""
+        return None if self.is_end else KINDS[self.words[0]]
+
+    @property
+    def seconds(self) -> float:
+        """How long the step lasts. A kill gets a second, for the program to restart."""
         words = [part for word in self.words for part in word.split("=", 1)]
         if "--for" in words[:-1]:
-            return self.at + duration(0).option("--for", words[words.index("--for") + 1])
-        return self.at + (LONGEST if not self.is_end and KINDS[words[0]].lasts else 1)
+            return duration(0).option("--for", words[words.index("--for") + 1])
+        return LONGEST if self.kind and self.kind.lasts else 1
+
+    @property
+    def until(self) -> float:
+        """The time at which the step is over."""
+        return self.at + self.seconds
+
+    def fault_name(self, names: Collection[str]) -> str:
+        """Return the `--faults` name of a step that injects a fault.
+
+        A partition that delays, drops or resets packets has a name of its own, if it is in
+        ``names``.
+        """
+        for name in LINK_EFFECTS:
+            if name in names and f"--{name}" in self.words:
+                return name
+        kind = KINDS[self.words[0]]
+        return kind.drawn_as or kind.name
 
 
 @dataclass(frozen=True)
@@ -89,8 +118,9 @@ class Scenario:
     @property
     def conditions(self) -> list[Step]:
         """The faults that slow the system down for the whole run."""
-        whole = (step for step in self.steps if not step.at and step.until > self.seconds + 0.001)
-        return [step for step in whole if {"--delay", "--loss", "--rate", "slow"} & {*step.words}]
+        from_the_start = [step for step in self.steps if step.at == 0]
+        to_the_end = [step for step in from_the_start if step.until > self.seconds + 0.001]
+        return [step for step in to_the_end if SLOWDOWNS.intersection(step.words)]
 
     def dump(self) -> str:
         steps = [{"at": step.at, "run": step.run} for step in self.steps]
@@ -100,7 +130,8 @@ class Scenario:
 def draw_links(effects: Sequence[str], rng: random.Random, inventory: Inventory) -> str:
     """Return options for `partition` that apply one of ``effects`` to a random host's links."""
     names = rng.sample([host.name for host in inventory.hosts], len(inventory.hosts))
-    pair, half = ":".join(names[:2]), len(names) // 2
+    pair = ":".join(names[:2])
+    half = len(names) // 2
     shapes = [f"--isolate {names[0]}"] * 3 + [f"--between {pair}", f"--one-way {pair}"]
     if half > 1:
         shapes.append(f"--groups '{','.join(names[:half])}|{','.join(names[half:])}'")
@@ -146,7 +177,8 @@ def refusals(inventory: Inventory, more: Sequence[Kind] = ()) -> dict[str, str]:
 
 def require_faults(inventory: Inventory, faults: Sequence[str]) -> None:
     """Raise UsageError unless the cluster supports all of these `--faults` values."""
-    refused, known = refusals(inventory, LINK_FAULTS), faults_of(inventory, LINK_FAULTS)
+    refused = refusals(inventory, LINK_FAULTS)
+    known = faults_of(inventory, LINK_FAULTS)
     for name in faults:
         if name in refused:
             raise UsageError(f"Cannot use --faults {name}. {refused[name]}")
@@ -160,8 +192,12 @@ def draw_command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
     """
     words = [kind.name, kind.draw(rng, inventory) if kind.draw else kind.options]
     if kind.program == ANY:
-        own = [(program.name, host) for program in inventory.programs for host in program.hosts]
-        words.append("--process {} --host {}".format(*rng.choice(own)))
+        targets = [
+            f"--process {program.name} --host {host}"
+            for program in inventory.programs
+            for host in program.hosts
+        ]
+        words.append(rng.choice(targets))
     elif kind.program not in (LINKS, HOST):
         hosts = {"driver": inventory.origins, "redis": inventory.redis_hosts}
         host = rng.choice(hosts.get(kind.program, inventory.hosts))
@@ -169,6 +205,13 @@ def draw_command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
         if kind.program == "worker":
             words.append(f"--worker {rng.randrange(inventory.workers_of(host).per_host)}")
     return " ".join(filter(None, words))
+
+
+def reachable_faults(inventory: Inventory, workload: str, faults: Sequence[str]) -> list[str]:
+    """Return the `--faults` values that can take effect under a workload."""
+    by_name = faults_of(inventory, LINK_FAULTS)
+    # An armed fault, such as a crash point, only fires if there is a workload to trigger it.
+    return [name for name in faults if workload != NONE or not by_name[name][0].firings]
 
 
 def draw(
@@ -187,23 +230,25 @@ def draw(
     of seconds between batches. Raises UsageError if none of the faults can take effect under the
     given workload.
     """
-    rng, start, steps = random.Random(seed), 0.0, []  # noqa: S311 - not used for security
     by_name = faults_of(inventory, LINK_FAULTS)
-    # An armed fault, such as a crash point, only fires if there is a workload to trigger it.
-    reached = [name for name in faults if workload != NONE or not by_name[name][0].firings]
+    reached = reachable_faults(inventory, workload, faults)
     if not faults:
         raise UsageError("This cluster does not support any of the faults that chaos can inject.")
     if not reached:
         raise UsageError(
             f"--faults {','.join(faults)} would never fire with --workload {workload}."
         )
+    rng = random.Random(seed)  # noqa: S311 - not used for security
+    steps = []
+    start = 0.0
     while (start := start + rng.uniform(0.5, 1.5) * interval) < seconds:
         for _ in range(intensity):
             kinds = by_name[rng.choice(reached)]
             # Choosing from a single item still advances the generator, which would break old seeds.
             kind = rng.choice(kinds) if len(kinds) > 1 else kinds[0]
             run = draw_command(kind, rng, inventory)
-            run += f" --for {rng.randint(SHORTEST, LONGEST)}" if kind.lasts else ""
+            if kind.lasts:
+                run += f" --for {rng.randint(SHORTEST, LONGEST)}"
             steps.append(Step(round(start, 1), run))
     return Scenario(workload, seconds, tuple(steps))
 
@@ -243,7 +288,7 @@ def load(text: str, name: str, workloads: Sequence[str] = WORKLOADS) -> Scenario
     return Scenario(workload, seconds or last + LONGEST, tuple(steps))
 
 
-def parse_step(row: Any, name: str) -> Step:
+def parse_step(row: object, name: str) -> Step:
     if not isinstance(row, dict) or row.keys() != {"at", "run"} or not isinstance(row["run"], str):
         raise UsageError(
             f'{name}: A step must have exactly two keys, at = SECONDS and run = "COMMAND".'

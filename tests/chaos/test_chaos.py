@@ -5,17 +5,17 @@ from __future__ import annotations
 import json
 import re
 from pathlib import Path
-from unittest.mock import Mock, patch
+from unittest.mock import Mock
 
 import pytest
 
 import faultline
-from faultline.api import COMMANDS
-from faultline.chaos import aftermath, checkers, scenario
-from faultline.chaos.chaos_commands import SCENARIOS, rehearse
+from faultline.chaos import aftermath, scenario, word_count_records
 from faultline.chaos.checkers import judge
 from faultline.chaos.scenario import Scenario, Step
-from faultline.chaos.scenario_runner import ChaosRun
+from faultline.chaos.word_count_jobs import delete_jobs
+from faultline.chaos.word_count_runs import WordCount
+from faultline.chaos.written_scenarios import SCENARIOS, rehearse
 from faultline.faults.answers import targets_hit
 from faultline.history.operation import FAIL, read
 from faultline.history.recording import History
@@ -48,16 +48,26 @@ def test_a_changed_host_is_only_a_violation_if_it_was_intact_before_the_run(
     cluster.status.return_value = {"hosts": {}, "faults": []}
     cluster.provision.return_value = {"hosts": {"h1": {"changed": changes}}}
     history = History()
-    aftermath.look(cluster, history, changed_before)
+    word_count_records.record_leftovers(history, cluster, changed_before)
     assert judge(run(*READS, FINAL, *read(history.lines(), "history")))["verdict"] == verdict
 
 
-@pytest.mark.parametrize("check", [aftermath.look, aftermath.await_programs, aftermath.find_exits])
+def check_readiness(history: History, cluster: Mock, hosts: list[str]) -> None:
+    word_count_records.record_readiness(history, hosts, aftermath.await_programs(cluster, hosts))
+
+
+def check_exits(history: History, cluster: Mock, hosts: list[str]) -> None:
+    word_count_records.record_exits(history, hosts, aftermath.find_exits(cluster, hosts, since=0))
+
+
+@pytest.mark.parametrize(
+    "check", [word_count_records.record_leftovers, check_readiness, check_exits]
+)
 def test_the_verdict_is_unknown_if_the_hosts_cannot_be_inspected_after_the_run(check) -> None:
     unreachable = Mock(side_effect=faultline.Error("No route to h1."))
     cluster = Mock(status=unreachable, wait_ready=unreachable, faults=unreachable)
     history = History()
-    check(cluster, history, ["h1"])
+    check(history, cluster, ["h1"])
     judgement = judge(run(*READS, FINAL, *read(history.lines(), "history")))
     assert judgement["verdict"] == "unknown"
     assert "No route to h1" in judgement["reason"]
@@ -66,20 +76,20 @@ def test_the_verdict_is_unknown_if_the_hosts_cannot_be_inspected_after_the_run(c
 def test_cleanup_deletes_only_the_jobs_of_its_own_run() -> None:
     """The map phase of a map-reduce job is a separate job, whose name ends in `-map`."""
     jobs = [{"name": name} for name in ("chaos-1-1", "chaos-1-1-map", "chaos-12-1", "books")]
-    aftermath.delete_jobs(cluster := Mock(jobs=lambda: {"jobs": jobs}), "chaos-1", Listener())
+    cluster = Mock(jobs=lambda: {"jobs": jobs})
+    delete_jobs(cluster, "chaos-1", Listener())
     deleted = [call.kwargs["job"] for call in cluster.cancel_job.call_args_list]
     assert deleted == ["chaos-1-1", "chaos-1-1-map"]
 
 
-def test_a_chaos_run_refuses_to_start_if_one_of_its_job_names_is_taken() -> None:
+def test_a_chaos_run_refuses_to_start_if_one_of_its_job_names_is_taken(monkeypatch) -> None:
     cluster = Mock(
         status=lambda: {"hosts": {}, "replicas": {}}, jobs=lambda: {"jobs": [{"name": "chaos-1-1"}]}
     )
-    inventory = load(Path("inventory.toml"))
-    with patch("faultline.chaos.scenario_runner.CoreCluster", return_value=cluster):
-        run = ChaosRun(inventory, "chaos-1", Listener(), print)
+    monkeypatch.setattr("secrets.token_hex", lambda _: "1")
+    workload = WordCount(cluster, load("inventory.toml"), Listener(), Mock(), Mock())
     with pytest.raises(CommandError, match="chaos-1-1 already exists"):
-        run.play(Mock(workload="job"), Mock())
+        workload.play(Scenario("job", 1, ()), print)
     cluster.cancel_job.assert_not_called()
 
 
@@ -145,20 +155,6 @@ def test_the_same_seed_generates_the_same_scenario() -> None:
     assert [step.run for step in draw(1).steps[:2]] == first
 
 
-def test_repeated_runs_generate_scenarios_from_consecutive_seeds() -> None:
-    options = {"runs": 2, "seed": 7, "duration": 30, "workload": "stream", "faults": "partition"}
-    with patch("faultline.chaos.chaos_commands.trials") as trials:
-        play = trials.return_value.__enter__.return_value.play
-        play.return_value = checkers.judged("run", "") | {"verdict": "valid"}
-        reply = COMMANDS["chaos"].reply("inventory.toml", options)
-    assert (reply.code, [one["seed"] for one in reply.answer["runs"]]) == (0, [7, 8])
-    settings = {"seconds": 30, "interval": 5, "intensity": 1}
-    assert [call.args[0] for call in play.call_args_list] == [
-        scenario.draw(load("inventory.toml"), "stream", ["partition"], seed=seed, **settings)
-        for seed in (7, 8)
-    ]
-
-
 def test_scenarios_target_only_the_hosts_that_run_the_user_program(tmp_path: Path) -> None:
     program = {"name": "node", "command": "./node", "hosts": ["h1", "h3"]}
     cluster = {"name": "own", "connection": "netns", "counting": False}
@@ -213,5 +209,5 @@ def test_an_invalid_scenario_file_is_rejected(text: str, message: str) -> None:
 def test_a_dry_run_reports_which_step_has_an_invalid_command(command: str, message: str) -> None:
     steps = (Step(2, "kill-worker --all"), Step(1, command))
     with pytest.raises(UsageError, match=re.escape(message)) as refused:
-        rehearse("inventory.toml", Scenario("job", 2, steps), "x.toml")
+        rehearse("inventory.toml", steps, "x.toml")
     assert str(refused.value).startswith(f"x.toml, step 2: Cannot run {command!r}.")

@@ -146,7 +146,7 @@ def test_fab_chaos_refuses_conflicting_options(
     inventory: Inventory, monkeypatch: pytest.MonkeyPatch, options: str
 ) -> None:
     monkeypatch.setattr(Commands, "_open", lambda _: inventory)
-    monkeypatch.delattr("faultline.chaos.chaos_commands.trials")  # never run a real trial
+    monkeypatch.delattr("faultline.chaos.chaos_commands.word_count")  # never run a real trial
     command, given = parse(["chaos", *options.split()], COMMANDS)
     with pytest.raises(UsageError, match=f"^{options.split()[2]} (does not match|cannot be used)"):
         command.run(None, given, Listener())

@@ -18,10 +18,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 
-from faultline.chaos import workloads
+from faultline.chaos import word_count_jobs
 from faultline.chaos.nemesis import Nemesis
 from faultline.chaos.scenario import Scenario, Step
-from faultline.chaos.scenario_runner import trials
+from faultline.chaos.word_count_runs import word_count
 from faultline.experiments.lab import FaultMissed, LabCluster
 from faultline.history.operation import OK, read
 from faultline.history.recording import History
@@ -193,21 +193,21 @@ def test_a_chaos_run_can_be_checked_again_from_its_recording(cluster, monkeypatc
 
     def inject_when_allowed(nemesis, step):
         may_inject.wait(SECONDS)
-        inject(nemesis, step)
+        return inject(nemesis, step)
 
     def succeeded(process):
         operations = read(history.lines(), "history")
         return sum((one.process, one.result) == (process, OK) for one in operations)
 
-    monkeypatch.setattr("faultline.chaos.scenario_runner.History", lambda: history)
+    monkeypatch.setattr("faultline.chaos.word_count_runs.History", lambda: history)
     monkeypatch.setattr(Nemesis, "take", inject_when_allowed)
     monkeypatch.setattr(
-        workloads.Work, "until", lambda self, _: self._count(SECONDS)
+        word_count_jobs.Work, "until", lambda self, _: self._count(SECONDS)
     )  # just one job
-    monkeypatch.setitem(workloads.TEXT, "job", (0.5, 4))
+    monkeypatch.setitem(word_count_jobs.TEXT, "job", (0.5, 4))
     faults = ("kill-worker --host h2", "kill-driver --host h1", "partition --isolate h2 --for 1")
     scenario = Scenario("job", 1, tuple(Step(0, fault) for fault in faults))
-    with trials(cluster.inventory, Listener()) as runner, ThreadPoolExecutor(1) as background:
+    with word_count(cluster.inventory, Listener()) as runner, ThreadPoolExecutor(1) as background:
         with holding(cluster, "after-commit") as workers, holding(cluster, "before-publish"):
             playing = background.submit(runner.play, scenario, print)
             # Wait for only one worker, because it may claim every split.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import threading
 from types import SimpleNamespace
 
 import pytest
@@ -13,6 +12,7 @@ import faultline
 from faultline.chaos import scenario
 from faultline.chaos.checkers import judged, lines
 from faultline.chaos.nemesis import Nemesis
+from faultline.chaos.word_count_records import record_ineffective_faults
 from faultline.faults.kinds.crash import REACHED
 from faultline.history.recording import History
 from faultline_common.reporting.exit_codes import UsageError
@@ -52,13 +52,18 @@ def nemesis(cluster):
     history = History()
     history.begin()
     api = faultline.Cluster(cluster.path)
-    return Nemesis(api, cluster.inventory, history, threading.Event(), lambda _: None)
+    return Nemesis(api, cluster.inventory, history)
+
+
+def inject(nemesis, *commands):
+    steps = tuple(scenario.Step(0, command) for command in commands)
+    nemesis.follow(scenario.Scenario("none", 0, steps), 0, lambda step, *_: step)
 
 
 def judge(cluster, nemesis):
     """Heal all faults and check the history, as a chaos run does at its end."""
     run(cluster, "heal --all")
-    nemesis.finish()
+    record_ineffective_faults(nemesis.history, nemesis.finish(), has_traffic=True)
     return judged("chaos", nemesis.history.lines())
 
 
@@ -67,8 +72,8 @@ def judge(cluster, nemesis):
 @pytest.mark.usefixtures("workers")
 def test_a_crash_point_counts_as_a_fault_only_if_it_fired(cluster, nemesis, folder):
     # The default commit method reaches before-commit, but never reaches between-increments.
-    nemesis.take(scenario.Step(0, "crash-worker --at before-commit --host h1 --for 10m"))
-    nemesis.take(scenario.Step(0, "crash-worker --at between-increments --host h2 --for 10m"))
+    inject(nemesis, "crash-worker --at before-commit --host h1 --for 10m")
+    inject(nemesis, "crash-worker --at between-increments --host h2 --for 10m")
     (folder / "a.txt").write_text("word\n")
     run(cluster, f"start-job --input {folder}/a.txt --name crash --workers 1")
     result = judge(cluster, nemesis)
@@ -81,7 +86,7 @@ def test_a_crash_point_counts_as_a_fault_only_if_it_fired(cluster, nemesis, fold
 @pytest.mark.cluster
 @pytest.mark.xdist_group("faults")
 def test_a_vanished_fault_makes_the_verdict_unknown(cluster, workers, nemesis):
-    nemesis.take(scenario.Step(0, "pause-worker --for 10m"))
+    inject(nemesis, "pause-worker --for 10m")
     os.kill(workers[0].pid, signal.SIGCONT)
     result = judge(cluster, nemesis)
     assert result["verdict"] == "unknown"
@@ -92,7 +97,7 @@ def test_a_vanished_fault_makes_the_verdict_unknown(cluster, workers, nemesis):
 @pytest.mark.xdist_group("faults")
 def test_a_failed_step_is_listed_with_its_error(cluster, nemesis):
     run(cluster, "stop --host h2 --worker 1 --for 10m")
-    nemesis.take(scenario.Step(0, "kill-worker --host h2 --worker 1"))
+    inject(nemesis, "kill-worker --host h2 --worker 1")
     result = judge(cluster, nemesis)
     assert (result["verdict"], result["faults"]) == ("unknown", {})
     assert "worker-1 is not running" in result["failed"][0]
@@ -106,20 +111,14 @@ def test_killing_redis_excuses_lost_splits_except_with_raft(mode, excused):
     inventory = SimpleNamespace(hosts=(), redis=SimpleNamespace(replication=mode))
     history = History()
     history.begin()
-    nemesis = Nemesis(cluster, inventory, history, threading.Event(), lambda _: None)
-    assert nemesis.take(scenario.Step(0, "kill-redis --host h1")).value["forgets"] == excused
-
-
-def test_a_step_is_recorded_as_failed_if_the_run_ends_before_it_is_due():
-    history, over = History(), threading.Event()
-    history.begin()
-    over.set()
-    Nemesis(None, None, history, over, print).take(scenario.Step(at=600, run="partition --for 1"))
-    assert "the run ended before this step" in history.lines()
+    nemesis = Nemesis(cluster, inventory, history)
+    assert (
+        nemesis.take(scenario.Step(0, "kill-redis --host h1")).operation.value["forgets"] == excused
+    )
 
 
 @pytest.mark.cluster
 @pytest.mark.xdist_group("faults")
 def test_a_partition_of_an_unused_port_makes_the_verdict_unknown(cluster, nemesis):
-    nemesis.take(scenario.Step(0, "partition --isolate h1 --port 9 --unmeasured --for 10m"))
+    inject(nemesis, "partition --isolate h1 --port 9 --unmeasured --for 10m")
     assert judge(cluster, nemesis)["reason"].startswith("no traffic reached `partition")

@@ -10,9 +10,9 @@ from random import Random
 
 from faultline import Cluster, Error
 from faultline.chaos import scenario
-from faultline.chaos.aftermath import remove_job
 from faultline.chaos.checkers import lines
 from faultline.chaos.scenario import Scenario, Step
+from faultline.chaos.word_count_jobs import remove_job
 from faultline.dispatch.temporary_cluster import own_cluster
 from faultline.experiments import generated_text
 from faultline.history.operation import UNKNOWN, read

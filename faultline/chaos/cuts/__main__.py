@@ -17,8 +17,8 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from faultline.chaos.scenario import Scenario, Step
-from faultline.chaos.scenario_runner import SCENARIO, Runner, trials
+from faultline.chaos.scenario import SCENARIO, Scenario, Step
+from faultline.chaos.word_count_runs import WordCount, word_count
 from faultline.dispatch.temporary_cluster import own_cluster
 from faultline.experiments.experiment_runner import machine
 from faultline.faults.network import topology
@@ -89,7 +89,7 @@ def _run(options: argparse.Namespace, listener: Listener) -> AnyResult:
             listener.say(f"creating temporary cluster {name}")
             own = stack.enter_context(own_cluster(name, **TABLES))
         inventory = open_inventory(str(own.inventory) if own else options.inventory)
-        runner = stack.enter_context(trials(inventory, listener))
+        runner = stack.enter_context(word_count(inventory, listener))
         listener.say(f"testing {chosen}, shuffled with --seed {options.seed}")
         stack.callback(lambda: listener.say("\n".join(_summary(coverage))))
         for links in sets:
@@ -138,7 +138,7 @@ def _chosen_sets(options: argparse.Namespace, hosts: list[str]) -> tuple[str, li
     return choice, sets
 
 
-def _tried(runner: Runner, links: Cuts) -> Trial:
+def _tried(runner: WordCount, links: Cuts) -> Trial:
     """Block a set of links during a job, retrying if the partition did not start mid-job.
 
     To save time, most partitions are brief. Sets that differ only in their host names are
@@ -162,7 +162,7 @@ def _tried(runner: Runner, links: Cuts) -> Trial:
     return replace(trial, seconds=time.monotonic() - began)
 
 
-def _play(runner: Runner, plan: Scenario, trial: Trial) -> None:
+def _play(runner: WordCount, plan: Scenario, trial: Trial) -> None:
     found = runner.play(plan, lambda _: None)
     vars(trial).update(found["figures"], job=found["jobs"][0])
     trial.verdict = {VALID: EXACT, INVALID: INEXACT}.get(found["verdict"], UNKNOWN)

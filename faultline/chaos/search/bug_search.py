@@ -1,49 +1,47 @@
-"""Play schedules until one of them fails, shrink it, and save and report the result."""
+"""Play schedules with the user's clients until one of them fails, and shrink it."""
 
 from __future__ import annotations
 
-import inspect
 import itertools
-import os
-import secrets
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
-from datetime import timedelta
-from pathlib import Path
-from typing import Any
+from random import Random
 
-from faultline.chaos.chaos_commands import load_written, rehearse
+from faultline.chaos import chaos_messages
 from faultline.chaos.chaos_options import ChaosOptions
-from faultline.chaos.scenario import NONE, Scenario, Step, parse_step, require_faults
-from faultline.chaos.scenario_runner import SCENARIO
-from faultline.chaos.search import leaders
+from faultline.chaos.nemesis import Show
+from faultline.chaos.run_series import Planned, SavedRun, play_series, shrink_run
+from faultline.chaos.scenario import Scenario, require_faults
 from faultline.chaos.search.aiming import Schedules, kinds_of
-from faultline.chaos.search.chaos_verdict import ORIGINAL, ChaosVerdict, Finding, conclude
-from faultline.chaos.search.client_runs import Played, Player
-from faultline.chaos.search.minimize import Minimizer
+from faultline.chaos.search.chaos_arguments import (
+    SearchOptions,
+    availability_arguments,
+    host_function,
+)
+from faultline.chaos.search.chaos_verdict import ChaosVerdict, conclude
+from faultline.chaos.search.client_runs import PlayedClients, UserClients
+from faultline.chaos.search.leaders import NEW_LEADER
 from faultline.chaos.search.swarm import Swarm
+from faultline.chaos.seeds import choose_seeds
 from faultline.dispatch.core_cluster import ForkingCluster
 from faultline.faults.targets import CLIENT
-from faultline.history.availability import AVAILABILITY, HEAL, judge_availability
-from faultline.history.circumstances import Circumstances
-from faultline.history.recording import LOG, clock
-from faultline.runs.record_history import keep_history
+from faultline.history.availability import AVAILABILITY, HEAL
+from faultline.history.recording import LOG
 from faultline.runs.run_folders import RunFolders
-from faultline.tasks.command import Command, Error
+from faultline.tasks.command import Command, Options
 from faultline.tasks.option_types import Duration
 from faultline.testing.clients.block import ClientPlan
 from faultline.testing.fixture_environment import current_test
-from faultline.testing.saved_runs import run_name
 from faultline_common.reporting.exit_codes import UsageError
-from faultline_common.wording import plural
+from faultline_common.reporting.result import Listener
 from provision.inventory.schema import Inventory
-from provision.inventory.units import duration, one_of
+from provision.inventory.units import one_of
 
-#: The defaults, in seconds, for the length of a run and of a fault, and for shrinking.
-RUN_SECONDS, INTERVAL, SHRINK_SECONDS = 20.0, 2.5, 180.0
-#: The default number of runs, and how many runs in a row may be redrawn because nothing happened.
-RUNS, REDRAWS = 10, 5
+#: The default length of a run, and of a fault, in seconds.
+RUN_SECONDS = 20.0
+INTERVAL = 2.5
 
 
 def search(
@@ -51,8 +49,8 @@ def search(
     command: Command,
     clients: ClientPlan,
     shrink_for: Duration,
-    options: dict[str, Any],
-    arguments: Mapping[str, Any],
+    options: Options,
+    arguments: Mapping[str, object],
 ) -> ChaosVerdict:
     """Run `Cluster.chaos` with clients. ``options`` are the options of the chaos ``command``.
 
@@ -60,29 +58,29 @@ def search(
     test cannot start, or if a client fails.
     """
     __tracebackhide__ = True
-    if all(options.get(key) is None for key in ("runs", "seed", "duration", "schedule", "replay")):
-        options["runs"] = RUNS
+    parsed = SearchOptions.parse(command, options, shrink_for)
+    workload = UserClients(
+        ForkingCluster(inventory.path),
+        inventory,
+        clients,
+        leader=host_function("leader", arguments.get("leader")),
+        setup=host_function("setup", arguments.get("setup")),
+        availability=availability_arguments(arguments.get(AVAILABILITY), clients),
+    )
+    if not inventory.programs:
+        raise UsageError("Chaos with clients needs [[programs]] in the inventory.")
+
+    plans: Iterator[Planned]
+    if written := parsed.written_scenario(inventory, has_leader=bool(workload.leader)):
+        plans = itertools.repeat(Planned(written))
+        workload = replace(workload, is_strict=not parsed.chaos.replay)
+    else:
+        plans = RandomSchedules.of(workload, parsed.chaos).plans(parsed.chaos, Random())  # noqa: S311
+    with RunFolders(inventory.runs.folder).holding(inventory.runs.keep):
+        runs = _play_until_invalid(workload, plans, parsed)
+
+    verdict = conclude(runs, arguments, workload.cluster)
     test = current_test()
-    if test and test.replay:
-        options, shrink_for = {"runs": options.get("runs"), "replay": test.replay}, None
-    is_list = not isinstance(options.get("schedule"), str | os.PathLike | None)
-    steps = options.pop("schedule") if is_list else None
-    options = command.checked(options)
-    for name in ("workload", "input"):
-        if name in options:
-            raise UsageError(f"{name} cannot be used with clients, which provide their own load.")
-    if given := "schedule" if is_list else next(filter(options.get, ("schedule", "replay")), ""):
-        fixed = ("seed", "faults", "interval", "intensity", "replay" if is_list else "duration")
-        for name in filter(options.__contains__, fixed):
-            raise UsageError(f"{name} cannot be used with {given}, which determines the faults.")
-    if isinstance(shrink_for, timedelta):
-        shrink_for = shrink_for.total_seconds()
-    seconds = duration(0).optional("shrink_for", shrink_for, 0.0 if given else SHRINK_SECONDS)
-    leader, setup = _function("leader", arguments), _function("setup", arguments)
-    availability = _availability(arguments.get(AVAILABILITY), clients)
-    player = Player(ForkingCluster(inventory.path), inventory, clients, leader, setup, availability)
-    found = Search(inventory, _parse(options), player, steps, seconds).run()
-    verdict = conclude(found, arguments, player.cluster)
     if test and verdict.run:  # pytest truncates values in assertions
         test.chaos_reports.append(str(verdict))
         test.runs.append(verdict.run)
@@ -91,171 +89,86 @@ def search(
     return verdict
 
 
-def _parse(options: dict[str, Any]) -> ChaosOptions:
-    """Validate the options. Swarm testing has the negative seeds, which count downwards."""
-    seed = str(options.pop("seed", -1 - secrets.randbelow(10**6)))
-    parsed = ChaosOptions.parse(seed=seed.removeprefix("-"), **options)
-    negated = range(-parsed.seeds.start, -parsed.seeds.stop, -1)
-    return replace(parsed, seeds=negated) if seed.startswith("-") else parsed
+def _play_until_invalid(
+    workload: UserClients, plans: Iterator[Planned], options: SearchOptions
+) -> list[SavedRun[PlayedClients]]:
+    __tracebackhide__ = True
+    progress = Progress()
+    runs: list[SavedRun[PlayedClients]] = []
+    for run in play_series(workload, plans, options.chaos.runs, progress):
+        progress.say(chaos_messages.run_has_ended(run.title, run.played.verdict, run.path))
+        progress.is_detailed = False
+        if run.played.is_invalid:
+            pause = options.chaos.interval or INTERVAL
+            return [*runs, shrink_run(workload, run, options.shrink_seconds, pause, progress)]
+        runs.append(run)
+    return runs
 
 
-def _function(name: str, arguments: Mapping[str, Any]) -> leaders.FindLeader | None:
-    if (given := arguments.get(name)) is not None:
-        try:
-            inspect.signature(given).bind("host")
-        except (TypeError, ValueError):
-            raise Error(f"{name} must be a function that takes (host), got {given!r}.") from None
-    return given
+class Progress(Listener):
+    """Writes to standard error, which `pytest -s` displays while the test runs."""
 
+    #: The first run shows its stages and steps. After that, one line per run is enough.
+    is_detailed = True
 
-def _availability(given: Any, clients: ClientPlan) -> dict[str, Any]:
-    """Return the arguments for `judge_availability`. Raises UsageError if they are invalid."""
-    if given is None:
-        return {}
-    arguments = dict(given) if isinstance(given, Mapping) else {"within": given, "after": HEAL}
-    try:
-        if not isinstance(arguments.get("clients"), str | None):
-            arguments["clients"] = sorted(arguments["clients"])
-        judge_availability([], Circumstances(clients=[*clients.places]), **arguments)
-    except (TypeError, ValueError) as error:
-        raise UsageError(f"Cannot use availability={given!r}. {error}") from None
-    return arguments
+    def say(self, text: str) -> None:
+        sys.stderr.write(f"faultline: {text}\n")
+
+    def activity(self, interval: float = 5.0) -> AbstractContextManager[Show]:
+        return nullcontext(self.say) if self.is_detailed else super().activity(interval)
 
 
 @dataclass(frozen=True)
-class Search:
-    """A chaos test with clients. ``steps`` is a schedule that was given as a list."""
+class RandomSchedules:
+    """Draws the schedule of any seed. See `Swarm` for ``rest`` and ``hold``."""
 
-    inventory: Inventory
-    options: ChaosOptions
-    player: Player
-    steps: Iterable[Any] | None
-    shrink_seconds: float
+    settings: Schedules
+    rest: float = 0
+    hold: float = 0
 
-    def run(self) -> list[Finding]:
-        """Play the runs until one is invalid, and return them all."""
-        __tracebackhide__ = True
-        if not self.inventory.programs:
-            raise UsageError("Chaos with clients needs [[programs]] in the inventory.")
-        written, planned = self._written(), self.options.seeds
-        player = replace(self.player, is_strict=bool(written) and not self.options.replay)
-        seeds, began, redrawn = itertools.count(planned.start, planned.step), clock(), 0
-        found: list[Finding] = []
-        with RunFolders(self.inventory.runs.folder).holding(self.inventory.runs.keep):
-            while len(found) < len(planned):
-                scenario = written or self._draw(drawn := next(seeds))
-                seed = None if written else drawn
-                title = f"run {len(found) + 1} of {len(planned)}"
-                title += "" if seed is None else f" (seed {seed})"
-                try:
-                    played = player.play(scenario)
-                except Error as error:
-                    error.add_note(f"This happened in {title}.")
-                    raise
-                # A swarm may pick only faults that this system never notices.
-                if played.is_idle and (seed or 0) < 0 and redrawn < REDRAWS:
-                    _say(f"{title} does not count, because none of its faults had an effect")
-                    redrawn += 1
-                    continue
-                path, redrawn = self._save(played, seed), 0
-                if played.error:
-                    played.error.add_note(f"This happened in {title}, which is saved in {path}")
-                    raise played.error
-                _say(f"{title} is {played.verdict.verdict}, saved in {path}")
-                story = f"{title.capitalize()} was {played.verdict.verdict}"
-                story += f", {clock() - began:.0f} s into the search."
-                found.append(Finding(scenario, played.verdict, seed, path, story, played.missed))
-                if played.is_invalid:
-                    found[-1] = self._shrink(found[-1], played, player)
-                    break
-        return found
-
-    def _draw(self, seed: int) -> Scenario:
-        options, kinds = self.options, kinds_of(self.inventory)
-        require_faults(self.inventory, options.faults)
+    @classmethod
+    def of(cls, workload: UserClients, options: ChaosOptions) -> RandomSchedules:
+        """Apply the user's options. Raises UsageError if a fault is not available."""
+        require_faults(workload.inventory, options.faults)
+        kinds = kinds_of(workload.inventory)
+        names = [one_of(*kinds).option("faults", name) for name in options.faults or kinds]
         settings = Schedules(
-            self.inventory,
-            [kinds[one_of(*kinds).option("faults", name)] for name in options.faults or kinds],
+            workload.inventory,
+            [kinds[name] for name in names],
             options.seconds or RUN_SECONDS,
             options.interval or INTERVAL,
             options.intensity,
-            has_leader=bool(self.player.leader),
+            has_leader=bool(workload.leader),
         )
-        if seed >= 0:
-            return settings.draw(seed)
+        if not workload.availability:
+            return cls(settings)
         # An outage can only exceed its limit if nothing else happens for longer than that.
-        wanted = self.player.availability
-        rest = wanted["within"] + 1 if wanted else 0
-        return Swarm(settings, seed, rest, 0 if wanted.get("after") == HEAL else rest).draw()
+        rest = workload.availability["within"] + 1
+        return cls(settings, rest, hold=0 if workload.availability.get("after") == HEAL else rest)
 
-    def _written(self) -> Scenario | None:
-        """Return the given schedule, if there is one. Raises UsageError if a step is invalid."""
-        name = self.options.schedule or self.options.replay or "schedule"
-        if self.steps is not None:
-            scenario = _listed(self.steps, self.options.seconds)
-        elif self.options.schedule or self.options.replay:
-            scenario = load_written(self.inventory, self.options, [NONE], clients=True)
+    def plans(self, options: ChaosOptions, rng: Random) -> Iterator[Planned]:
+        """Yield schedules without end, from the user's seed or else from well-chosen ones."""
+        if options.seed is None:
+            seeds = choose_seeds(self._names, self._sure_faults, options.runs, -1, rng)
         else:
-            return None
-        for step in () if self.player.leader else scenario.steps:
-            if role := leaders.ROLE.search(step.run):
-                raise UsageError(f"{name} uses {role[0]}, so it needs the `leader` function.")
-        hosts = leaders.candidates(self.inventory)
-        trial = tuple(  # faults cannot be tried on clients that are not running yet
-            Step(0, "heal")
-            if any(map(CLIENT.fullmatch, step.words))
-            else leaders.resolved(step, hosts)
-            for step in scenario.steps
-        )
-        rehearse(str(self.inventory.path), replace(scenario, steps=trial), name)
-        return scenario
+            seeds = itertools.count(options.seed, -1 if options.seed < 0 else 1)
+        for seed in seeds:
+            # A swarm may pick only faults that this system never notices.
+            yield Planned(self.draw(seed), seed, may_redraw=seed < 0)
 
-    def _shrink(self, found: Finding, played: Played, player: Player) -> Finding:
-        """Shrink a failure. Its run directory replaces the original one, and contains it."""
-        __tracebackhide__ = True
-        if not (self.options.shrinks and (seconds := self.shrink_seconds)):
-            return found
-        _say(f"shrinking {plural(len(played.scenario.steps), 'fault')} for up to {seconds:g} s")
-        player = replace(player, probation=0) if played.verdict.witness else player  # saves time
-        minimizer = Minimizer(played, player.play, self.options.interval or INTERVAL)
-        minimizer.run(seconds)
-        smallest, path, seed = minimizer.smallest, found.path, found.seed
-        if smallest is not played:
-            path = self._save(smallest, seed)
-            with RunFolders(self.inventory.runs.folder).as_owner():
-                found.path.rename(path / ORIGINAL)
-        story = f"{found.story} {minimizer.summary(len(played.scenario.steps))}".strip()
-        shrunk = Finding(smallest.scenario, smallest.verdict, seed, path, story, smallest.missed)
-        return shrunk._replace(replays=minimizer.replays, error=minimizer.error)
+    def draw(self, seed: int) -> Scenario:
+        if seed >= 0:
+            return self.settings.draw(seed)
+        return Swarm(self.settings, seed, self.rest, self.hold).draw()
 
-    def _save(self, played: Played, seed: int | None) -> Path:
-        name, test = run_name(self.player.clients.function), current_test()
-        files = {**played.logs, SCENARIO: played.scenario.dump()}
-        return keep_history(
-            self.inventory, name, played.operations, played.verdict, files,
-            seed=seed, test=test.test if test else "", availability=self.player.availability,
-        )  # fmt: skip
+    @property
+    def _names(self) -> set[str]:
+        return {kind.drawn_as for kind in self.settings.kinds}
 
-
-def _listed(pairs: Iterable[Any], seconds: float | None) -> Scenario:
-    """Convert (seconds, command) pairs to a scenario. Raises UsageError if they are invalid."""
-    steps = []
-    for number, pair in enumerate(pairs, 1):
-        match pair:
-            case [at, str(run)]:
-                steps.append(parse_step({"at": at, "run": run}, f"schedule, step {number}"))
-            case _:
-                raise UsageError(
-                    f'schedule, step {number}: Expected a pair such as (1, "kill --host h2"), got'
-                    f" {pair!r}."
-                )
-    if seconds is None and steps:
-        return Scenario.of(steps)
-    if seconds is None or any(step.at >= seconds for step in steps):
-        raise UsageError("The schedule must start before the run ends. Pass a longer `duration`.")
-    return Scenario(NONE, seconds, tuple(steps))
-
-
-def _say(text: str) -> None:
-    """Show progress, which `pytest -s` displays while the test runs."""
-    sys.stderr.write(f"faultline: {text}\n")
+    def _sure_faults(self, seed: int) -> set[str]:
+        """Return the faults that a seed injects into the programs, even without an election."""
+        return {
+            step.fault_name(self._names)
+            for step in self.draw(seed).steps
+            if NEW_LEADER not in step.run and not any(map(CLIENT.fullmatch, step.words))
+        }

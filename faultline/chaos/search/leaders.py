@@ -14,25 +14,28 @@ import inspect
 import json
 import re
 import tempfile
+import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from http.client import HTTPException
 from pathlib import Path
-from typing import Any, TextIO
+from typing import TextIO
 
+from faultline.chaos.aftermath import program_hosts
 from faultline.chaos.scenario import Step
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.recording import wall_clock
 from faultline.tasks.command import Error
 from faultline.testing.clients.block import ClientPlan, Clients, run_clients
 from faultline.testing.clients.client_process import ClientHistory, Host
-from faultline_common.waiting import wait_until
+from faultline_common.waiting import attempts
 from provision.inventory.schema import Inventory
 
 FindLeader = Callable[[Host], object]
-LEADER, NEW_LEADER = "{leader}", "{new_leader}"
+LEADER = "{leader}"
+NEW_LEADER = "{new_leader}"
 ROLE = re.compile(r"\{(leader|new_leader|follower\d+)\}")
 #: How often each host is asked for the leader.
 POLL_SECONDS = 0.05
@@ -41,13 +44,16 @@ POLL_SECONDS = 0.05
 def candidates(inventory: Inventory) -> Sequence[str]:
     """Return the hosts that have roles: those of the program that runs on the most hosts."""
     widest = max((program.hosts for program in inventory.programs), key=len)
-    servers = [host.name for host in inventory.hosts if inventory.programs_of(host)]
-    return widest if len(widest) > 1 else servers  # a primary and its standby may be two programs
+    if len(widest) > 1:
+        return widest
+    return program_hosts(inventory)  # a primary and its standby may be two programs
 
 
 def roles(hosts: Sequence[str]) -> dict[str, str]:
     """Map each role to its host, given the leader and then the followers."""
-    return {f"{{follower{n}}}" if n else LEADER: host for n, host in enumerate(hosts)}
+    leader, *followers = hosts
+    numbered = {f"{{follower{number}}}": host for number, host in enumerate(followers, 1)}
+    return {LEADER: leader, **numbered}
 
 
 def resolved(step: Step, hosts: Sequence[str]) -> Step:
@@ -77,19 +83,23 @@ class Leaders:
         *lines, self._unread = (self._unread + self.answers.read()).split("\n")
         for at, host, answer, error in map(json.loads, lines):
             self._errors[host] = error
-            if error or self._believed.get(host) == answer:  # a paused host resumes as it was
-                continue
-            self._believed[host] = answer
-            # A deposed leader may keep naming itself, so a new answer wins a tie.
-            contenders = [answer, *self.hosts] if answer else self.hosts
-            leader = max(contenders, key=[*self._believed.values()].count)
-            if leader != self.hosts[0]:
-                others = (one for one in (*self.hosts[1:], self.hosts[0]) if one != leader)
-                self.hosts = [leader, *others]
-                self.elections.append((at, leader))
+            if not error and self._believed.get(host) != answer:  # a paused host resumes as it was
+                self._believed[host] = answer
+                self._count_votes(at, answer)
         return self.hosts
 
-    def await_agreement(self, seconds: float) -> bool:
+    def _count_votes(self, at: float, new_answer: str | None) -> None:
+        """Record an election if most hosts now name another leader."""
+        votes = list(self._believed.values())
+        # A deposed leader may keep naming itself, so a new answer wins a tie.
+        contenders = [new_answer, *self.hosts] if new_answer else self.hosts
+        leader = max(contenders, key=votes.count)
+        previous, *followers = self.hosts
+        if leader != previous:
+            self.hosts = [leader, *(host for host in followers if host != leader), previous]
+            self.elections.append((at, leader))
+
+    def await_agreement(self, seconds: float, stop: threading.Event | None = None) -> bool:
         """Wait until some host names the leader and none names another. Return False on timeout."""
 
         def agree() -> bool:
@@ -98,7 +108,7 @@ class Leaders:
             named = {name for host, name in self._believed.items() if not self._errors[host]}
             return named - {None} == {leader}
 
-        return wait_until(agree, seconds, POLL_SECONDS / 5)
+        return _wait_for(agree, seconds, stop)
 
     def await_first(self, seconds: float) -> None:
         """Wait for the first leader of a run. Raises Error if there is none in time."""
@@ -113,11 +123,26 @@ class Leaders:
             )
         self.elections = [(wall_clock(), self.hosts[0])]
 
-    def await_election(self, number: int, seconds: float) -> bool:
+    def await_election(
+        self, number: int, seconds: float, stop: threading.Event | None = None
+    ) -> bool:
         """Wait until there have been more than ``number`` elections. Return False on timeout."""
-        return wait_until(
-            lambda: bool(self.update()) and len(self.elections) > number, seconds, POLL_SECONDS / 5
-        )
+
+        def was_held() -> bool:
+            self.update()
+            return len(self.elections) > number
+
+        return _wait_for(was_held, seconds, stop)
+
+
+def _wait_for(condition: Callable[[], bool], seconds: float, stop: threading.Event | None) -> bool:
+    """Return True once a condition holds, or False after ``seconds`` or once ``stop`` is set."""
+    for _ in attempts(seconds, POLL_SECONDS / 5):
+        if condition():
+            return True
+        if stop and stop.is_set():
+            break
+    return False
 
 
 @contextmanager
@@ -129,11 +154,11 @@ def watching(
     hosts = candidates(inventory)
     with (
         tempfile.TemporaryDirectory(prefix="faultline-") as folder,
-        (file := Path(folder, "answers")).open("w+") as answers,
+        Path(folder, "answers").open("w+") as answers,
     ):
         plan = replace(
             clients,
-            function=partial(_report_leaders, find, file),
+            function=partial(_report_leaders, find, Path(answers.name)),
             places={f"{host} (finding the leader)": host for host in hosts},
             rate=1 / POLL_SECONDS,
             observers=True,
@@ -142,10 +167,11 @@ def watching(
         with run_clients(cluster, inventory, plan, history, Path(folder)) as processes:
 
             def check() -> None:
-                for failure in filter(None, (process.failure() for process in processes)):
-                    raise Error(failure)
+                for process in processes:
+                    if failure := process.failure():
+                        raise Error(failure)
 
-            yield Leaders([*hosts], answers, check)
+            yield Leaders(list(hosts), answers, check)
 
 
 def _report_leaders(find: FindLeader, file: Path, history: ClientHistory, host: Host) -> None:
@@ -163,14 +189,16 @@ def _report_leaders(find: FindLeader, file: Path, history: ClientHistory, host: 
                 answers.write(f"{json.dumps([wall_clock(), host.name, *answer])}\n")
 
 
-def host_named(answer: Any, asked: str, addresses: Mapping[str, str]) -> str | None:
+def host_named(answer: object, asked: str, addresses: Mapping[str, str]) -> str | None:
     """Convert what the user's function returned on the host ``asked`` to a host name."""
     if inspect.iscoroutine(answer):
         import asyncio  # noqa: PLC0415 - slow
 
         answer = asyncio.run(answer)
-    if not answer or answer is True:
-        return asked if answer else None
+    if not answer:
+        return None
+    if answer is True:
+        return asked
     words = re.findall(r"[\w.-]+", answer.decode() if isinstance(answer, bytes) else str(answer))
     match [name for name, address in addresses.items() if name in words or address in words]:
         case [name]:

@@ -12,18 +12,28 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import cycle
 from random import Random
+from typing import NamedTuple
 
-from faultline.chaos.scenario import LINK_EFFECTS, Scenario, Step
-from faultline.chaos.search.aiming import START_SECONDS, Schedules
-from faultline.chaos.search.leaders import LEADER, NEW_LEADER, candidates, roles
+from faultline.chaos.scenario import LINK_EFFECTS, START_SECONDS, Scenario, Step
+from faultline.chaos.search.aiming import Schedules, starting_before
+from faultline.chaos.search.leaders import NEW_LEADER, candidates, roles
 from faultline.faults.kind import ANY, HOST
 
-#: The faults after which a program starts again, and those that cut it off but keep its memory.
-RESTARTS, CUTS = ("power-cut", "kill", "stop"), ("partition", "pause", "reset")
+#: The faults after which a program starts again.
+RESTARTS = ("power-cut", "kill", "stop")
+#: The faults that cut a program off, but keep its memory.
+CUTS = ("partition", "pause", "reset")
 #: A condition is healed with the run. Its deadline allows this long for steps that have to wait.
 SPARE_SECONDS = 100
 #: How long a program stays down in a quick restart.
 BLINK_SECONDS = 0.1
+
+
+class _Plot(NamedTuple):
+    """How a run draws each ``attack``, and the fault that lasts throughout, if any."""
+
+    attack: Callable[[list[str]], list[Step]]
+    condition: str | None = None
 
 
 class Swarm:
@@ -34,41 +44,70 @@ class Swarm:
     """
 
     def __init__(self, settings: Schedules, seed: int, rest: float = 0, hold: float = 0) -> None:
-        self._settings, self._seed, self._rest, self._hold = settings, seed, rest, hold
-        self._rng = rng = Random(seed)  # noqa: S311 - must be reproducible
+        self._settings = settings
+        self._seed = seed
+        self._rest = rest
+        self._hold = hold
+        self._rng = Random(seed)  # noqa: S311 - must be reproducible
         self._kinds = {kind.drawn_as: kind for kind in settings.kinds}
-        self._restart, self._cut = self._favorite(RESTARTS), self._favorite(CUTS)
-        # Between them, the three mixed runs in every ten use every kind of fault.
-        few = [*self._kinds][seed % 10 % 3 :: 3] or [*self._kinds]
-        # The damage from a full disk only shows when the program reads its data again.
-        self._few = cycle(rng.sample(few, len(few)) + [self._restart] * ("fill-disk" in few))
-        self._targets = rng.sample(["one", "minority", "majority", "all", "leader"], 2)
-        self._pace = settings.interval * rng.choice((0.7, 1, 1.4))
+        self._restart = self._favorite(RESTARTS)
+        self._cut = self._favorite(CUTS)
+        self._mixture = cycle(self._choose_mixture())
+        self._targets = self._rng.sample(["one", "minority", "majority", "all", "leader"], 2)
+        self._pace = settings.interval * self._rng.choice((0.7, 1, 1.4))
         self._servers = candidates(settings.inventory)
         self._minority = max(1, (len(self._servers) - 1) // 2)
 
     def draw(self) -> Scenario:
-        settings, rng = self._settings, self._rng
-        plots: list[tuple[Callable[[list[str]], list[Step]], str]] = [
-            (self._fall_behind, ""), (self._mix, ""), (self._restart_all, ""), (self._depose, ""),
-            (self._vote_again, ""), (self._mix, rng.choice(("loss", "slow"))), (self._fray, ""),
-            (self._chase_leader, "delay"), (self._fall_behind, "delay"), (self._mix, ""),
-        ]  # fmt: skip
-        plot, condition = plots[self._seed % len(plots)]
-        if (self._hold or len(self._servers) < 2) and plot not in (self._mix, self._fray):
-            plot = self._depose
-        conditions = [] if self._rest or self._hold else self._condition(condition)
+        seconds = self._settings.seconds
+        plot = self._choose_plot()
+        conditions = []
+        if plot.condition and not (self._rest or self._hold):
+            conditions = self._condition(plot.condition)
         steps: list[Step] = []
-        at = min(START_SECONDS, settings.seconds / 2)
-        while at < settings.seconds:
-            attack = plot(self._hosts())
-            attack += (s for _ in range(settings.intensity - 1) for s in self._mix(self._hosts()))
-            attack = [replace(step, at=round(at + step.at, 1)) for step in attack]
-            if steps and max(step.at for step in attack) >= settings.seconds:
+        at = min(START_SECONDS, seconds / 2)
+        while at < seconds:
+            attack = self._attack(plot, at)
+            if steps and any(step.at >= seconds for step in attack):
                 break
-            steps += sorted((s for s in attack if s.at < settings.seconds), key=lambda s: s.at)
+            steps += starting_before(seconds, attack)
             at = max(step.until for step in attack) + max(self._rest, self._length(0.2, 0.7))
         return Scenario.of(steps, conditions)
+
+    def _choose_mixture(self) -> list[str]:
+        """Return the faults of a mixed run. The three in every ten runs share all the kinds."""
+        names = list(self._kinds)
+        share = names[self._seed % 10 % 3 :: 3] or names
+        mixture = self._rng.sample(share, len(share))
+        if "fill-disk" in mixture:  # its damage only shows when the program reads its data again
+            mixture.append(self._restart)
+        return mixture
+
+    def _choose_plot(self) -> _Plot:
+        plots = [
+            _Plot(self._fall_behind),
+            _Plot(self._mix),
+            _Plot(self._restart_all),
+            _Plot(self._depose),
+            _Plot(self._vote_again),
+            _Plot(self._mix, self._rng.choice(("loss", "slow"))),
+            _Plot(self._fray),
+            _Plot(self._chase_leader, "delay"),
+            _Plot(self._fall_behind, "delay"),
+            _Plot(self._mix),
+        ]
+        plot = plots[self._seed % len(plots)]
+        has_only_one_victim = self._hold or len(self._servers) < 2
+        if has_only_one_victim and plot.attack not in (self._mix, self._fray):
+            return plot._replace(attack=self._depose)
+        return plot
+
+    def _attack(self, plot: _Plot, at: float) -> list[Step]:
+        """Draw an attack that starts at a given time. A higher intensity adds mixed faults."""
+        steps = plot.attack(self._hosts())
+        for _ in range(self._settings.intensity - 1):
+            steps += self._mix(self._hosts())
+        return [replace(step, at=round(at + step.at, 1)) for step in steps]
 
     def _mix(self, hosts: list[str]) -> list[Step]:
         """Inject one of the run's faults into one of its targets."""
@@ -77,7 +116,7 @@ class Swarm:
         sizes = {"minority": self._minority, "majority": len(hosts) // 2 + 1, "all": len(hosts)}
         chosen = hosts[:1] if target == "leader" else rng.sample(hosts, sizes.get(target, 1))
         is_partial = rng.random() < 0.5
-        return [self._step(0, next(self._few), chosen, self._length(0.1), is_partial)]
+        return [self._step(0, next(self._mixture), chosen, self._length(0.1), is_partial)]
 
     def _depose(self, hosts: list[str]) -> list[Step]:
         """Take the leader away for long enough that the others replace it."""
@@ -94,7 +133,9 @@ class Swarm:
 
         The leader may stay down for longer, so that the outcome depends on its followers' disks.
         """
-        ahead, behind, lag = hosts[: -self._minority], hosts[-self._minority :], self._length()
+        ahead = hosts[: -self._minority]
+        behind = hosts[-self._minority :]
+        lag = self._length()
         steps = [self._step(0, self._cut, behind, lag + 0.5)]
         if len(ahead) < 2 or self._rng.random() < 0.3:
             return [*steps, self._step(lag, self._restart, ahead, BLINK_SECONDS)]
@@ -114,13 +155,15 @@ class Swarm:
     def _chase_leader(self, hosts: list[str]) -> list[Step]:
         """Depose the leader, and cut off its successor before it has replicated much."""
         first = self._step(0, self._restart, hosts[:1], self._length(1, 1.3))
-        at, successor = (0.0, NEW_LEADER) if LEADER in hosts else (first.until / 2, hosts[1])
-        return [first, self._step(at, self._cut, [successor], self._length(1.3, 1.6))]
+        seconds = self._length(1.3, 1.6)
+        if self._settings.has_leader:
+            return [first, self._step(0, self._cut, [NEW_LEADER], seconds)]
+        return [first, self._step(first.until / 2, self._cut, [hosts[1]], seconds)]
 
     def _vote_again(self, hosts: list[str]) -> list[Step]:
         """Chase the leader while no writes set the logs apart, and restart those who voted."""
         first, cut = self._chase_leader(hosts)
-        voters = hosts[1:] if LEADER in hosts else [hosts[0], *hosts[2:]]
+        voters = hosts[1:] if self._settings.has_leader else [hosts[0], *hosts[2:]]
         steps = [first, cut, self._step(cut.at, self._restart, voters, BLINK_SECONDS)]
         if self._rest or "pause" not in self._kinds:
             return steps
@@ -141,7 +184,7 @@ class Swarm:
 
     def _favorite(self, names: Sequence[str]) -> str:
         """Choose one of these faults, usually the first, or any fault if they are all excluded."""
-        usable = [name for name in names if name in self._kinds] or [*self._kinds]
+        usable = [name for name in names if name in self._kinds] or list(self._kinds)
         return usable[0] if self._rng.random() < 0.7 else self._rng.choice(usable)
 
     def _length(self, low: float = 0.6, high: float = 1.2) -> float:
@@ -158,22 +201,33 @@ class Swarm:
         self, at: float, name: str, hosts: Sequence[str], seconds: float, is_partial: bool = False
     ) -> Step:
         """Aim a fault at some hosts. A partial network fault affects only one of their links."""
-        rng, kind, inventory = self._rng, self._kinds[name], self._settings.inventory
+        kind = self._kinds[name]
         if kind.program == ANY:
-            program = rng.choice(inventory.programs)
-            if not ({*self._servers} <= {*program.hosts} or {*hosts} <= {*program.hosts}):
-                hosts = rng.sample(program.hosts, min(len(hosts), len(program.hosts)))
-            options = f"{kind.options} --process {program.name} --host {','.join(hosts)}"
+            options = f"{kind.options} {self._program_on(hosts)}"
         elif kind.program == HOST:
             options = f"--host {','.join(hosts)}"
         else:
-            shape = f"--isolate {','.join(hosts)}"
-            others = [host for host in self._hosts() if host not in hosts]
-            others += (host.name for host in inventory.hosts if host.name not in self._servers)
-            if not others:
-                shape = f"--groups '{'|'.join(hosts)}'"
-            elif is_partial:
-                pair = ":".join(rng.sample([hosts[0], rng.choice(others)], 2))
-                shape = f"{rng.choice(('--between', '--one-way'))} {pair}"
-            options = f"{shape} {rng.choice(LINK_EFFECTS.get(name, ['']))}"
+            links = self._links_of(hosts, is_partial)
+            effect = self._rng.choice(LINK_EFFECTS.get(name, [""]))
+            options = f"{links} {effect}"
         return Step(at, f"{kind.name} {options.strip()} --for {round(seconds, 1):g}")
+
+    def _program_on(self, hosts: Sequence[str]) -> str:
+        """Return the options that select a program on these hosts, or else on as many others."""
+        program = self._rng.choice(self._settings.inventory.programs)
+        its_hosts = set(program.hosts)
+        if not (its_hosts.issuperset(self._servers) or its_hosts.issuperset(hosts)):
+            hosts = self._rng.sample(program.hosts, min(len(hosts), len(program.hosts)))
+        return f"--process {program.name} --host {','.join(hosts)}"
+
+    def _links_of(self, hosts: Sequence[str], is_partial: bool) -> str:
+        """Return the options that select the links of some hosts, or only one of those links."""
+        all_hosts = [host.name for host in self._settings.inventory.hosts]
+        others = [host for host in self._hosts() if host not in hosts]
+        others += [host for host in all_hosts if host not in self._servers]
+        if not others:
+            return f"--groups '{'|'.join(hosts)}'"
+        if not is_partial:
+            return f"--isolate {','.join(hosts)}"
+        pair = ":".join(self._rng.sample([hosts[0], self._rng.choice(others)], 2))
+        return f"{self._rng.choice(('--between', '--one-way'))} {pair}"

@@ -38,7 +38,7 @@ def find_leader(host):
 """
 TEST = """
 def test_survives(faultline_cluster, monkeypatch):
-    monkeypatch.setattr("faultline.chaos.search.minimize.REPLAYS", 1)
+    monkeypatch.setattr("faultline.chaos.minimize.REPLAYS", 1)
     assert faultline_cluster.chaos(
         clients=client, leader=find_leader, hosts="h2", rate=10, no_answer=exceptions.RedisError,
         runs=5, seed=1, faults="kill", duration=3, interval=0.5, shrink_for="1h",
@@ -102,6 +102,11 @@ def test_the_first_invalid_run_is_shrunk_and_explained(report, failed_run):
         assert files <= {file.name for file in run.iterdir()}
 
 
+def test_the_first_run_shows_its_progress(report):
+    progress = r"(?s)starting run 1 of 5 \(seed 1\).* s: kill .*healing.*\(seed 1\) is invalid"
+    assert re.search(progress, report)
+
+
 def test_the_command_in_the_report_replays_the_run(project, report, failed_run):
     (command,) = re.findall(r"\n    (pytest .*)", report)
     with pytest.raises(faultline.Error, match=r"without its clients.*--faultline-replay"):
@@ -118,7 +123,7 @@ def test_the_schedule_in_the_report_is_a_failing_regression_test(project, report
         exec(textwrap.dedent(code), project.names | {"faultline_cluster": project.cluster})
 
 
-def test_a_schedule_does_not_pass_if_one_of_its_steps_never_ran(project):
+def test_a_schedule_does_not_pass_if_one_of_its_steps_never_ran(project, capsys):
     verdict = project.cluster.chaos(
         clients=project.names["client"],
         leader=project.names["find_leader"],
@@ -132,6 +137,7 @@ def test_a_schedule_does_not_pass_if_one_of_its_steps_never_ran(project):
     )
     assert (bool(verdict), verdict.verdict, len(verdict.runs)) == (False, "unknown", 2)
     assert "was skipped because no new leader was elected" in verdict.reason
+    assert capsys.readouterr().err.count(f"reason: {verdict.reason}") == 2
 
 
 def test_a_run_is_saved_if_a_client_fails(project):

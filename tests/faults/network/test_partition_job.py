@@ -14,7 +14,7 @@ from dataclasses import replace
 import pytest
 
 from faultline.api import COMMANDS
-from faultline.chaos.workloads import Work
+from faultline.chaos.word_count_jobs import Work
 from faultline.faults.network import topology
 from faultline.jobs.job_request import JobRequest
 from faultline.jobs.plan_files import files_by_origin

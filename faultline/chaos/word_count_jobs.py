@@ -1,4 +1,4 @@
-"""Chaos workloads, which start and update jobs during a run and verify them afterwards."""
+"""The jobs of a `fab chaos` run: start and update them, then verify and delete them."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Any
 
 from faultline.chaos.aftermath import even_if_failed
 from faultline.chaos.checkers import SHRINKS
@@ -23,6 +22,8 @@ from faultline.history.recording import History
 from faultline.runs import recorded
 from faultline.tasks.command import Error
 from faultline.wc_client.job_hosts import Answer, JobHosts
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.result import Listener
 from faultline_common.waiting import wait_until
 from provision.build.cache import DATA
 from provision.inventory.schema import Inventory
@@ -66,13 +67,17 @@ class Work:
     def __init__(
         self, inventory: Inventory, history: History, name: str, scenario: Scenario, files: Files
     ) -> None:
-        self._cluster, self._inventory = CoreCluster(inventory.path), inventory
-        self._history, self._name, self._files = history, name, files
-        self._workload, self._pattern = scenario.workload, files.pattern(scenario.workload)
+        self._cluster = CoreCluster(inventory.path)
+        self._inventory = inventory
+        self._history = history
+        self._name = name
+        self._files = files
+        self._workload = scenario.workload
+        self._pattern = files.pattern(scenario.workload)
         self._rng = Random(scenario.dump())  # noqa: S311 - a replay makes the same choices
-        self._outdated: set[str] = set()
-        self._not_begun: dict[str, str] = {}
-        self._before = 0
+        self._outdated: set[str] = set()  # the jobs whose files changed after their last update
+        self._not_begun: dict[str, str] = {}  # the error for each job whose command failed
+        self._head_start = 0  # the splits of a slow job that were counted before the scenario
         self.jobs: list[str] = []
         self.latest: tuple[str, ...] = ()
 
@@ -80,62 +85,72 @@ class Work:
         """Return the job's names in Redis. A map-reduce job has one name per phase."""
         return (f"{job}-map", job) if self._workload == "map-reduce" else (job,)
 
-    def prepare(self) -> str:
+    def prepare(self) -> str | None:
         """Start the "slow-job" workload, wait until a split is counted, and return the job name.
 
-        For other workloads, do nothing and return "".
+        For other workloads, do nothing and return None.
         """
         if self._workload != "slow-job":
-            return ""
+            return None
         cpu = max(1, SLOW_PERCENT / self._inventory.worker_count)
         self._cluster.slow_worker(all=True, cpu=cpu, for_="10m", unmeasured=True)
         job = self._start(self._pattern, split_size="16KB")
         count = partial(self._cluster.count, job=job, words="a")
-        self._before = wait_until(lambda: count()["applied"], END_SECONDS, every=0)
+        self._head_start = wait_until(lambda: count()["applied"], END_SECONDS, every=0)
         return job
 
     def until(self, end: float) -> None:
         """Run the workload until the history's clock reaches ``end``."""
-        work: dict[str, Callable[[float], None]] = {
-            "job": self._count, "stream": self._stream, "map-reduce": self._map_reduce,
-            "mixed": self._mix, "slow-job": time.sleep, NONE: self._idle,
-        }  # fmt: skip
-        work[self._workload](max(0.0, end - self._history.now()))  # always run at least once
+        rounds: dict[str, Callable[[float], None]] = {
+            "job": self._count,
+            "stream": self._stream,
+            "map-reduce": self._map_reduce,
+            "mixed": self._mix,
+            "slow-job": time.sleep,
+            NONE: self._idle,
+        }
+        run_round = rounds[self._workload]
+        run_round(max(0.0, end - self._history.now()))  # always run at least once
         while (seconds := end - self._history.now()) > 0:
-            work[self._workload](seconds)
+            run_round(seconds)
 
-    def _begin(self, command: Callable[..., object], **options: Any) -> str:
+    def _begin(self, command: Callable[..., object], **options: object) -> str:
         """Start a job, tell the clients to read its results, and return the job name.
 
         `map-reduce` blocks until its job has finished, so in that case the clients are notified
         before the job starts.
         """
-        name = f"{self._name}-{len(self.jobs) + 1}"
+        name = self._next_name()
         if self._workload == "map-reduce":
             self.latest = self.parts(name)
         with self._history.operation("work", "start", name) as outcome:
             try:
                 command(name=name, **options)
             except Error as error:
-                outcome.result, outcome.value = UNKNOWN, str(error)
+                outcome.result = UNKNOWN
+                outcome.value = str(error)
                 self._not_begun[name] = str(error)
         self.latest = self.parts(name)
         self.jobs.append(name)
         return name
 
-    def _start(self, pattern: str, **options: Any) -> str:
+    def _start(self, pattern: str, **options: object) -> str:
         return self._begin(self._cluster.start_job, input=pattern, no_wait=True, **options)
 
     def _follow(self, job: str, seconds: float, *more: str) -> Answer:
         words = ("start-job", "--name", job, "--top", "0", *more)
         return self._cluster.run(*words, codes=(0, 1), timeout=max(1.0, seconds))
 
-    def _folder(self, number: int) -> Path:
-        return self._files.folder / f"{self._name}-{number}"
+    def _next_name(self) -> str:
+        return f"{self._name}-{len(self.jobs) + 1}"
+
+    def _next_folder(self) -> Path:
+        return self._files.folder / self._next_name()
 
     def _count(self, seconds: float) -> None:
         """Count all files, then modify one file and recount it."""
-        until, folder = self._history.now() + seconds, self._folder(len(self.jobs) + 1)
+        until = self._history.now() + seconds
+        folder = self._next_folder()
         if not self._files.inputs:
             shutil.copytree(os.path.dirname(self._pattern), folder, copy_function=os.link)
         job = self._start(self._files.inputs or f"{folder}/*.txt", split_size="64KB")
@@ -144,7 +159,8 @@ class Work:
             if not self._files.inputs:
                 self._outdated.add(job)
                 with self._history.operation("work", "revise", job):
-                    content = (file := min(folder.iterdir())).read_bytes()
+                    file = min(folder.iterdir())
+                    content = file.read_bytes()
                     file.unlink()  # other jobs have hard links to it
                     file.write_bytes(content + content[:GROWTH])
                     self._follow(job, until - self._history.now(), "--update")
@@ -154,7 +170,8 @@ class Work:
 
         This does not wait for either job to finish.
         """
-        rng, folder = self._rng, self._folder(len(self.jobs) + 1)
+        rng = self._rng
+        folder = self._next_folder()
         generated_text.add_random(folder, rng, rng.randint(3, 25))
         self._start(
             self._files.inputs or f"{folder}/**/*.txt",
@@ -165,10 +182,13 @@ class Work:
         )
         time.sleep(min(seconds, rng.uniform(2, 4)))
         # Never modify the first job, so that its reads can be compared with its final counts.
-        if len(self.jobs) == 1 or self._files.inputs:
-            return
-        number = rng.randint(2, len(self.jobs))
-        job, folder = self.jobs[number - 1], self._folder(number)
+        if len(self.jobs) > 1 and not self._files.inputs:
+            self._revise(self.jobs[rng.randint(1, len(self.jobs) - 1)])
+
+    def _revise(self, job: str) -> None:
+        """Retract or change one of a job's files."""
+        rng = self._rng
+        folder = self._files.folder / job
         file = rng.choice(sorted(folder.rglob("*.txt")))
         try:
             with self._history.operation("work", "revise", job, SHRINKS):
@@ -190,7 +210,7 @@ class Work:
 
     def _map_reduce(self, _: float) -> None:
         command = partial(self._cluster.map_reduce, engine="cluster", app=APP, reduces=3)
-        self._begin(command, input=self._pattern, output=self._folder(len(self.jobs) + 1))
+        self._begin(command, input=self._pattern, output=self._next_folder())
 
     def _idle(self, seconds: float) -> None:
         """Wait without starting any jobs, because the user's clients generate the load."""
@@ -212,53 +232,105 @@ class Work:
 
     def prove(self, job: str) -> None:
         """Wait for a job to finish if it is still running, then verify every count."""
-        with self._history.operation("work", "end", job) as outcome:
-            try:
-                if self._workload != "map-reduce":
-                    outcome.value = self._finish(job)
-                elif job in self._not_begun:
-                    raise Error(self._not_begun[job])
-            except Error as error:
-                outcome.result, outcome.value = FAIL, str(error)
-                if job in self._not_begun:  # a job that never started cannot be expected to finish
-                    outcome.result, outcome.value = UNKNOWN, self._not_begun[job]
+        self._await_end(job)
         with self._history.operation("work", "verify", job) as verified:
             try:
                 verified.value = self._cluster.verify(job=job)
             except Error as error:
                 verified.value = {"verdict": UNKNOWN, **error.answer}
         if verified.value["verdict"] == UNKNOWN:  # this can mean that the replicas do not converge
-            with suppress(Error):
-                repair = even_if_failed(self._cluster.read_repair, job=job)
-                if not repair["converged"] and not repair.get("silent"):
-                    with self._history.operation("work", "end", job) as outcome:
-                        outcome.result, outcome.value = FAIL, "replicas differ after a read repair"
+            self._require_convergence(job)
+
+    def _await_end(self, job: str) -> None:
+        with self._history.operation("work", "end", job) as end:
+            problem = None
+            if self._workload == "map-reduce":  # its command has already waited
+                problem = self._not_begun.get(job)
+            else:
+                try:
+                    end.value = self._finish(job)
+                except Error as error:
+                    problem = str(error)
+            if problem is not None:
+                # A job that never started cannot be expected to finish.
+                end.result = UNKNOWN if job in self._not_begun else FAIL
+                end.value = self._not_begun.get(job, problem)
+
+    def _require_convergence(self, job: str) -> None:
+        """Record a failure if the replicas all respond, but still differ after a read repair."""
+        with suppress(Error):
+            repair = even_if_failed(self._cluster.read_repair, job=job)
+            if not repair["converged"] and not repair.get("silent"):
+                with self._history.operation("work", "end", job) as end:
+                    end.result = FAIL
+                    end.value = "replicas differ after a read repair"
 
     def _finish(self, job: str) -> dict[str, float] | None:
-        """Wait for a job to complete. Raises Error if it does not.
+        """Wait for a job to complete, and return its figures if it is a slow job.
 
-        For the "slow-job" workload, also return the job's statistics. ``before`` is the number of
-        splits counted before the scenario started. ``after`` is the number of splits that the hosts
-        still had to count when the network was partitioned.
+        Raises Error if it does not complete.
         """
         # The workload deletes files on purpose, which can leave a directory empty.
         options = ["--update", "--force"] if job in self._outdated else []
         end = self._follow(job, END_SECONDS, *options)
         if not end["complete"]:  # repeated faults can exhaust a split's retries
             self._cluster.retry_dead(job=job)
-            if not (end := self._follow(job, END_SECONDS))["complete"]:
-                raise Error("The job is still incomplete after `fab retry-dead`.")
-        if self._workload != "slow-job":
-            return None
+            end = self._follow(job, END_SECONDS)
+        if not end["complete"]:
+            raise Error("The job is still incomplete after `fab retry-dead`.")
+        return self._statistics(job, end) if self._workload == "slow-job" else None
+
+    def _statistics(self, job: str, end: Answer) -> dict[str, float]:
+        """Return the figures of a slow job, given the result of the command that finished it.
+
+        ``before`` is the number of splits counted before the scenario started. ``after`` is the
+        number of splits that the hosts still had to count when the network was partitioned.
+        """
         with JobHosts(self._inventory) as cluster:
             now = time.time()
             events = recorded.ask(cluster, job, now - self._history.now()).events(now)
         cuts = [event for event in events if event["kind"] == "partition"]
         return {
             "splits": end["splits"],
-            "before": self._before,
+            "before": self._head_start,
             "after": min((event["left"] for event in cuts), default=0),
             "cut_seconds": round(max((cut["until"] - cut["at"] for cut in cuts), default=0), 1),
             "takeovers": end["stats"].get("takeovers", 0),
-            "adoptions": sum(row["action"] == "adopted" for row in end["repairs"]),
+            "adoptions": [row["action"] for row in end["repairs"]].count("adopted"),
         }
+
+
+def _jobs_of(cluster: CoreCluster, run: str) -> list[str]:
+    jobs = even_if_failed(cluster.jobs)["jobs"]
+    return [job["name"] for job in jobs if job["name"].startswith(f"{run}-")]
+
+
+def require_no_jobs(cluster: CoreCluster, run: str) -> None:
+    """Raise CommandError if `delete_jobs` would delete a job that existed before the run."""
+    if names := _jobs_of(cluster, run):
+        raise CommandError(
+            f"Cannot name this run {run}, because job {names[0]} already exists. Run the command "
+            "again to get a new name."
+        )
+
+
+def delete_jobs(cluster: CoreCluster, run: str, listener: Listener) -> None:
+    """Delete all jobs that belong to a chaos run, and warn if any cannot be deleted."""
+    try:
+        names = _jobs_of(cluster, run)
+    except Error as error:
+        listener.warn(f"Could not delete the jobs named {run}-*. {error}")
+        return
+    for name in names:
+        try:
+            remove_job(cluster, name)
+        except Error as error:
+            listener.warn(f"Could not delete job {name}. {error}")
+
+
+def remove_job(cluster: CoreCluster, name: str) -> None:
+    """Delete a job, cancelling it if it is still running. Raises Error on failure."""
+    try:
+        even_if_failed(cluster.cancel_job, job=name)
+    except Error:
+        even_if_failed(cluster.delete_job, job=name)
