@@ -35,7 +35,7 @@ AFTER_SECONDS = 1.0
 
 
 @dataclass(frozen=True)
-class Recovery:
+class Aftermath:
     """What the steps did, and the state that the cluster was in once they were healed.
 
     ``heal_error`` says why the faults could not be healed, and is otherwise empty.
@@ -98,10 +98,10 @@ class Load(Protocol[P_co]):
         may set ``stop`` to end the scenario. The earlier faults last for another ``busy_seconds``.
         """
 
-    def finish(self, recovery: Recovery) -> None:
+    def finish(self, aftermath: Aftermath) -> None:
         """Let the load make its final observations of the healed cluster."""
 
-    def judge(self, recovery: Recovery, exits: Exits) -> P_co:
+    def judge(self, aftermath: Aftermath, exits: Exits) -> P_co:
         """Check the run."""
 
 
@@ -136,7 +136,7 @@ def play(
     hosts = program_hosts(workload.inventory)
     load = workload.prepare(scenario, show)
     nemesis = Nemesis(cluster, workload.inventory, load.history, show)
-    recovery = Recovery()  # in case the load fails before the first step
+    aftermath = Aftermath()  # in case the load fails before the first step
     with load.running():
         try:
             _work_under_faults(load, nemesis, scenario)
@@ -150,9 +150,9 @@ def play(
             show("waiting for your programs")
             readiness = await_programs(cluster, hosts)
             time.sleep(max(AFTER_SECONDS, _probation_left(steps, healed, probation)))
-        recovery = Recovery(steps, heal_error, readiness)
-        load.finish(recovery)
-    return load.judge(recovery, find_exits(cluster, hosts, load.since))
+        aftermath = Aftermath(steps, heal_error, readiness)
+        load.finish(aftermath)
+    return load.judge(aftermath, find_exits(cluster, hosts, load.since))
 
 
 def _work_under_faults(load: Load[Played], nemesis: Nemesis, scenario: Scenario) -> None:

@@ -20,7 +20,7 @@ from faultline.chaos.aftermath import Exits, even_if_failed, program_hosts
 from faultline.chaos.checkers import READY, Judgement, judged
 from faultline.chaos.nemesis import Show
 from faultline.chaos.scenario import NONE, SCENARIO, SMALLEST, Scenario, Step
-from faultline.chaos.scenario_runner import Played, Recovery, play
+from faultline.chaos.scenario_runner import Aftermath, Played, play
 from faultline.chaos.word_count_jobs import Files, Work, delete_jobs, require_no_jobs
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.operation import FAIL, Operation
@@ -189,10 +189,10 @@ class JobLoad:
     def aim(self, step: Step, busy_seconds: float, stop: threading.Event) -> Step:  # noqa: ARG002
         return step
 
-    def finish(self, recovery: Recovery) -> None:
+    def finish(self, aftermath: Aftermath) -> None:
         """Verify every job, and look for anything that the faults left behind."""
         has_traffic = self._inventory.cluster.counting
-        records.record_ineffective_faults(self.history, recovery.steps, has_traffic=has_traffic)
+        records.record_ineffective_faults(self.history, aftermath.steps, has_traffic=has_traffic)
         self._work.drop_refused()
         for number, job in enumerate(self._work.jobs, 1):
             self._show(f"verifying job {number} of {len(self._work.jobs)}")
@@ -200,9 +200,9 @@ class JobLoad:
             self._read_everywhere("final", self._work.parts(job), 0)
         records.record_leftovers(self.history, self._cluster, self._changed_before)
 
-    def judge(self, recovery: Recovery, exits: Exits) -> PlayedJobs:
+    def judge(self, aftermath: Aftermath, exits: Exits) -> PlayedJobs:
         hosts = program_hosts(self._inventory)
-        records.record_readiness(self.history, hosts, recovery.readiness)
+        records.record_readiness(self.history, hosts, aftermath.readiness)
         records.record_exits(self.history, hosts, exits)
         files = {HISTORY: self.history.lines()}
         judgement = judged(folder_name(self._name, self.since), files[HISTORY])
@@ -213,7 +213,7 @@ class JobLoad:
         return PlayedJobs(
             self._scenario,
             _as_verdict(judgement),
-            recovery.steps,
+            aftermath.steps,
             first_exit=exits.first_since(self.since) - self.since,
             is_repeatable=is_repeatable,
             name=self._name,

@@ -28,7 +28,7 @@ REPLIES = {
 
 @pytest.fixture
 def workload(monkeypatch):
-    """A workload whose load does nothing. Its runs are valid, and keep their `Recovery`."""
+    """A workload whose load does nothing. Its runs are valid, and keep their `Aftermath`."""
     monkeypatch.setattr("faultline.chaos.aftermath.HEAL_PAUSE_SECONDS", 0)
     workload = Mock(inventory=load("inventory.toml"))
     workload.save.return_value = Path("runs/saved")
@@ -47,17 +47,17 @@ def result(**fields):
     return Played(Scenario("none", 0, ()), Verdict("valid", ""), (), **fields)
 
 
-def recovery_after(workload, *steps):
+def aftermath_of(workload, *steps):
     play(workload, Scenario("none", 0, steps), print)
     return workload.load.judge.call_args.args[0]
 
 
 def effects(workload, *steps):
-    return [outcome.effect for outcome in recovery_after(workload, *steps).steps]
+    return [outcome.effect for outcome in aftermath_of(workload, *steps).steps]
 
 
 def test_a_step_takes_effect_only_if_its_command_hits_something(workload):
-    hit, missed = recovery_after(workload, KILL, Step(0, "kill-driver")).steps
+    hit, missed = aftermath_of(workload, KILL, Step(0, "kill-driver")).steps
     assert (hit.effect, missed.effect) == (Effect.HIT, Effect.FAILED)
     assert "not running" in missed.error
 
@@ -90,13 +90,13 @@ def test_an_interrupted_run_starts_no_more_steps_and_heals_its_faults(workload, 
 
 def test_healing_is_repeated_until_it_succeeds(workload):
     workload.cluster.heal.side_effect = [Error("No route to h1."), {"healed": []}]
-    assert recovery_after(workload, KILL).heal_error == ""
+    assert aftermath_of(workload, KILL).heal_error == ""
     assert workload.cluster.heal.call_count == 2
 
 
 def test_a_run_is_still_judged_if_healing_keeps_failing(workload):
     workload.cluster.heal.side_effect = Error("No route to h1.")
-    assert recovery_after(workload, KILL).heal_error == "No route to h1."
+    assert aftermath_of(workload, KILL).heal_error == "No route to h1."
 
 
 def seeds_of_series(workload, runs, may_redraw):

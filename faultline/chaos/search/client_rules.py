@@ -13,7 +13,7 @@ from typing import NamedTuple
 from faultline.chaos import chaos_messages
 from faultline.chaos.aftermath import Exits
 from faultline.chaos.nemesis import Effect
-from faultline.chaos.scenario_runner import Recovery
+from faultline.chaos.scenario_runner import Aftermath
 from faultline.chaos.search import client_messages
 from faultline.history.checker import judge
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EXITS, Circumstances
@@ -28,7 +28,7 @@ class ClientRun:
     """The input of the rules. If ``is_strict`` is set, the user wrote the schedule."""
 
     recorded: RecordedRun
-    recovery: Recovery
+    aftermath: Aftermath
     exits: Exits
     is_strict: bool = False
 
@@ -56,35 +56,35 @@ def program_exited_on_a_full_disk(run: ClientRun) -> Iterator[Finding]:
 
 def program_did_not_recover(run: ClientRun) -> Iterator[Finding]:
     """Every program must be ready again once the faults are healed."""
-    if run.allows(NO_RECOVERY) or run.recovery.heal_error:
+    if run.allows(NO_RECOVERY) or run.aftermath.heal_error:
         return
-    for failure in run.recovery.readiness.not_ready:
+    for failure in run.aftermath.readiness.not_ready:
         yield Finding.violation(NO_RECOVERY, client_messages.program_did_not_recover(failure))
 
 
 def faults_were_not_healed(run: ClientRun) -> Iterator[Finding]:
     """A run says nothing about recovery unless its faults could be healed."""
-    if run.recovery.heal_error:
-        yield Finding.unknown(client_messages.faults_were_not_healed(run.recovery.heal_error))
+    if run.aftermath.heal_error:
+        yield Finding.unknown(client_messages.faults_were_not_healed(run.aftermath.heal_error))
 
 
 def host_was_not_inspected(run: ClientRun) -> Iterator[Finding]:
     """Every host must say whether its programs are ready, and whether any exited."""
-    errors = {**run.exits.errors, **run.recovery.readiness.errors}
+    errors = {**run.exits.errors, **run.aftermath.readiness.errors}
     for host, error in errors.items():
         yield Finding.unknown(client_messages.host_was_not_inspected(host, error))
 
 
 def no_fault_took_effect(run: ClientRun) -> Iterator[Finding]:
     """If a schedule has any steps, one of them must inject a fault."""
-    if run.recovery.steps and not _has_effective_fault(run):
+    if run.aftermath.steps and not _has_effective_fault(run):
         yield Finding.unknown(client_messages.NO_FAULT_TOOK_EFFECT, waived_by=IDLE_FAULTS)
 
 
 def step_had_no_effect(run: ClientRun) -> Iterator[Finding]:
     """Every step that the user wrote must take effect, but a random one may race with another."""
     is_required = run.is_strict or not _has_effective_fault(run)
-    for outcome in run.recovery.steps:
+    for outcome in run.aftermath.steps:
         if outcome.took_effect:
             continue
         reason = chaos_messages.step_missed(outcome)
@@ -104,10 +104,10 @@ def clients_slept_through_the_faults(run: ClientRun) -> Iterator[Finding]:
 
 
 def _has_effective_fault(run: ClientRun) -> bool:
-    return any(outcome.took_effect and not outcome.step.is_end for outcome in run.recovery.steps)
+    return any(outcome.took_effect and not outcome.step.is_end for outcome in run.aftermath.steps)
 
 
-HOST_RULES = (
+PROGRAM_RULES = (
     program_exited,
     program_exited_on_a_full_disk,
     program_did_not_recover,
@@ -126,7 +126,7 @@ class Judged(NamedTuple):
 
 def judge_run(run: ClientRun) -> Judged:
     """Check a run's history together with the findings of the rules."""
-    on_hosts = [finding for rule in HOST_RULES for finding in rule(run)]
+    on_hosts = [finding for rule in PROGRAM_RULES for finding in rule(run)]
     on_steps = [finding for rule in STEP_RULES for finding in rule(run)]
     circumstances = _including(on_hosts, run.recorded.circumstances)
     # The history's rules would report the same idle faults, but without naming their steps.

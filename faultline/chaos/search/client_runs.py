@@ -14,7 +14,7 @@ from pathlib import Path
 from faultline.chaos.aftermath import Exits
 from faultline.chaos.nemesis import Show
 from faultline.chaos.scenario import SCENARIO, Scenario, Step
-from faultline.chaos.scenario_runner import Played, Recovery
+from faultline.chaos.scenario_runner import Aftermath, Played
 from faultline.chaos.search import client_messages
 from faultline.chaos.search.client_rules import ClientRun, judge_run
 from faultline.chaos.search.leaders import NEW_LEADER, FindLeader, Leaders, resolved, watching
@@ -213,18 +213,18 @@ class ClientLoad:
             self._gaps.append(client_messages.no_agreement_on_a_leader(timeout))
             stop.set()
 
-    def finish(self, recovery: Recovery) -> None:
+    def finish(self, aftermath: Aftermath) -> None:
         """Keep the clients running until the system has recovered, or clearly will not."""
         self._show("waiting for the clients to recover and finish")
-        is_down = recovery.readiness.not_ready and NO_RECOVERY not in self._plan.allow
-        is_hopeless = is_down or recovery.heal_error or self._gaps
+        is_down = aftermath.readiness.not_ready and NO_RECOVERY not in self._plan.allow
+        is_hopeless = is_down or aftermath.heal_error or self._gaps
         self._clients._await_recovery(self._processes, 0 if is_hopeless else self._workload.timeout)
 
-    def judge(self, recovery: Recovery, exits: Exits) -> PlayedClients:
+    def judge(self, aftermath: Aftermath, exits: Exits) -> PlayedClients:
         self._show("checking the history")
         operations = read(self._clients.lines())
         circumstances = self._clients._circumstances(operations)
-        had_a_chance_to_recover = not (self._error or recovery.heal_error)
+        had_a_chance_to_recover = not (self._error or aftermath.heal_error)
         circumstances = replace(
             circumstances,
             clients=sorted(self._plan.places),
@@ -233,13 +233,15 @@ class ClientLoad:
             patience=self._workload.timeout / 2 if had_a_chance_to_recover else 0,
         )
         recorded = RecordedRun(operations, circumstances)
-        verdict, is_idle = judge_run(ClientRun(recorded, recovery, exits, self._workload.is_strict))
+        verdict, is_idle = judge_run(
+            ClientRun(recorded, aftermath, exits, self._workload.is_strict)
+        )
         verdict = with_availability(verdict, operations, self._workload.availability)
         is_exit_allowed = PROGRAM_EXITS in self._plan.allow
         return PlayedClients(
             self._scenario,
             verdict,
-            recovery.steps,
+            aftermath.steps,
             first_exit=math.inf if is_exit_allowed else exits.first_since(recorded.start),
             error=self._error,
             is_idle=is_idle and verdict.verdict != INVALID,

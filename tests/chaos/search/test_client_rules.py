@@ -5,7 +5,7 @@ import pytest
 from faultline.chaos.aftermath import Exits, NotReady, Readiness
 from faultline.chaos.nemesis import Effect, StepOutcome
 from faultline.chaos.scenario import Step
-from faultline.chaos.scenario_runner import Recovery
+from faultline.chaos.scenario_runner import Aftermath
 from faultline.chaos.search.client_rules import ClientRun, judge_run
 from faultline.history.checker import judge
 from faultline.history.circumstances import Circumstances
@@ -25,9 +25,9 @@ NOT_READY = Readiness([NotReady("h1", "node", "it keeps exiting:\nits log")])
 NO_EXITS = Exits()
 
 
-def judged(steps=(HIT,), *, exits=NO_EXITS, allow=(), is_strict=False, fault=KILL, **recovery):
+def judged(steps=(HIT,), *, exits=NO_EXITS, allow=(), is_strict=False, fault=KILL, **aftermath):
     recorded = RecordedRun(OPERATIONS, Circumstances([fault], ["h1"], allow=allow))
-    result = judge_run(ClientRun(recorded, Recovery(steps, **recovery), exits, is_strict))
+    result = judge_run(ClientRun(recorded, Aftermath(steps, **aftermath), exits, is_strict))
     checked_again = judge(OPERATIONS, **vars(result.verdict.given))
     assert checked_again.verdict == result.verdict.verdict
     return result
