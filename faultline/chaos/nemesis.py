@@ -18,8 +18,8 @@ from faultline.faults.answers import targets_hit
 from faultline.faults.kind import HOST, Firing, Kind
 from faultline.faults.kinds.wipe import WIPE_REDIS
 from faultline.history.circumstances import Fault
+from faultline.history.fault_rules import idle_partitions
 from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
-from faultline.history.progress import idle_partitions
 from faultline.history.recording import History
 from faultline.tasks.command import Error
 from provision.connect.hosts import Hosts, split_results

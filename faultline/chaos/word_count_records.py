@@ -8,7 +8,7 @@ from faultline.chaos.aftermath import Exits, Readiness, even_if_failed
 from faultline.chaos.nemesis import Effect, StepOutcome
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.faults.past_faults import WHILE_FULL, exit_lines
-from faultline.history.inconclusive import describe_vanished
+from faultline.history.messages import fault_ended_early
 from faultline.history.operation import UNKNOWN
 from faultline.history.recording import History, wall_clock
 from faultline.tasks.command import Error
@@ -25,7 +25,7 @@ def record_ineffective_faults(
     for outcome in steps:
         for fault in outcome.vanished:
             times = {"step": outcome.began, "ended": fault["ended"] - zero}
-            _record(history, "vanished", describe_vanished(fault), times)
+            _record(history, "vanished", fault_ended_early(fault), times)
         if outcome.effect is Effect.NO_TRAFFIC:
             # A link may be quiet by chance, but an unused port is as good as no fault.
             is_mistake = has_traffic and "--port" in outcome.step.run

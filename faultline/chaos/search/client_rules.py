@@ -17,8 +17,8 @@ from faultline.chaos.scenario_runner import Aftermath
 from faultline.chaos.search import client_messages
 from faultline.history.checker import judge
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EXITS, Circumstances
+from faultline.history.fault_rules import slept_through
 from faultline.history.findings import INVALID, Finding
-from faultline.history.progress import slept_through
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.verdict import Verdict, abridged, with_allow_hint
 
