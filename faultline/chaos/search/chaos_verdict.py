@@ -10,7 +10,8 @@ from faultline.chaos.run_series import SavedRun
 from faultline.chaos.search import chaos_report
 from faultline.chaos.search.client_runs import PlayedClients
 from faultline.dispatch.core_cluster import CoreCluster
-from faultline.history.verdict import VALID, Verdict, abridged
+from faultline.history.findings import worst_of_each_subject
+from faultline.history.verdict import VALID, abridged
 
 
 @dataclass(frozen=True, repr=False)
@@ -58,7 +59,7 @@ def conclude(
     failed = invalid or [run for run in runs if not run.played.verdict]
     if not failed:
         verdicts = [run.played.verdict for run in runs]
-        notes = abridged(worst_notes(verdicts))
+        notes = abridged(_worst_notes(runs))
         reason = chaos_report.no_violations(verdicts, notes)
         report = [f"{VALID}: {reason}", *(f"note: {note}" for note in notes[1:])]
         return ChaosVerdict(VALID, reason, paths, _report=report)
@@ -76,5 +77,9 @@ def conclude(
     )
 
 
-def worst_notes(verdicts: Sequence[Verdict]) -> list[str]:
-    return [note for verdict in verdicts for note in verdict.evidence.notes]
+def _worst_notes(runs: Sequence[SavedRun[PlayedClients]]) -> list[str]:
+    """Return the notes of all runs. Of those that say the same thing, only the worst is kept."""
+    notes = worst_of_each_subject(note for run in runs for note in run.played.notes)
+    # These stand for all the runs, so remarks about a single run must not crowd them out.
+    with_subject = [note.reason for note in notes if note.subject]
+    return with_subject + [note.reason for note in notes if not note.subject]

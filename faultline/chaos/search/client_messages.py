@@ -7,7 +7,6 @@ from faultline.faults.past_faults import Exit
 from faultline.runs.host_logs import exit_line
 
 CLIENT_FAILED = "a client failed"
-CLIENTS_SLEPT = "no operation ran during any fault"
 NO_FAULT_TOOK_EFFECT = "no fault took effect"
 
 

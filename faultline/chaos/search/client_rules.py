@@ -18,7 +18,8 @@ from faultline.chaos.search import client_messages
 from faultline.history.checker import judge
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EXITS, Circumstances
 from faultline.history.fault_rules import slept_through
-from faultline.history.findings import INVALID, Finding
+from faultline.history.findings import INVALID, Finding, apply_all
+from faultline.history.messages import NO_OPERATION_DURING_ANY_FAULT
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.verdict import Verdict, abridged, with_allow_hint
 
@@ -90,7 +91,7 @@ def step_had_no_effect(run: ClientRun) -> Iterator[Finding]:
         reason = chaos_messages.step_missed(outcome)
         if is_required and not run.allows(IDLE_FAULTS):
             yield Finding.unknown(reason, waived_by=IDLE_FAULTS)
-        elif outcome.effect in (Effect.FAILED, Effect.NO_TRAFFIC):  # a skipped step is routine
+        elif outcome.effect is Effect.FAILED:  # the history's rules note idle partitions
             yield Finding.note(reason)
 
 
@@ -100,7 +101,7 @@ def clients_slept_through_the_faults(run: ClientRun) -> Iterator[Finding]:
     if not _has_effective_fault(run):
         return
     if slept_through(recorded.operations, recorded.circumstances.faults):
-        yield Finding.unknown(client_messages.CLIENTS_SLEPT, waived_by=IDLE_FAULTS)
+        yield Finding.unknown(NO_OPERATION_DURING_ANY_FAULT, waived_by=IDLE_FAULTS)
 
 
 def _has_effective_fault(run: ClientRun) -> bool:
@@ -126,24 +127,33 @@ class Judged(NamedTuple):
 
 def judge_run(run: ClientRun) -> Judged:
     """Check a run's history together with the findings of the rules."""
-    on_hosts = [finding for rule in PROGRAM_RULES for finding in rule(run)]
-    on_steps = [finding for rule in STEP_RULES for finding in rule(run)]
-    circumstances = _including(on_hosts, run.recorded.circumstances)
-    # The history's rules would report the same idle faults, but without naming their steps.
+    operations = run.recorded.operations
+    on_programs = apply_all(PROGRAM_RULES, run)
+    on_steps = apply_all(STEP_RULES, run)
+    circumstances = _including(on_programs, run.recorded.circumstances)
+    # The history's rules would reject any idle partition, even in a random schedule.
     circumstances = replace(circumstances, allow=[*circumstances.allow, IDLE_FAULTS])
-    verdict = judge(run.recorded.operations, **vars(circumstances))
+    verdict = judge(operations, **vars(circumstances))
 
     is_idle = False
     untested = [finding.reason for finding in on_steps if finding.is_unknown]
-    notes = [finding.reason for finding in [*on_steps, *on_hosts] if finding.is_note]
+    notes = [finding.reason for finding in [*on_steps, *on_programs] if finding.is_note]
     if verdict.verdict == INVALID or run.allows(IDLE_FAULTS):
         notes += untested
     elif untested:
         is_idle = bool(verdict)
         first, *others = untested
         gaps = [*circumstances.gaps, with_allow_hint(first, IDLE_FAULTS), *others]
-        verdict = judge(run.recorded.operations, **vars(replace(circumstances, gaps=gaps)))
-    return Judged(verdict.with_notes(abridged(notes)), is_idle)
+        verdict = judge(operations, **vars(replace(circumstances, gaps=gaps)))
+    return Judged(_with_notes(verdict, notes), is_idle)
+
+
+def _with_notes(verdict: Verdict, notes: Sequence[str]) -> Verdict:
+    """Add the notes that a verdict does not have yet, both for display and to its findings."""
+    known = {finding.reason for finding in verdict.findings}
+    new = [note for note in notes if note not in known]
+    findings = (*verdict.findings, *map(Finding.note, new))
+    return replace(verdict.with_notes(abridged(new)), findings=findings)
 
 
 def _including(findings: Sequence[Finding], circumstances: Circumstances) -> Circumstances:

@@ -21,10 +21,11 @@ from faultline.chaos.search.leaders import NEW_LEADER, FindLeader, Leaders, reso
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.availability import with_availability
 from faultline.history.circumstances import NO_RECOVERY, PROGRAM_EXITS
+from faultline.history.findings import Finding
 from faultline.history.operation import Operation, read
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History, wall_clock
-from faultline.history.verdict import INVALID
+from faultline.history.verdict import INVALID, Verdict
 from faultline.runs.record_history import keep_history
 from faultline.runs.run_folders import RunFolders
 from faultline.tasks.command import Error, Options
@@ -48,10 +49,15 @@ Setup = Callable[[Host], object]
 
 @dataclass(frozen=True, kw_only=True)
 class PlayedClients(Played):
-    """A run of the user's clients. ``logs`` maps file names to their contents."""
+    """A run of the user's clients.
+
+    ``logs`` maps file names to their contents. ``notes`` has all the notes of the verdict, which
+    only displays the first few.
+    """
 
     operations: Sequence[Operation]
     logs: Mapping[str, str]
+    notes: Sequence[Finding]
 
 
 @dataclass(frozen=True)
@@ -233,10 +239,8 @@ class ClientLoad:
             patience=self._workload.timeout / 2 if had_a_chance_to_recover else 0,
         )
         recorded = RecordedRun(operations, circumstances)
-        verdict, is_idle = judge_run(
-            ClientRun(recorded, aftermath, exits, self._workload.is_strict)
-        )
-        verdict = with_availability(verdict, operations, self._workload.availability)
+        judged = judge_run(ClientRun(recorded, aftermath, exits, self._workload.is_strict))
+        verdict = with_availability(judged.verdict, operations, self._workload.availability)
         is_exit_allowed = PROGRAM_EXITS in self._plan.allow
         return PlayedClients(
             self._scenario,
@@ -244,10 +248,18 @@ class ClientLoad:
             aftermath.steps,
             first_exit=math.inf if is_exit_allowed else exits.first_since(recorded.start),
             error=self._error,
-            is_idle=is_idle and verdict.verdict != INVALID,
+            is_idle=judged.is_idle and verdict.verdict != INVALID,
             operations=operations,
             logs=self._logs | read_logs(self._cluster, self._inventory, self.since),
+            notes=_all_notes(verdict, before_availability=judged.verdict),
         )
+
+
+def _all_notes(verdict: Verdict, before_availability: Verdict) -> list[Finding]:
+    """Return a verdict's notes, including those that the availability check only added as text."""
+    notes = [finding for finding in verdict.findings if finding.is_note]
+    known = {*before_availability.evidence.notes, *(note.reason for note in notes)}
+    return notes + [Finding.note(text) for text in verdict.evidence.notes if text not in known]
 
 
 def _call_setup(setup: Setup, history: ClientHistory, host: Host) -> object:
