@@ -118,7 +118,7 @@ def _shrink_and_report(
     """Shrink a run if it is invalid, and print its judgement."""
     listener = jobs.listener
     if run.played.is_invalid and options.shrinks:
-        run = shrink_run(jobs, run, SHRINK_FACTOR * run.seconds, INTERVAL, listener)
+        run = shrink_run(jobs, run, round(SHRINK_FACTOR * run.seconds), INTERVAL, listener)
     judgement = run.played.judgement.copy()
     if run.shrunk:
         judgement["smallest"] = str(run.path / SMALLEST)

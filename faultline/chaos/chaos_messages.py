@@ -45,7 +45,7 @@ def step_missed(outcome: StepOutcome) -> str:
 
 
 def shrinking(scenario: Scenario, seconds: float) -> str:
-    return f"shrinking {_faults(scenario)} for up to {round(seconds, 1):g} s"
+    return f"shrinking {_faults(scenario)} for up to {seconds:g} s"
 
 
 def retrying(scenario: Scenario) -> str:
