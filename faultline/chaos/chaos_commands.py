@@ -8,7 +8,7 @@ from dataclasses import replace
 from random import Random
 from typing import TypedDict, cast
 
-from faultline.chaos import chaos_messages, scenario
+from faultline.chaos import run_messages, scenario
 from faultline.chaos.chaos_options import ChaosOptions
 from faultline.chaos.checkers import CheckedRun, Judgement, judged, lines
 from faultline.chaos.run_series import Planned, SavedRun, play_series, shrink_run
@@ -126,7 +126,7 @@ def _shrink_and_report(
     if listener.is_person:
         listener.say("\n".join(lines(judgement)))
         if run.shrunk:
-            listener.say(chaos_messages.smallest_scenario(run.shrunk))
+            listener.say(run_messages.smallest_scenario(run.shrunk))
         for line in moment(jobs.runs.find(judgement["run"])):
             listener.say(Verbatim(line))
     return judgement

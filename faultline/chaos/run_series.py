@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Generic, NamedTuple
 
-from faultline.chaos import chaos_messages
+from faultline.chaos import run_messages
 from faultline.chaos.minimize import Minimizer, Shrunk
 from faultline.chaos.scenario import Scenario
 from faultline.chaos.scenario_runner import PROBATION_SECONDS, P, Workload, play
@@ -70,12 +70,12 @@ def play_series(
     for number in range(1, runs + 1):
         for redraws in range(REDRAWS + 1):
             plan = next(plans)
-            title = chaos_messages.run_title(number, runs, plan.seed)
+            title = run_messages.run_title(number, runs, plan.seed)
             began = clock()
             played = _play_with_progress(workload, plan.scenario, title, listener)
             if not (played.is_idle and plan.may_redraw and redraws < REDRAWS):
                 break
-            listener.say(chaos_messages.run_does_not_count(title))
+            listener.say(run_messages.run_does_not_count(title))
         path = workload.save(played, plan.seed)
         if played.error:
             played.error.add_note(f"This happened in {title}, which is saved in {path}")
@@ -88,7 +88,7 @@ def _play_with_progress(
 ) -> P:
     __tracebackhide__ = True
     with listener.activity(0) as show:
-        show(chaos_messages.run_is_starting(title, scenario))
+        show(run_messages.run_is_starting(title, scenario))
         try:
             return play(workload, scenario, show)
         except CommandError as error:
@@ -106,14 +106,14 @@ def shrink_run(
     __tracebackhide__ = True
     if not (seconds and run.played.is_repeatable):
         return run
-    listener.say(chaos_messages.shrinking(run.played.scenario, seconds))
+    listener.say(run_messages.shrinking(run.played.scenario, seconds))
     # Probation only reveals a crash, so it would be wasted on a violation in the history.
     probation = 0.0 if run.played.verdict.witness else PROBATION_SECONDS
     with listener.activity(0) as show:
 
         def replay(scenario: Scenario) -> P:
             __tracebackhide__ = True
-            show(chaos_messages.retrying(scenario))
+            show(run_messages.retrying(scenario))
             return play(workload, scenario, lambda _: None, probation)
 
         shrunk = Minimizer(run.played, replay, pause).run(seconds)

@@ -3,9 +3,9 @@
 from itertools import cycle
 
 from faultline import Error
-from faultline.chaos.chaos_messages import shrinking_summary
 from faultline.chaos.minimize import Minimizer
 from faultline.chaos.nemesis import Effect, StepOutcome
+from faultline.chaos.run_messages import shrinking_summary
 from faultline.chaos.scenario import Scenario, Step
 from faultline.chaos.scenario_runner import Played
 from faultline.history.operation import OK, Operation

@@ -9,7 +9,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from random import Random
 
-from faultline.chaos import chaos_messages
+from faultline.chaos import run_messages
 from faultline.chaos.chaos_options import ChaosOptions
 from faultline.chaos.nemesis import Show
 from faultline.chaos.run_series import Planned, SavedRun, play_series, shrink_run
@@ -96,7 +96,7 @@ def _play_until_invalid(
     progress = Progress()
     runs: list[SavedRun[PlayedClients]] = []
     for run in play_series(workload, plans, options.chaos.runs, progress):
-        progress.say(chaos_messages.run_has_ended(run.title, run.played.verdict, run.path))
+        progress.say(run_messages.run_has_ended(run.title, run.played.verdict, run.path))
         progress.is_detailed = False
         if run.played.is_invalid:
             pause = options.chaos.interval or INTERVAL

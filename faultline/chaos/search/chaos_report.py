@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from types import ModuleType
 
-from faultline.chaos import chaos_messages
+from faultline.chaos import run_messages
 from faultline.chaos.run_series import SavedRun
 from faultline.chaos.scenario import Scenario
 from faultline.chaos.search.client_runs import ORIGINAL, PlayedClients
@@ -71,7 +71,7 @@ def _story(run: SavedRun[PlayedClients]) -> str:
     title = run.title.capitalize()
     sentences = [f"{title} was {verdict}, {run.series_seconds:.0f} s into the search."]
     if run.shrunk:
-        sentences.append(chaos_messages.shrinking_summary(run.shrunk, OUT_OF_TIME))
+        sentences.append(run_messages.shrinking_summary(run.shrunk, OUT_OF_TIME))
     if run.played.is_invalid:
         sentences.append(_reliability(run.replays))
     return " ".join(sentence for sentence in sentences if sentence)
@@ -83,7 +83,7 @@ def _reliability(replays: Sequence[str]) -> str:
             "The schedule below failed once, but has not been reproduced. To replay it and measure"
             " how often it fails, pass a longer `shrink_for`."
         )
-    text = f"The schedule below reproduced the bug in {chaos_messages.failure_rate(replays)}."
+    text = f"The schedule below reproduced the bug in {run_messages.failure_rate(replays)}."
     return text if INVALID in replays else f"{text} It is too unreliable for a regression test."
 
 

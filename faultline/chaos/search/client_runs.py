@@ -15,9 +15,9 @@ from faultline.chaos.aftermath import Exits
 from faultline.chaos.nemesis import Show
 from faultline.chaos.scenario import SCENARIO, Scenario, Step
 from faultline.chaos.scenario_runner import Aftermath, Played
-from faultline.chaos.search import client_messages
-from faultline.chaos.search.client_rules import ClientRun, judge_run
+from faultline.chaos.search import search_messages
 from faultline.chaos.search.leaders import NEW_LEADER, FindLeader, Leaders, resolved, watching
+from faultline.chaos.search.search_rules import ClientRun, judge_run
 from faultline.dispatch.core_cluster import CoreCluster
 from faultline.history.availability import with_availability
 from faultline.history.circumstances import NO_RECOVERY, PROGRAM_EXITS
@@ -148,7 +148,7 @@ class ClientLoad:
                     with self._client_block:
                         yield
                 except ClientError as error:
-                    self._gaps = [client_messages.CLIENT_FAILED]
+                    self._gaps = [search_messages.CLIENT_FAILED]
                     self._error = error
             for log in self._log_folder.iterdir():
                 self._logs[log.name] = log.read_text(errors="replace")
@@ -216,7 +216,7 @@ class ClientLoad:
         if self._scenario.conditions or NO_RECOVERY in self._plan.allow:
             leaders.await_agreement(AGREEMENT_SECONDS, stop)
         elif not leaders.await_agreement(timeout, stop):
-            self._gaps.append(client_messages.no_agreement_on_a_leader(timeout))
+            self._gaps.append(search_messages.no_agreement_on_a_leader(timeout))
             stop.set()
 
     def finish(self, aftermath: Aftermath) -> None:

@@ -10,11 +10,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from faultline.chaos import chaos_messages
+from faultline.chaos import run_messages
 from faultline.chaos.aftermath import Exits
 from faultline.chaos.nemesis import Effect
 from faultline.chaos.scenario_runner import Aftermath
-from faultline.chaos.search import client_messages
+from faultline.chaos.search import search_messages
 from faultline.history.checker import judge
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EXITS, Circumstances
 from faultline.history.fault_rules import slept_through
@@ -40,7 +40,7 @@ class ClientRun:
 def program_exited(run: ClientRun) -> Iterator[Finding]:
     """A program must not exit while the clients run, unless a fault made it."""
     for ending in run.exits.unexpected:
-        reason = client_messages.program_exited(ending)
+        reason = search_messages.program_exited(ending)
         # A program may exit while it waits for its peers, before the clients begin.
         is_early = not run.recorded.operations or ending["at"] < run.recorded.start
         if is_early or run.allows(PROGRAM_EXITS):
@@ -52,7 +52,7 @@ def program_exited(run: ClientRun) -> Iterator[Finding]:
 def program_exited_on_a_full_disk(run: ClientRun) -> Iterator[Finding]:
     """A program may exit while its disk is full, but the user should know."""
     for ending in run.exits.while_full:
-        yield Finding.note(client_messages.program_exited(ending))
+        yield Finding.note(search_messages.program_exited(ending))
 
 
 def program_did_not_recover(run: ClientRun) -> Iterator[Finding]:
@@ -60,26 +60,26 @@ def program_did_not_recover(run: ClientRun) -> Iterator[Finding]:
     if run.allows(NO_RECOVERY) or run.aftermath.heal_error:
         return
     for failure in run.aftermath.readiness.not_ready:
-        yield Finding.violation(NO_RECOVERY, client_messages.program_did_not_recover(failure))
+        yield Finding.violation(NO_RECOVERY, search_messages.program_did_not_recover(failure))
 
 
 def faults_were_not_healed(run: ClientRun) -> Iterator[Finding]:
     """A run says nothing about recovery unless its faults could be healed."""
     if run.aftermath.heal_error:
-        yield Finding.unknown(client_messages.faults_were_not_healed(run.aftermath.heal_error))
+        yield Finding.unknown(search_messages.faults_were_not_healed(run.aftermath.heal_error))
 
 
 def host_was_not_inspected(run: ClientRun) -> Iterator[Finding]:
     """Every host must say whether its programs are ready, and whether any exited."""
     errors = {**run.exits.errors, **run.aftermath.readiness.errors}
     for host, error in errors.items():
-        yield Finding.unknown(client_messages.host_was_not_inspected(host, error))
+        yield Finding.unknown(search_messages.host_was_not_inspected(host, error))
 
 
 def no_fault_took_effect(run: ClientRun) -> Iterator[Finding]:
     """If a schedule has any steps, one of them must inject a fault."""
     if run.aftermath.steps and not _has_effective_fault(run):
-        yield Finding.unknown(client_messages.NO_FAULT_TOOK_EFFECT, waived_by=IDLE_FAULTS)
+        yield Finding.unknown(search_messages.NO_FAULT_TOOK_EFFECT, waived_by=IDLE_FAULTS)
 
 
 def step_had_no_effect(run: ClientRun) -> Iterator[Finding]:
@@ -88,7 +88,7 @@ def step_had_no_effect(run: ClientRun) -> Iterator[Finding]:
     for outcome in run.aftermath.steps:
         if outcome.took_effect:
             continue
-        reason = chaos_messages.step_missed(outcome)
+        reason = run_messages.step_missed(outcome)
         if is_required and not run.allows(IDLE_FAULTS):
             yield Finding.unknown(reason, waived_by=IDLE_FAULTS)
         elif outcome.effect is Effect.FAILED:  # the history's rules note idle partitions

@@ -1,4 +1,4 @@
-"""The wording of the findings of client_rules.py and client_runs.py."""
+"""The wording of the findings of search_rules.py and client_runs.py."""
 
 from __future__ import annotations
 

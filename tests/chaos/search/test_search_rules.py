@@ -6,7 +6,7 @@ from faultline.chaos.aftermath import Exits, NotReady, Readiness
 from faultline.chaos.nemesis import Effect, StepOutcome
 from faultline.chaos.scenario import Step
 from faultline.chaos.scenario_runner import Aftermath
-from faultline.chaos.search.client_rules import ClientRun, judge_run
+from faultline.chaos.search.search_rules import ClientRun, judge_run
 from faultline.history.checker import judge
 from faultline.history.circumstances import Circumstances
 from faultline.history.operation import OK, Operation
