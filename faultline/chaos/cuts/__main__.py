@@ -12,7 +12,7 @@ from typing import NamedTuple
 from faultline.chaos.cuts import cut_report
 from faultline.chaos.cuts.cut_coverage import Coverage
 from faultline.chaos.cuts.cut_trials import EXACT, format_links, run_trial
-from faultline.chaos.scenario_runner import trials
+from faultline.chaos.word_count_runs import word_count
 from faultline.dispatch.temporary_cluster import own_cluster
 from faultline.faults.network import topology
 from faultline.faults.network.topology import Cuts
@@ -132,7 +132,7 @@ def _run_trials(
     inventory: str, selection: Selection, coverage: Coverage, listener: Listener, keep_going: bool
 ) -> None:
     """Add a trial for each set to ``coverage``. The summary is printed even if interrupted."""
-    with trials(open_inventory(inventory), listener) as runner:
+    with word_count(open_inventory(inventory), listener) as runner:
         listener.say(f"testing {coverage.chosen}, shuffled with --seed {coverage.seed}")
         try:
             for links in selection.sets:

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from faultline.chaos.checkers import Judgement
-from faultline.chaos.scenario import Scenario, Step
-from faultline.chaos.scenario_runner import SCENARIO, Runner
+from faultline.chaos.scenario import SCENARIO, Scenario, Step
+from faultline.chaos.word_count_runs import WordCount
 from faultline.faults.network.topology import Cut, Cuts, representative
 from faultline.history.findings import INVALID, VALID
 from faultline_common.reporting.exit_codes import CommandError
@@ -73,7 +73,7 @@ def format_links(links: Iterable[Cut]) -> str:
     return ",".join(f"{source}:{target}" for source, target in sorted(links))
 
 
-def run_trial(runner: Runner, links: Cuts) -> Trial:
+def run_trial(runner: WordCount, links: Cuts) -> Trial:
     """Block a set of links during a job, retrying if the partition did not start mid-job.
 
     To save time, most partitions are brief. Sets that differ only in their host names are
@@ -100,7 +100,7 @@ def _scenario(inventory: Inventory, links: Cuts, *, is_long: bool) -> Scenario:
     return Scenario("slow-job", expired + EXTRA_SECONDS, (partition, restore))
 
 
-def _play(runner: Runner, scenario: Scenario, links: Cuts) -> Trial:
+def _play(runner: WordCount, scenario: Scenario, links: Cuts) -> Trial:
     try:
         judgement = runner.play(scenario, lambda _: None)
     except CommandError as error:
