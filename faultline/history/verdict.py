@@ -96,8 +96,13 @@ class Verdict:
             anomalies=tuple(dict.fromkeys(anomalies)),
         )
 
-    def with_notes(self, notes: Sequence[str]) -> Verdict:
-        return replace(self, evidence=replace(self.evidence, notes=[*self.evidence.notes, *notes]))
+    def with_notes(self, notes: Iterable[Finding]) -> Verdict:
+        """Return the verdict with further notes, except for those that it already has."""
+        known = {finding.reason for finding in self.findings}
+        new = [note for note in notes if note.reason not in known]
+        shown = [*self.evidence.notes, *abridged([note.reason for note in new])]
+        evidence = replace(self.evidence, notes=shown)
+        return replace(self, evidence=evidence, findings=(*self.findings, *new))
 
     def __bool__(self) -> bool:
         return self.verdict == VALID

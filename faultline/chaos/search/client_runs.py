@@ -25,7 +25,7 @@ from faultline.history.findings import Finding
 from faultline.history.operation import Operation, read
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recording import History, wall_clock
-from faultline.history.verdict import INVALID, Verdict
+from faultline.history.verdict import INVALID
 from faultline.runs.record_history import keep_history
 from faultline.runs.run_folders import RunFolders
 from faultline.tasks.command import Error, Options
@@ -251,15 +251,8 @@ class ClientLoad:
             is_idle=judged.is_idle and verdict.verdict != INVALID,
             operations=operations,
             logs=self._logs | read_logs(self._cluster, self._inventory, self.since),
-            notes=_all_notes(verdict, before_availability=judged.verdict),
+            notes=[finding for finding in verdict.findings if finding.is_note],
         )
-
-
-def _all_notes(verdict: Verdict, before_availability: Verdict) -> list[Finding]:
-    """Return a verdict's notes, including those that the availability check only added as text."""
-    notes = [finding for finding in verdict.findings if finding.is_note]
-    known = {*before_availability.evidence.notes, *(note.reason for note in notes)}
-    return notes + [Finding.note(text) for text in verdict.evidence.notes if text not in known]
 
 
 def _call_setup(setup: Setup, history: ClientHistory, host: Host) -> object:

@@ -21,7 +21,7 @@ from faultline.history.fault_rules import slept_through
 from faultline.history.findings import INVALID, Finding, apply_all
 from faultline.history.messages import NO_OPERATION_DURING_ANY_FAULT
 from faultline.history.recorded_run import RecordedRun
-from faultline.history.verdict import Verdict, abridged, with_allow_hint
+from faultline.history.verdict import Verdict, with_allow_hint
 
 
 @dataclass(frozen=True)
@@ -145,15 +145,7 @@ def judge_run(run: ClientRun) -> Judged:
         first, *others = untested
         gaps = [*circumstances.gaps, with_allow_hint(first, IDLE_FAULTS), *others]
         verdict = judge(operations, **vars(replace(circumstances, gaps=gaps)))
-    return Judged(_with_notes(verdict, notes), is_idle)
-
-
-def _with_notes(verdict: Verdict, notes: Sequence[str]) -> Verdict:
-    """Add the notes that a verdict does not have yet, both for display and to its findings."""
-    known = {finding.reason for finding in verdict.findings}
-    new = [note for note in notes if note not in known]
-    findings = (*verdict.findings, *map(Finding.note, new))
-    return replace(verdict.with_notes(abridged(new)), findings=findings)
+    return Judged(verdict.with_notes(map(Finding.note, notes)), is_idle)
 
 
 def _including(findings: Sequence[Finding], circumstances: Circumstances) -> Circumstances:

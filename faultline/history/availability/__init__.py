@@ -65,5 +65,4 @@ def with_availability(
         return verdict
     if availability.verdict != VALID:
         return availability
-    new_notes = [note for note in availability.evidence.notes if note not in verdict.evidence.notes]
-    return verdict.with_notes(new_notes)
+    return verdict.with_notes(availability.findings)

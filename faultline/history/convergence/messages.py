@@ -174,11 +174,13 @@ def too_many_possible_totals(name: str) -> str:
 
 
 def pass_could_hide_doubling(name: str, totals: Totals) -> str:
+    can_cancel_out = totals.lowest < 0 < totals.highest
+    remedy = "use amounts that do not cancel out" if can_cancel_out else "run longer without faults"
     return (
         f"{name!r} could have counted twice or half as much and still passed, because"
         f" {plural(totals.unanswered_count, 'unanswered increment')} would allow"
-        f" {totals.lowest:,} to {totals.highest:,} (to narrow this range, call fail() if a"
-        " connection is refused, or run the clients for longer without faults)"
+        f" {totals.lowest:,} to {totals.highest:,}"
+        f" (to narrow this range, call fail() if a connection is refused, or {remedy})"
     )
 
 
