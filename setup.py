@@ -42,7 +42,7 @@ class BuildForAllPythons(build_ext):
     """
 
     def run(self) -> None:
-        # scripts/test builds the extensions later, with a cache (provision/build/extension.py).
+        # scripts/test builds the extensions later, with a cache (provision/software/extension.py).
         if os.environ.get("FAULTLINE_DEFER_C") == "1":
             self.extensions = []
         super().run()

@@ -8,7 +8,7 @@ from faultline.imports import installed_first, load_packages
 def main() -> None:
     sys.path[:] = installed_first()
     load_packages()
-    from provision.build.extras import install_command  # noqa: PLC0415 - needs the new path
+    from provision.software.extras import install_command  # noqa: PLC0415 - needs the new path
 
     try:
         from faultline.program import run  # noqa: PLC0415 - needs the optional "control" extra

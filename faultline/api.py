@@ -16,12 +16,12 @@ from faultline.tasks.tool_commands import ToolCommands
 from faultline.testing import host_network
 from faultline_common.reporting import output
 from faultline_common.reporting.exit_codes import CommandError
-from provision.build.cache import IN_CHECKOUT
 from provision.connect.factory import capabilities
 from provision.connect.local_connectors import NAMESPACES
 from provision.inventory.schema import Inventory
 from provision.inventory.units import ListOption, count, duration, number
 from provision.named_inventory import named_hosts
+from provision.software.cache import IN_CHECKOUT
 
 if TYPE_CHECKING:
     from faultline.chaos.chaos_commands import Judgements

@@ -35,7 +35,7 @@ from faultline.tasks.option_types import flag, kind_of
 from faultline_common.reporting import output
 from faultline_common.reporting.exit_codes import UsageError, exit_code
 from faultline_common.reporting.output import handle_output_errors, with_program_name
-from provision.build.cache import DATA, IN_CHECKOUT, version
+from provision.software.cache import DATA, IN_CHECKOUT, version
 
 FIRST_COMMANDS = """\
 Break a cluster on purpose and check that its counts stay exact:

@@ -30,10 +30,10 @@ from faultline.replicas.connect import Place
 from faultline.replicas.merge_counters import Transfer
 from faultline.replicas.repair_report import Repair
 from faultline.runs.record_history import Recorded
-from provision.build.raft_install import RaftFiles
 from provision.doctor import Findings
 from provision.restart import Readiness
 from provision.shell import Ran
+from provision.software.raft_install import RaftFiles
 from provision.step_reporter import Recap
 
 __all__ = [

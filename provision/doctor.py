@@ -29,7 +29,6 @@ from faultline_common.reporting.result import Result, reasons
 from provision import own_namespaces
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.logout import CheckLogout, killed_by
-from provision.build import cache, extension, raft
 from provision.connect import agent, placement
 from provision.connect.contract import ENVIRONMENT, Connector, ConnectorError
 from provision.connect.factory import capabilities
@@ -51,6 +50,7 @@ from provision.host.integrity import DAMAGED
 from provision.host.layout import tls_files, user_comment
 from provision.host.site import placement_problems
 from provision.inventory.schema import DEFAULT_DATA, Host, Inventory
+from provision.software import cache, extension, raft
 from provision.system_programs import CONDA_REDIS, is_linux, remedy
 
 PYTHON_AT_LEAST = (3, 11, 0)

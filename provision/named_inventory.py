@@ -8,7 +8,6 @@ from pathlib import Path
 
 from faultline_common.reporting.exit_codes import UsageError
 from provision import own_namespaces
-from provision.build.cache import DATA
 from provision.connect.factory import capabilities
 from provision.connect.placement import placed
 from provision.inventory.inventory_file import load
@@ -16,6 +15,7 @@ from provision.inventory.renaming import with_current_name
 from provision.inventory.schema import Host, Inventory
 from provision.inventory.solution import with_solution
 from provision.inventory.units import ListOption, TextOption, listed
+from provision.software.cache import DATA
 
 
 def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory:

@@ -17,7 +17,6 @@ from faultline_common.reporting.formats import format_list, format_not_ready
 from faultline_common.reporting.result import Listener, Result, reasons
 from provision import mode_change, ownership, rollout
 from provision.agent.programs.isolation import WARNING
-from provision.build import bytecode
 from provision.connect import data_link, placement, rosters
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
@@ -42,6 +41,7 @@ from provision.host.site import Site, software
 from provision.inventory.inventory_file import InventoryError
 from provision.inventory.programs import shell_problems
 from provision.inventory.schema import DURABILITY, Host, Inventory
+from provision.software import bytecode
 from provision.step_reporter import Recap, Reporter
 from provision.stored_results.distribution import Results
 from provision.stored_results.guard import guarding

@@ -133,7 +133,7 @@ find_python() {
 
 # make_environment GROUP...: Install the project into .venv in editable mode, with the given extras.
 make_environment() {
-    local python stamp group missing=no pinned=provision/build/requirements.txt
+    local python stamp group missing=no pinned=provision/software/requirements.txt
     if [ ! -x .venv/bin/python ]; then
         python=$(find_python)
         "$python" -P -m venv --clear --without-pip .venv

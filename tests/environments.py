@@ -14,10 +14,10 @@ import tempfile
 from functools import cache
 from pathlib import Path
 
-from provision.build.installer import LIST_FILES
-from provision.build.wheels import Platform, bundle
 from provision.connect.placement import LOOPBACK, MARK
 from provision.host.operations import MACHINE_LOCK
+from provision.software.installer import LIST_FILES
+from provision.software.wheels import Platform, bundle
 
 PYTHON = os.path.realpath(sys._base_executable)
 #: A script that creates a cluster's directory. It runs under MACHINE_LOCK, so that another

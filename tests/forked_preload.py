@@ -10,9 +10,9 @@ from jinja2 import UndefinedError
 from faultline import program
 from faultline.dispatch.command_server import OPERATIONS
 from provision.agent.faults.engine import ListFaults
-from provision.build.cache import DATA
 from provision.connect import agent
 from provision.host import config_files
+from provision.software.cache import DATA
 
 MODULES = (
     *(f"faultline.{operation}" for operation in OPERATIONS),

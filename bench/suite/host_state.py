@@ -17,10 +17,10 @@ from pathlib import Path
 
 from bench.suite.ssh_hosts import SshHosts
 from provision.agent.programs.ready import AwaitReady
-from provision.build.wheels import Platform, bundle
 from provision.connect import agent
 from provision.host import layout, server_commands, supervision
 from provision.inventory.schema import Host, Inventory
+from provision.software.wheels import Platform, bundle
 
 WAIT_SECONDS = 120
 

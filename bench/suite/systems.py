@@ -127,7 +127,7 @@ def _explain_missing(peer: Peer, missing: str) -> str:
     if missing == "wc.counts._kernel":
         return (
             "the C extension has not been built. "
-            "Run `.venv/bin/python -m provision.build.extension` to build it."
+            "Run `.venv/bin/python -m provision.software.extension` to build it."
         )
     if missing == peer.module:
         return f"{missing} is not installed. Run `{INSTALL}`."

@@ -37,9 +37,9 @@ from faultline.dispatch.command_line import INVENTORY, JSON
 from faultline.dispatch.core_cluster import commands_of
 from faultline.tasks.command import Command
 from faultline.tasks.option_types import flag, kind_of
-from provision.build.cache import DATA
 from provision.inventory import fields, schema
 from provision.inventory.programs import ProgramKeys
+from provision.software.cache import DATA
 from wc.cli.main import parser as host_parser
 from wc.protocol.host_settings import HostSettings
 from wc.requests.word_count_request import COMMANDS as HOST_COMMANDS

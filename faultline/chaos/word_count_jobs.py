@@ -25,8 +25,8 @@ from faultline.wc_client.job_hosts import Answer, JobHosts
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from faultline_common.waiting import wait_until
-from provision.build.cache import DATA
 from provision.inventory.schema import Inventory
+from provision.software.cache import DATA
 
 #: The amount of text to generate for each workload, as (megabytes, files).
 TEXT = {"job": (20, 60), "stream": (0.2, 200), "map-reduce": (5, 30), "slow-job": (8, 60)}

@@ -33,8 +33,8 @@ from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.formats import format_not_ready
 from faultline_common.reporting.result import Listener
 from faultline_common.wording import sentence
-from provision.build.cache import version
 from provision.inventory.schema import Host, Inventory
+from provision.software.cache import version
 from wc.requests.word_requests import ReadSnapshot
 
 #: The interval between reads of a replica.

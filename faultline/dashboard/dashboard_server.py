@@ -16,10 +16,10 @@ from urllib.parse import quote
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.result import Listener, Result
 from provision import own_namespaces
-from provision.build.extras import install_command
 from provision.connect.factory import capabilities
 from provision.inventory.units import TextOption
 from provision.named_inventory import open_inventory
+from provision.software.extras import install_command
 from provision.text_files import read_text
 
 #: How long to wait for open connections to finish at shutdown.

@@ -37,9 +37,9 @@ from faultline.wc_client.job_hosts import Answer
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.waiting import attempts, wait_until
 from faultline_common.wording import plural
-from provision.build.cache import DATA, PACKAGES
 from provision.connect.hosts import Hosts
 from provision.named_inventory import open_inventory
+from provision.software.cache import DATA, PACKAGES
 from wc.host.worker_files import live_workers
 
 #: The CPU limit for each worker in a slow cluster, as a percentage of one core.

@@ -21,8 +21,8 @@ from cgroups import dispositions
 from faultline.grader.course_environment import Environment
 from faultline.grader.sandbox.sandbox_messages import ON_HOSTS, Outcome, Task
 from faultline_common.reporting.exit_codes import CommandError
-from provision.build.cache import DATA, PACKAGES
 from provision.own_namespaces import is_only_user
+from provision.software.cache import DATA, PACKAGES
 
 #: The code that runs inside the sandbox, and its location there relative to PYTHONPATH.
 CODE, PACKAGE_PATH = Path(__file__).resolve().with_name("sandbox"), "faultline/grader/sandbox"

@@ -17,7 +17,7 @@ from typing import Any
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
 from provision import system_programs
-from provision.build.cache import cache
+from provision.software.cache import cache
 
 #: The packages that the course uses. pandas 2.0.3 has no wheels for Python 3.12 or later, so we use
 #: the last 2.x release there. pandas 3 parses the files differently.

@@ -30,9 +30,9 @@ from faultline_common.reporting.output import sudo_command
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
 from provision import system_programs
-from provision.build.extras import install_command
 from provision.connect import placement
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
+from provision.software.extras import install_command
 
 #: The faults that are tested by default, and for each lab.
 DEFAULT_FAULTS = ("none", "crash", "slow", "redis")

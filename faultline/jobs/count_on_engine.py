@@ -29,9 +29,9 @@ from faultline_common.reporting.exit_codes import (
 from faultline_common.reporting.formats import format_duration, format_size
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural
-from provision.build import extension
 from provision.inventory.schema import Inventory
 from provision.inventory.units import count
+from provision.software import extension
 from wc.errors import AppError, CannotRunJob
 from wc.inputs.expand import InputError, expand_all
 from wc.jobs.findings import Findings, RecordNotes

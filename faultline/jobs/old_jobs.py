@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from faultline.jobs.job_lookup import JobError
 from faultline_common.reporting.formats import format_list
-from provision.build.cache import DATA
+from provision.software.cache import DATA
 from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import VERSION, Tasks
 from wc.requests.input_requests import FilesReply

@@ -13,7 +13,7 @@ from faultline.jobs.option_values import parse_options
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result
-from provision.build.cache import DATA, PACKAGES
+from provision.software.cache import DATA, PACKAGES
 from wc import errors
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS
 from wc.mapreduce.apps.app_environment import missing_packages
@@ -115,8 +115,8 @@ def _provide_packages(app: str, listener: Listener) -> str | None:
     if not pip or not (absent := missing_packages(pip)):
         return None
     # These imports are slow, and few apps need them.
-    from provision.build.pip_bundles import install_in_cache  # noqa: PLC0415
-    from provision.build.wheels import WheelError  # noqa: PLC0415
+    from provision.software.pip_bundles import install_in_cache  # noqa: PLC0415
+    from provision.software.wheels import WheelError  # noqa: PLC0415
 
     try:
         return str(install_in_cache(pip, listener.say))

@@ -14,8 +14,8 @@ from faultline.wc_client.job_hosts import JobHosts
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.formats import format_age, format_duration, format_size
 from faultline_common.reporting.result import Listener, Result
-from provision.build.extras import install_command
 from provision.inventory.schema import Inventory
+from provision.software.extras import install_command
 
 
 class Runs(TypedDict, total=False):

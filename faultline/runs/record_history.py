@@ -25,10 +25,10 @@ from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result, Verbatim
 from provision import own_namespaces
-from provision.build.cache import version
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host, Inventory
+from provision.software.cache import version
 from provision.text_files import read_text
 
 Row = dict[str, float | None]

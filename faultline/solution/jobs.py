@@ -24,7 +24,7 @@ from faultline_common.files import file_locks, user_paths
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.waiting import attempts, wait_until
 from faultline_common.wording import plural
-from provision.build.extras import install_command
+from provision.software.extras import install_command
 from wc.protocol.replies import HostState
 
 #: The number of tweets in a generated file, and the most files in a job.

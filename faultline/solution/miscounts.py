@@ -20,7 +20,7 @@ from runpy import run_path
 
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
-from provision.build.cache import DATA
+from provision.software.cache import DATA
 
 #: The serial word count that produces the expected results.
 SERIAL = run_path(str(DATA / "labs/serial.py"))

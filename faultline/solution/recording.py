@@ -15,8 +15,8 @@ from faultline.runs.run_folders import VERDICT, RunFolders
 from faultline.runs.seconds import Row, csv_text, latency_columns, merged, seconds
 from faultline.solution.drivers import Drivers
 from faultline.solution.host.records import Plan
-from provision.build.cache import version
 from provision.connect.hosts import results_or_raise
+from provision.software.cache import version
 
 
 class SolutionFigures(TypedDict):

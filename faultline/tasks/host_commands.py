@@ -26,10 +26,10 @@ if TYPE_CHECKING:
     from faultline.observe.logs import Log
     from faultline.replicas.checkpoint import Checkpoints
     from faultline.replicas.connect import Place
-    from provision.build.raft_install import RaftFiles
     from provision.doctor import Findings
     from provision.restart import Readiness
     from provision.shell import Ran
+    from provision.software.raft_install import RaftFiles
     from provision.step_reporter import Recap
 
 
@@ -145,7 +145,7 @@ class HostCommands(Commands):
 
         Example: fab install-raft --module redisraft/redisraft.so
         """
-        from provision.build import raft_install
+        from provision.software import raft_install
 
         if not (path := path_of(module)):
             raise UsageError(

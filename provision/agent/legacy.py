@@ -4,7 +4,7 @@ A fault that was injected before an upgrade must still heal, which takes three t
 
 - Its record is converted when it is read (legacy_records.py).
 - Hosts still provide the `python -m faults.host...` commands that its shell scripts call (`main`,
-  and provision/build/wheels.py). A program's reaper may also still run under that name.
+  and provision/software/wheels.py). A program's reaper may also still run under that name.
 - Its timer reads all records and requires the "heal" key, so new records have an empty one.
 
 In the other direction, the controller may talk to an older agent. The fields that such an agent

@@ -1,7 +1,7 @@
 """The word count's modules that the agent imports, and their names in older versions.
 
 The controller can send its own agent to a host, so the agent may be older or newer than the word
-count. Hosts therefore keep the old names too (see provision/build/wheels.py).
+count. Hosts therefore keep the old names too (see provision/software/wheels.py).
 """
 
 from importlib import import_module

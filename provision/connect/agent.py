@@ -14,7 +14,6 @@ from functools import cache
 from typing import Any, TypeVar
 
 from provision.agent.protocol import OUTDATED, ErrorKind, Request, encode
-from provision.build.cache import PACKAGES
 from provision.connect.contract import (
     CommandFailed,
     CommandTimedOut,
@@ -22,6 +21,7 @@ from provision.connect.contract import (
     ConnectorError,
     ShellResult,
 )
+from provision.software.cache import PACKAGES
 
 R = TypeVar("R")
 

@@ -9,11 +9,11 @@ from typing import Any
 
 import jinja2
 
-from provision.build.cache import DATA, version
 from provision.connect.factory import capabilities
 from provision.host.layout import CREDENTIALS, SERVER_KEY, cuts_folder, secret_path, tls_files
 from provision.host.redis_users import PROGRAMS
 from provision.inventory.schema import Host, Inventory
+from provision.software.cache import DATA, version
 from wc.protocol.versions import FORMAT
 
 #: The minimum delay between a change and its checkpoint when `checkpoint_seconds` is "auto".

@@ -9,10 +9,10 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from provision.build import installer
 from provision.connect.contract import run_as
 from provision.host.layout import ProgramPaths
 from provision.inventory.schema import Host, Inventory
+from provision.software import installer
 
 #: A shell function that tests whether the Python environment "$1" still has every file that the
 #: installer listed. Additional files are allowed. The list is complete if it ends with ".".

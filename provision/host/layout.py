@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from provision.agent.protocol import ON_DISK
-from provision.build import raft
 from provision.connect.placement import MARK
 from provision.connect.rosters import ROSTER
 from provision.host.redis_users import USERS
 from provision.inventory.schema import Host, Inventory
+from provision.software import raft
 
 #: The program that starts and stops extra workers on hosts that allow scaling.
 SCALER = "scaler"

@@ -16,10 +16,10 @@ from dataclasses import dataclass, replace
 from faultline_common.reporting.exit_codes import ProvisionError
 from provision import system_programs
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
-from provision.build.wheels import Bundle
 from provision.connect.placement import MARK
 from provision.host.facts import Facts, PathFact, unused_script
 from provision.host.integrity import INTACT, IS_INTACT
+from provision.software.wheels import Bundle
 
 # Serializes changes by hosts that share a machine. Locking an existing directory avoids leaving a
 # lock file behind.

@@ -17,7 +17,6 @@ from pathlib import Path
 from faultline_common.files.archive import ArchiveError, pack
 from provision.agent.programs import prepare
 from provision.agent.programs.ready import NOT_FOUND
-from provision.build.wheels import Bundle
 from provision.connect.contract import run_as
 from provision.host import isolation_prefix, operations, solution_files
 from provision.host.facts import Facts
@@ -25,6 +24,7 @@ from provision.host.layout import ProgramPaths
 from provision.host.operations import Action, Command, PreconditionError
 from provision.inventory.programs import UserProgram, fill, split
 from provision.inventory.schema import Host, Inventory
+from provision.software.wheels import Bundle
 
 
 def install(

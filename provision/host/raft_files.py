@@ -6,13 +6,13 @@ import shlex
 from collections.abc import Iterator
 from functools import partial
 
-from provision.build import raft
 from provision.host import operations, server_commands
 from provision.host.facts import Facts
 from provision.host.operations import Action, Command, WriteFile
 from provision.host.plan import Stage
 from provision.host.supervision import REDIS
 from provision.inventory.schema import Host, Inventory
+from provision.software import raft
 
 REMEDY = (
     "Install files that run on this host with `fab install-raft`, or set [redis] raft_server and"

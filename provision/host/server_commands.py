@@ -11,9 +11,9 @@ import shlex
 from pathlib import PurePosixPath
 
 from provision import system_programs
-from provision.build import raft
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Host, Inventory
+from provision.software import raft
 from provision.system_programs import NOBODY
 
 #: How a server without TLS rejects a TLS setting, in Redis 7.0 and in later versions.

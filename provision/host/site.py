@@ -18,9 +18,6 @@ from zlib import crc32
 
 from provision import system_programs
 from provision.agent.programs import reaper
-from provision.build import raft
-from provision.build.cache import version
-from provision.build.wheels import Bundle, Platform, WheelError, bundle
 from provision.connect.contract import run_as
 from provision.connect.factory import capabilities
 from provision.connect.placement import LOOPBACK
@@ -55,6 +52,9 @@ from provision.host.secrets import host_tls
 from provision.host.secrets.secret_files import Identity, Key, Reader, install_passwords
 from provision.host.supervision import DRIVER, REDIS, RELOAD, REPAIR, SENTINEL, UPDATE, WORKERS
 from provision.inventory.schema import Host, Inventory
+from provision.software import raft
+from provision.software.cache import version
+from provision.software.wheels import Bundle, Platform, WheelError, bundle
 from wc.protocol.versions import FORMAT
 
 REDIS_WAIT_SECONDS = 60
@@ -525,7 +525,7 @@ def _bundle(facts: Facts, pip: tuple[str, ...] = ()) -> Bundle:
 def _build(pip: tuple[str, ...], platform: Platform) -> Bundle:
     if not pip:
         return bundle(platform)
-    from provision.build import pip_bundles  # noqa: PLC0415 - slow, and few programs need it
+    from provision.software import pip_bundles  # noqa: PLC0415 - slow, and few programs need it
 
     return pip_bundles.bundle(pip, platform)
 

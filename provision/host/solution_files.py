@@ -14,11 +14,11 @@ from zlib import crc32
 
 from faultline_common.files.archive import ArchiveError, pack
 from faultline_common.reporting.exit_codes import UsageError
-from provision.build.cache import PACKAGES
 from provision.connect.factory import capabilities
 from provision.host.layout import SOLUTION, ProgramPaths
 from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Host, Inventory
+from provision.software.cache import PACKAGES
 
 #: The files that belong to a solution. The others in its directory may be data or results.
 SUFFIXES = (".py", ".lua", ".json", ".ini", ".cfg", ".yaml", ".yml")

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from faultline_common.moved import MOVED
-from provision.build import wheels
+from provision.software import wheels
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 FAB = Path(sys.executable).with_name("fab")

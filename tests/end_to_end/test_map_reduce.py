@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 from psutil import process_iter
 
-from provision.build.pip_bundles import install_in_cache
+from provision.software.pip_bundles import install_in_cache
 from tests.end_to_end.support import ended, jobs_on_disk, start, until
 from tests.netns import TestCluster, netns_cluster
-from tests.provision.build import own_wheels
+from tests.provision.software import own_wheels
 from tests.wc.mapreduce import project, shipped_app
 from tests.wc.mapreduce.project import MAP, REDUCE, write
 

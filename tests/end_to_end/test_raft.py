@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import faultline
-from provision.build.cache import cache
+from provision.software.cache import cache
 from tests.end_to_end import tls
 from tests.end_to_end.shared_replica import check_reads_without_the_first_host
 from tests.large import large

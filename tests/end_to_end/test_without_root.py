@@ -17,9 +17,9 @@ import pytest
 
 from faultline.grader.course_environment import prepare, with_greenlet
 from faultline_common.reporting.result import Listener
-from provision.build.cache import cache
 from provision.connect.placement import MARK
 from provision.host.operations import MACHINE_LOCK
+from provision.software.cache import cache
 from tests.docs.blocks import shell_blocks
 from tests.environments import CREATE_FOLDER
 from tests.iptables import link_backend

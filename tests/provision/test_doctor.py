@@ -10,9 +10,9 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from provision.build.cache import version
 from provision.doctor import Finding, examine, summary
 from provision.host import namespaces
+from provision.software.cache import version
 from tests.machine import require_root
 from tests.netns import TestCluster, poll, ssh_cluster, unique_name, write_inventory
 

@@ -11,15 +11,15 @@ import pytest
 
 from faultline.grader.course_environment import prepare, with_greenlet
 from faultline_common.reporting.result import Listener
-from provision.build import pip_bundles
-from provision.build.cache import cache
-from provision.build.wheels import Platform
 from provision.inventory.schema import SolutionSettings
+from provision.software import pip_bundles
+from provision.software.cache import cache
+from provision.software.wheels import Platform
 from tests.docs.blocks import matches, tutorial_steps
 from tests.end_to_end.test_without_root import student  # noqa: F401
 from tests.large import large
 from tests.netns import CHECKOUT, poll
-from tests.provision.build.test_packaging import wheel  # noqa: F401
+from tests.provision.software.test_packaging import wheel  # noqa: F401
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), pytest.mark.timeout(900)]
 

@@ -79,5 +79,5 @@ def compiled() -> ModuleType:
     try:
         from wc.counts import c_kernel  # noqa: PLC0415 - it may not be built
     except ImportError as error:
-        skip(f"{error}: build it with `python -m provision.build.extension`")
+        skip(f"{error}: build it with `python -m provision.software.extension`")
     return c_kernel

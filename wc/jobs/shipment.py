@@ -4,7 +4,7 @@ They are uploaded once, to the job's shared directory, so a host that joins late
 
     files.tar           the app and the files that it declares
     files/              the unpacked archive, which is the app's working directory
-    3.11-x86_64.pyz     the packages for one platform (provision/build/pip_bundles.py)
+    3.11-x86_64.pyz     the packages for one platform (provision/software/pip_bundles.py)
     3.11-x86_64/        the environment that they are installed in
 """
 

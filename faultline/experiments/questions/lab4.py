@@ -12,8 +12,8 @@ from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import HIGHER, ratio
 from faultline_common.wording import plural
-from provision.build import raft
 from provision.named_inventory import open_inventory
+from provision.software import raft
 
 #: Settings for a single Redis server that relies on checkpoints for durability.
 SINGLE: dict[str, Any] = {"replication": "single", "durability": "checkpoint"}

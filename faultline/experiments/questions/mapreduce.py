@@ -8,7 +8,7 @@ from functools import partial
 from faultline.experiments.lab import LabCluster
 from faultline.experiments.model import Arms, experiment
 from faultline.experiments.theory import HIGHER, LOWER, figure, ratio
-from provision.build.cache import DATA
+from provision.software.cache import DATA
 
 APP = DATA / "apps/wordcount.py"
 

@@ -334,8 +334,8 @@ def _ship_app(
     Raises JobError if a package cannot be downloaded, or ConnectorError if a host fails.
     """
     # These imports are slow, and few apps need them.
-    from provision.build import pip_bundles  # noqa: PLC0415
-    from provision.build.wheels import Platform, WheelError  # noqa: PLC0415
+    from provision.software import pip_bundles  # noqa: PLC0415
+    from provision.software.wheels import Platform, WheelError  # noqa: PLC0415
 
     shipment, wanted = Shipment(request.tasks.uploads), format_list(request.pip)
     installers: dict[Path, Host] = {}

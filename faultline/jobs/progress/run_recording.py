@@ -31,9 +31,9 @@ from faultline.wc_client.job_hosts import JobHosts
 from faultline_common.files.redaction import without_secrets
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
-from provision.build.cache import version
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
+from provision.software.cache import version
 from wc.jobs.spec import JobSpec
 from wc.requests.stream_requests import ListDropped
 

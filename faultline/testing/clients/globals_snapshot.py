@@ -47,7 +47,7 @@ from typing import Any, NoReturn
 import cloudpickle  # type: ignore[import-untyped]
 
 from faultline.testing.clients.channel import FatalError
-from provision.build.cache import PACKAGE_NAMES, PACKAGES
+from provision.software.cache import PACKAGE_NAMES, PACKAGES
 
 #: Values of these types are updated in place, because other objects refer to them.
 DEFINITIONS = (ModuleType, type, FunctionType, staticmethod, classmethod)

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from provision.build.wheels import Bundle
 from provision.host import operations
 from provision.host.facts import Facts
 from provision.host.operations import Command, WriteFile
+from provision.software.wheels import Bundle
 from tests.netns import poll, unique_name
 
 LOCKED_APT_GET = """#!/bin/sh

@@ -5,8 +5,8 @@ import subprocess
 
 import pytest
 
-from provision.build.installer import LIST_FILES
 from provision.host.integrity import DAMAGED, INTACT, environments_script
+from provision.software.installer import LIST_FILES
 
 
 @pytest.fixture

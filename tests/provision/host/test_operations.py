@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from provision.build.wheels import Bundle
 from provision.host import operations, supervision
 from provision.host.facts import Facts, PathFact, UserFact
 from provision.host.operations import PreconditionError
+from provision.software.wheels import Bundle
 
 FOLDER = Path(__file__).parents[2] / "data" / "operations"
 CASES = [

@@ -8,7 +8,7 @@ import pytest
 from provision.host import readiness
 from provision.inventory.inventory_file import InventoryError
 from tests.netns import netns_cluster, poll, ssh_cluster
-from tests.provision.build.own_wheels import index
+from tests.provision.software.own_wheels import index
 from tests.provision.support import provision, run_only, wait_for_programs
 
 pytestmark = pytest.mark.cluster

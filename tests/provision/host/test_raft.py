@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from provision.build import raft
 from provision.host import server_commands
 from provision.host.facts import Facts, lines
 from provision.host.operations import PreconditionError
 from provision.host.site import software
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
+from provision.software import raft
 from tests.large import large
 from tests.machine import needs_root
 from tests.wc.support.raft_cluster import require_raft

@@ -18,12 +18,12 @@ from faultline.experiments.questions import lab4
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from provision import provisioning
-from provision.build import raft, raft_install
 from provision.host import raft_files
 from provision.host.facts import Facts, PathFact
 from provision.host.operations import NoOp, WriteFile
 from provision.host.plan import Options
 from provision.inventory.inventory_file import load
+from provision.software import raft, raft_install
 from tests.machine import needs_program
 from tests.netns import write_inventory
 

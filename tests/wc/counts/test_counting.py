@@ -27,7 +27,7 @@ def kernel(request):
         try:
             from wc.counts import c_kernel as module  # noqa: PLC0415 - it may not be built
         except ImportError as error:
-            skip(f"{error}: build it with `python -m provision.build.extension`")
+            skip(f"{error}: build it with `python -m provision.software.extension`")
     else:
         module = python_kernel
     with pytest.MonkeyPatch.context() as patch:

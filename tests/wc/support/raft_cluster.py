@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from provision.build import raft
+from provision.software import raft
 from tests.machine import skip_deliberately
 from tests.wc.support.cluster import SECONDS, Cluster, Node, rules
 from wc.backends.raft.nodes import timed

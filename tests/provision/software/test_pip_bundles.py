@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from provision.build.pip_bundles import bundle
-from provision.build.wheels import Platform, WheelError
-from tests.provision.build.own_wheels import index
+from provision.software.pip_bundles import bundle
+from provision.software.wheels import Platform, WheelError
+from tests.provision.software.own_wheels import index
 
 #: A host whose Python version differs from the controller's.
 HOST = Platform((3, 10, 99), "x86_64")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 
-from provision.build.cache import cache
+from provision.software.cache import cache
 
 SERVER, MODULE = "redis-server", "redisraft.so"
 INSTALL = "fab install-raft --module PATH"

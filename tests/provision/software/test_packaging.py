@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from provision.build.cache import PACKAGES, version
+from provision.software.cache import PACKAGES, version
 from tests.environments import preinstall
 from tests.large import large
 from tests.machine import require_root
@@ -116,7 +116,7 @@ def test_templates_are_found_if_faultline_is_imported_from_another_environment(
     site: Path, tmp_path: Path
 ) -> None:
     """`uv run --with` puts the installed packages on the path of a different environment."""
-    code = f"import sys; sys.path.insert(0, '{site}'); import provision.build.cache as c"
+    code = f"import sys; sys.path.insert(0, '{site}'); import provision.software.cache as c"
     found = run(sys.executable, "-c", f"{code}; print(c.DATA)", cwd=tmp_path)
     assert Path(found.strip()) == site / DATA
 

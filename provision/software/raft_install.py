@@ -18,7 +18,7 @@ from faultline_common.files.file_locks import locked
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
-from provision.build import raft
+from provision.software import raft
 
 #: The release of Redis that we build. RedisRaft needs a module API that Redis 7.0 lacks.
 REDIS = "7.2.11"

@@ -28,9 +28,9 @@ from pathlib import Path
 from threading import Lock
 
 from provision.agent.old_modules import OLD_NAMES
-from provision.build import installer, wheel_bytecode
-from provision.build.cache import PACKAGES, cache, version
-from provision.build.extension import extension, kernel_sources
+from provision.software import installer, wheel_bytecode
+from provision.software.cache import PACKAGES, cache, version
+from provision.software.extension import extension, kernel_sources
 
 #: The packages that run on hosts.
 HOST_PACKAGES = ("wc", "cgroups", "faultline_common", "provision/agent")

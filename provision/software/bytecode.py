@@ -9,7 +9,7 @@ from __future__ import annotations
 import compileall
 import os
 
-from provision.build.cache import IN_CHECKOUT, PACKAGE_NAMES, PACKAGES
+from provision.software.cache import IN_CHECKOUT, PACKAGE_NAMES, PACKAGES
 from provision.user_files import acting_as_owner
 
 

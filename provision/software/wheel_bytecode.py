@@ -21,8 +21,8 @@ from contextlib import suppress
 from importlib.util import MAGIC_NUMBER
 from pathlib import Path, PurePosixPath
 
-from provision.build.cache import cache
-from provision.build.installer import SOURCE_TIME, TESTS
+from provision.software.cache import cache
+from provision.software.installer import SOURCE_TIME, TESTS
 
 #: Each edit to faultline's code adds an archive to the cache. It is kept for this many seconds
 #: before a newer archive of the same wheel replaces it.

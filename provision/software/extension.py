@@ -2,7 +2,7 @@
 
 The extensions work with Python 3.11 and later, and are shipped to hosts that have the same
 architecture as this machine. Other hosts fall back to pure Python, which is slower but gives the
-same results. Run `python -m provision.build.extension` to build them in place for tests and
+same results. Run `python -m provision.software.extension` to build them in place for tests and
 benchmarks.
 """
 
@@ -20,7 +20,7 @@ import tempfile
 from pathlib import Path
 
 from provision import system_programs
-from provision.build.cache import DATA, IN_CHECKOUT, PACKAGES, cache
+from provision.software.cache import DATA, IN_CHECKOUT, PACKAGES, cache
 
 #: The workers' kernel, and the counter that `verify` uses instead.
 LIBRARIES = ("wc/counts/_kernel.abi3.so", "wc/verify/_counter.abi3.so")

@@ -22,8 +22,8 @@ from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name, parse_wheel_filename
 
 from faultline_common.files.file_locks import locked
-from provision.build.cache import cache
-from provision.build.wheels import Bundle, Platform, WheelError, download, runnable
+from provision.software.cache import cache
+from provision.software.wheels import Bundle, Platform, WheelError, download, runnable
 from provision.system_programs import is_linux
 
 #: The name prefix for these bundles.

@@ -12,7 +12,7 @@ import sys
 from importlib.util import find_spec
 from pathlib import Path
 
-from provision.build.cache import IN_CHECKOUT, PACKAGES
+from provision.software.cache import IN_CHECKOUT, PACKAGES
 
 
 def install_command(extra: str) -> str:

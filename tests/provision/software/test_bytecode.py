@@ -3,7 +3,7 @@
 from importlib.util import cache_from_source
 from pathlib import Path
 
-from provision.build import bytecode
+from provision.software import bytecode
 
 
 def test_only_our_packages_are_compiled(tmp_path, monkeypatch):

@@ -15,10 +15,10 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from provision.build import extension, wheels
-from provision.build.cache import DATA
-from provision.build.installer import main
-from provision.build.wheels import Platform, bundle, dependency_wheels, locked
+from provision.software import extension, wheels
+from provision.software.cache import DATA
+from provision.software.installer import main
+from provision.software.wheels import Platform, bundle, dependency_wheels, locked
 from tests.machine import skip
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from provision.build import extras
-from provision.build.cache import PACKAGES
+from provision.software import extras
+from provision.software.cache import PACKAGES
 
 GIT = {"url": "file:///src", "vcs_info": {"vcs": "git", "commit_id": "abc"}, "subdirectory": "f"}
 
