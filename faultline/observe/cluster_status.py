@@ -368,9 +368,13 @@ def compose(
         ],
         "replicas": replicas,
         "servers": max((state["servers"] for state in states.values()), key=_sentinels),
-        "repair": {h.name: done for h in inventory.repairing if (done := states[h.name]["repair"])},
+        "repair": {
+            h.name: dict(done) for h in inventory.repairing if (done := states[h.name]["repair"])
+        },
         "checkpoints": {
-            h.name: kept for h in inventory.redis_hosts if (kept := states[h.name]["checkpoints"])
+            h.name: [dict(checkpoint) for checkpoint in kept]
+            for h in inventory.redis_hosts
+            if (kept := states[h.name]["checkpoints"])
         },
         # Digests cannot be compared while a job is counting, because commits arrive between reading
         # one host and the next.

@@ -13,7 +13,7 @@ from faultline_common.reporting.formats import format_age, format_list
 from faultline_common.wording import plural
 from wc.crdt import bitmap
 from wc.jobs.repair_logs import GAP_SECONDS
-from wc.protocol.replies import JobFacts
+from wc.protocol.replies import CopiedSplits, JobFacts
 
 #: A replica's splits: the "dots" and any "earlier_dots" of its JobFacts (wc/protocol/replies.py).
 #: "cut_off_from" lists the hosts whose workers cannot reach the replica.
@@ -155,7 +155,7 @@ def latest_copies(jobs: Mapping[str, JobFacts]) -> list[Answer]:
     return [row for row in rows if row["seconds_ago"] <= newest + GAP_SECONDS]
 
 
-def copies_text(copies: Sequence[Answer]) -> str:
+def copies_text(copies: Sequence[Answer] | Sequence[CopiedSplits]) -> str:
     """Return a phrase like `84 splits from h1 to h3, and 45 from h3 to each of h1 and h2`."""
     splits: Counter[tuple[str, str]] = Counter()
     for row in copies:

@@ -17,6 +17,7 @@ from wc.crdt import bitmap, state_file
 from wc.crdt.dot_sets import DotSets, checksum_digest, mark_digest, xor
 from wc.crdt.state_file import Location, Record, Seal
 from wc.crdt.status import NO_DIGEST, JobStatus, OriginStatus
+from wc.crdt.store import StoredManifest
 
 
 class _StoredDelta(NamedTuple):
@@ -143,11 +144,11 @@ class FileReplica:
         statuses = {origin: self._origins[origin].status for origin in sorted(origins)}
         return JobStatus(statuses, stats={}, published="")
 
-    def manifest_copy(self, origin: str) -> tuple[int, bytes] | None:
+    def manifest_copy(self, origin: str) -> StoredManifest | None:
         index = self._origins[origin]
         if index.manifest is None:
             return None
-        return index.manifest_revision, self._reader.blob(index.manifest)
+        return StoredManifest(index.manifest_revision, self._reader.blob(index.manifest))
 
     def dead(self) -> dict[str, Any]:
         return {

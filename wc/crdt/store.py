@@ -10,7 +10,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain, islice
-from typing import Any
+from typing import Any, NamedTuple
 
 import redis
 
@@ -29,6 +29,13 @@ CHECKSUMS = 100
 
 #: Pairs of a sequence number and that dot's delta.
 Deltas = Iterable[tuple[int, bytes]]
+
+
+class StoredManifest(NamedTuple):
+    """A replica's copy of an origin's manifest."""
+
+    revision: int
+    packed: bytes
 
 
 class CounterStore:
@@ -271,10 +278,10 @@ class CounterStore:
         """Store a copy of an origin's manifest, replacing only an older revision."""
         self._call("wc_keep", [self.keys.files], origin, revision, packed)
 
-    def manifest_copy(self, origin: str) -> tuple[int, bytes] | None:
-        """Return the revision and contents of an origin's manifest, or None if there is no copy."""
+    def manifest_copy(self, origin: str) -> StoredManifest | None:
+        """Return this replica's copy of an origin's manifest, or None if it has none."""
         packed, revision = self._redis.hmget(self.keys.files, [origin, f"{origin}/revision"])
-        return None if packed is None else (int(revision), packed)
+        return None if packed is None else StoredManifest(int(revision), packed)
 
     def dead(self) -> dict[str, Any]:
         """Return the error for each failed split, keyed by "ORIGIN/seq"."""

@@ -157,6 +157,39 @@ class ListedJob(JobFacts):
     former: NotRequired[dict[str, tuple[int, int]]]
 
 
+class CheckpointFacts(TypedDict):
+    """A checkpoint and its age. See Checkpoint in wc/replication/checkpoints.py."""
+
+    at: float
+    milliseconds: float
+    fork_milliseconds: float
+    bytes: int
+    error: str
+    seconds_ago: float
+
+
+class RepairFigures(TypedDict):
+    """The work of background repair. See Report in wc/crdt/read_repair.py."""
+
+    compared: int
+    missing: int
+    copied: int
+    dropped: int
+    bytes: int
+    seconds: float
+
+
+class RepairStats(RepairFigures):
+    """The totals of a host's background repair since it started.
+
+    ``last`` describes the round after which they were saved, and ``at`` is its Unix time.
+    """
+
+    at: float
+    rounds: int
+    last: RepairFigures
+
+
 class HostState(TypedDict):
     """The state of a host's replica and of the requested (or latest) job.
 
@@ -180,9 +213,9 @@ class HostState(TypedDict):
     refuses: str
     redis: dict[str, Any] | None
     servers: list[dict[str, Any]]
-    repair: dict[str, Any] | None
+    repair: RepairStats | None
     unreadable: dict[str, str]
-    checkpoints: list[dict[str, Any]]
+    checkpoints: list[CheckpointFacts]
     errors: dict[str, Any]
     planning: int | None
     problems: NotRequired[dict[str, str]]
@@ -250,6 +283,17 @@ class Side(TypedDict):
     digest: str
 
 
+class CopiedSplits(TypedDict):
+    """The splits that a repair copied from one replica to another."""
+
+    #: The replica that had the splits, or an empty string for a host's archive of compacted splits.
+    source: str
+    #: The replica that received them.
+    replica: str
+    #: The number of splits.
+    splits: int
+
+
 class RepairResult(TypedDict):
     """The result of a read repair that one host ran."""
 
@@ -303,9 +347,8 @@ class RepairResult(TypedDict):
     dots_before: dict[str, dict[str, dict[str, str]]]
     #: Which splits each replica in `after` has, in the same form as `dots_before`.
     dots_after: dict[str, dict[str, dict[str, str]]]
-    #: How many `splits` were copied from each `source` to each `replica`. An empty source stands
-    #: for a host's archive of compacted splits.
-    copies: list[dict[str, Any]]
+    #: How many splits were copied between each pair of replicas.
+    copies: list[CopiedSplits]
 
 
 class Words(TypedDict):

@@ -17,7 +17,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
@@ -31,6 +30,7 @@ from wc.errors import Unavailable
 from wc.host import pacing
 from wc.host.config import Config
 from wc.protocol.decoding import decodable
+from wc.protocol.replies import CheckpointFacts
 
 log = logging.getLogger(__name__)
 
@@ -144,14 +144,21 @@ def take(server: Replica, config: Config) -> Checkpoint:
     return checkpoint
 
 
-def facts(checkpoint: Checkpoint) -> dict[str, Any]:
-    """Return a checkpoint's details as a dict, including how long ago it was taken."""
+def facts(checkpoint: Checkpoint) -> CheckpointFacts:
+    """Describe a checkpoint for the controller, including how long ago it was taken."""
     age = max(0.0, time.time() - checkpoint.at)
-    return {**msgspec.structs.asdict(checkpoint), "seconds_ago": round(age, 3)}
+    return CheckpointFacts(
+        at=checkpoint.at,
+        milliseconds=checkpoint.milliseconds,
+        fork_milliseconds=checkpoint.fork_milliseconds,
+        bytes=checkpoint.bytes,
+        error=checkpoint.error,
+        seconds_ago=round(age, 3),
+    )
 
 
-def history(jobs: Path) -> list[dict[str, Any]]:
-    """Return the most recent checkpoints as dicts, oldest first."""
+def history(jobs: Path) -> list[CheckpointFacts]:
+    """Describe the most recent checkpoints, oldest first."""
     return [facts(checkpoint) for checkpoint in _latest(_read(jobs), SHOWN)]
 
 

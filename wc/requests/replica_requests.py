@@ -1,10 +1,10 @@
 """Requests that repair, export, import and save replicas."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, TypedDict, cast
+from typing import TYPE_CHECKING, Annotated, TypedDict
 
 from wc.protocol.holdings import Holdings
-from wc.protocol.replies import ExportReply, ImportReply, RepairResult
+from wc.protocol.replies import CheckpointFacts, ExportReply, ImportReply, RepairResult
 from wc.requests.word_count_request import JobOrAll, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
@@ -158,16 +158,8 @@ class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=None):
         return found | {"errors": [failure] if failure else saver.errors + found["errors"]}
 
 
-class CheckpointReply(TypedDict):
-    """See Checkpoint in wc/replication/checkpoints.py."""
-
+class CheckpointReply(CheckpointFacts):
     host: str
-    at: float
-    milliseconds: float
-    fork_milliseconds: float
-    bytes: int
-    error: str
-    seconds_ago: float
 
 
 class TakeCheckpoint(WordCountRequest[CheckpointReply], command="checkpoint", timeout=None):
@@ -178,4 +170,4 @@ class TakeCheckpoint(WordCountRequest[CheckpointReply], command="checkpoint", ti
         from wc.replication import checkpoints
 
         taken = checkpoints.take(own_server(host.config, "driver"), host.config)
-        return cast(CheckpointReply, {"host": host.name} | checkpoints.facts(taken))
+        return CheckpointReply(host=host.name, **checkpoints.facts(taken))

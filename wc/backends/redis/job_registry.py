@@ -16,6 +16,7 @@ from wc.backends.redis.keys import JobKeys
 from wc.crdt.batching import slices
 from wc.jobs.spec import JobSpec, SpecError
 from wc.jobs.tombstones import Tombstones
+from wc.protocol.replies import RepairStats
 
 log = logging.getLogger(__name__)
 
@@ -139,11 +140,8 @@ class JobRegistry:
         reply = self._redis.xread({keys.WAKE: since}, block=max(1, int(seconds * 1000)))
         return reply[0][1][-1][0] if reply else since
 
-    def repair_stats(self, host: str) -> dict[str, Any] | None:
-        """Return a host's background repair statistics, or None if repair has never run.
-
-        See wc/replication/anti_entropy.py for the format.
-        """
+    def repair_stats(self, host: str) -> RepairStats | None:
+        """Return a host's background repair statistics, or None if repair has never run."""
         text = self._redis.hget(keys.REPAIR, host)
         return None if text is None else json.loads(text)
 
