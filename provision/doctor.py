@@ -48,7 +48,7 @@ from provision.host.facts import (
 )
 from provision.host.integrity import DAMAGED
 from provision.host.layout import tls_files, user_comment
-from provision.host.site import placement_problems
+from provision.host.preconditions import placement_problems
 from provision.inventory.schema import DEFAULT_DATA, Host, Inventory
 from provision.software import cache, extension, raft
 from provision.system_programs import CONDA_REDIS, is_linux, remedy

@@ -9,10 +9,9 @@ merge (stored_results/). Raft needs the same treatment when its members change.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from faultline_common.reporting.formats import format_list
@@ -22,9 +21,10 @@ from provision import redis_queries
 from provision.connect.contract import run_as
 from provision.connect.hosts import results_or_raise, split_results
 from provision.host import config_files, supervision
-from provision.host.facts import Facts
-from provision.host.operations import Action, Command
+from provision.host.facts import Facts, LibraryFact
+from provision.host.operations import Action, Command, Step
 from provision.host.plan import Plan, Stage
+from provision.host.stored_config import ServerAddress
 from provision.inventory.schema import Host, Inventory
 from provision.stored_results import host_reports
 from provision.stored_results.distribution import Results
@@ -42,13 +42,13 @@ def reason(inventory: Inventory, facts: Mapping[Host, Facts]) -> str:
     mode = inventory.redis.replication
     servers = config_files.addresses(inventory.redis_hosts, inventory.redis.port)
     for config in (host_facts.config for host_facts in facts.values()):
-        old = config.get("servers") or config.get("replicas")
+        old = config.redis_servers
         if not (old and servers):
             continue
-        if (old_mode := config.get("replication", "crdt")) != mode:
+        if (old_mode := config.replication) != mode:
             return f'change replication from "{old_mode}" to "{mode}"'
-        if mode == "single" and old[0]["host"] != servers[0]["host"]:
-            return f"move Redis from {old[0]['host']} to {servers[0]['host']}"
+        if mode == "single" and old[0].host != servers[0].host:
+            return f"move Redis from {old[0].host} to {servers[0].host}"
         if mode == "raft" and _members(old) != _members(servers):
             return "change the members of the Raft cluster"
     members = sum(host_facts.has_raft_log for host_facts in facts.values())
@@ -57,13 +57,15 @@ def reason(inventory: Inventory, facts: Mapping[Host, Facts]) -> str:
     return ""
 
 
-def _members(servers: list[dict[str, Any]]) -> set[tuple[str, int]]:
-    return {(server["address"], server["port"]) for server in servers}
+def _members(servers: Iterable[ServerAddress]) -> set[tuple[str, int]]:
+    return {(server.address, server.port) for server in servers}
 
 
 def prepare(plan: Plan, change: str, results: Results, guard: Guard) -> None:
     """Save the results and empty every server. Raises ProvisionError if data could be lost."""
-    hosts = [plan.inventory.host(name) for name, facts in plan.facts.items() if facts.config]
+    hosts = [
+        plan.inventory.host(name) for name, facts in plan.facts.items() if facts.is_provisioned
+    ]
     if obstacle := _obstacle(plan, hosts, results.reports):
         raise ProvisionError(f"Cannot {change}. {obstacle} No server was changed.")
 
@@ -184,7 +186,9 @@ def _empty_servers(plan: Plan, hosts: list[Host]) -> None:
             yield Command("delete the old Redis data, now that the results are saved", command)
 
     def apply(actions: Callable[[Host, Facts], Iterator[Action]], host: Host) -> None:
-        plan.apply(host, [Stage(partial(actions, host), step="old servers")], facts[host.name])
+        plan.apply(
+            host, [Stage(partial(actions, host), step=Step("old servers"))], facts[host.name]
+        )
 
     for actions in (stop, empty):  # a server that is still running could refill the others
         results_or_raise(plan.cluster.each(partial(apply, actions), hosts))
@@ -194,5 +198,5 @@ def _empty_servers(plan: Plan, hosts: list[Host]) -> None:
             running(host), "STOPPED"
         )
         facts[host.name] = replace(
-            host_facts, programs=programs, append_only="", damaged=False, library={}
+            host_facts, programs=programs, append_only="", damaged=False, library=LibraryFact()
         )

@@ -31,13 +31,15 @@ from provision.host import (
     readiness,
     server_commands,
     start_order,
+    steps,
 )
 from provision.host.facts import Facts, gather, machine_facts
 from provision.host.operations import NoOp
 from provision.host.plan import Options, Plan, Stage
+from provision.host.preconditions import install_packages
 from provision.host.secrets import host_tls
 from provision.host.secrets.secret_files import Survey, choose_passwords
-from provision.host.site import Site, software
+from provision.host.site import Site
 from provision.inventory.inventory_file import InventoryError
 from provision.inventory.programs import shell_problems
 from provision.inventory.schema import DURABILITY, Host, Inventory
@@ -47,7 +49,7 @@ from provision.stored_results.distribution import Results
 from provision.stored_results.guard import guarding
 from wc.requests.replica_requests import ListResults
 
-SOFTWARE = Stage(software, step="system packages")
+SOFTWARE = Stage(install_packages, step=steps.SYSTEM_PACKAGES)
 
 
 def run(
@@ -195,7 +197,7 @@ def _update_hosts(plan: Plan, selected: list[Host]) -> None:
     _note_missing_systemd(plan)
 
     known = _known_facts(plan, excluded)
-    provisioned = [host for host in known if known[host].config]
+    provisioned = [host for host in known if known[host].is_provisioned]
     is_new = not provisioned and len(known) == len(inventory.hosts)
     roster = Roster(
         members=inventory.hosts,
@@ -219,7 +221,7 @@ def _roll_out(
     """Update the hosts. Raises ProvisionError, before changing any, if results could be lost."""
     cluster, inventory, reporter = plan.cluster, plan.inventory, plan.reporter
     options = plan.options
-    provisioned = [host for host in known if known[host].config]
+    provisioned = [host for host in known if known[host].is_provisioned]
     sources = [*provisioned, *orphans] if inventory.cluster.counting else []
     extended = inventory.with_hosts(orphans)
     with Hosts(extended, may_differ=True) if orphans else nullcontext(cluster) as everyone:
@@ -288,7 +290,7 @@ def _install_raft(plan: Plan) -> None:
         plan.apply(host, [stage], facts)
         return plan.gather(host)
 
-    existing = [plan.inventory.host(name) for name, one in plan.facts.items() if one.config]
+    existing = [plan.inventory.host(name) for name, one in plan.facts.items() if one.is_provisioned]
     facts, errors = split_results(plan.cluster.each(install, existing))
     if errors:
         raise ProvisionError(f"{reasons(errors)} No server was stopped.")

@@ -12,6 +12,7 @@ import jinja2
 from provision.connect.factory import capabilities
 from provision.host.layout import CREDENTIALS, SERVER_KEY, cuts_folder, secret_path, tls_files
 from provision.host.redis_users import PROGRAMS
+from provision.host.stored_config import ServerAddress
 from provision.inventory.schema import Host, Inventory
 from provision.software.cache import DATA, version
 from wc.protocol.versions import FORMAT
@@ -49,8 +50,8 @@ def wc_json(inventory: Inventory, host: Host) -> bytes:
         "data": folder,
         "jobs": f"{folder}/jobs",
         "log": f"{folder}/log",
-        "replicas": addresses(inventory.replicas, port),
-        "servers": addresses(inventory.redis_hosts, port),
+        "replicas": _json_addresses(inventory.replicas, port),
+        "servers": _json_addresses(inventory.redis_hosts, port),
         "origins": [origin.name for origin in inventory.origins],
         "secrets": {user: secret_path(folder, user) for user in ("admin", *PROGRAMS)},
         "credentials": secret_path(folder, CREDENTIALS),
@@ -64,7 +65,7 @@ def wc_json(inventory: Inventory, host: Host) -> bytes:
     if not capabilities(inventory).has_firewall:
         config["cuts"] = cuts_folder(folder)
     if inventory.cluster.counting and redis.replication == "wait":
-        config["sentinels"] = addresses(inventory.redis_hosts, redis.sentinel_port)
+        config["sentinels"] = _json_addresses(inventory.redis_hosts, redis.sentinel_port)
     if redis.tls:
         config["tls"] = tls_files(folder)
     return (json.dumps(config, indent=2) + "\n").encode()
@@ -85,8 +86,8 @@ def servers_json(inventory: Inventory, host: Host, program: str) -> bytes:
         "data": f"{data}/redis",
         "secret": secret_path(data, "peer"),  # the Redis user for connections between servers
         "quorum": len(servers) // 2 + 1,
-        "servers": addresses(servers, inventory.redis.port),
-        "sentinels": addresses(servers, inventory.redis.sentinel_port),
+        "servers": _json_addresses(servers, inventory.redis.port),
+        "sentinels": _json_addresses(servers, inventory.redis.sentinel_port),
         "down_after": DOWN_AFTER_SECONDS,
     }
     if inventory.redis.tls:
@@ -94,6 +95,10 @@ def servers_json(inventory: Inventory, host: Host, program: str) -> bytes:
     return (json.dumps(setup, indent=2) + "\n").encode()
 
 
-def addresses(hosts: Sequence[Host], port: int) -> list[dict[str, object]]:
+def addresses(hosts: Sequence[Host], port: int) -> list[ServerAddress]:
+    return [ServerAddress(host.name, host.address, port) for host in hosts]
+
+
+def _json_addresses(hosts: Sequence[Host], port: int) -> list[dict[str, object]]:
     """Return each host's name, address and port, in the format of the JSON config files."""
-    return [{"host": host.name, "address": host.address, "port": port} for host in hosts]
+    return [asdict(address) for address in addresses(hosts, port)]

@@ -16,9 +16,7 @@ from provision.connect.contract import (
     ConnectorError,
     put_command,
 )
-from provision.host.operations import Action, Command, NoOp, StepHeading, WriteFile
-
-Change = Command | WriteFile
+from provision.host.operations import Action, Change, Command, NoOp, Step, WriteFile
 
 #: The most actions in one script, which has to fit in a single command-line argument.
 BATCH_SIZE = 20
@@ -27,21 +25,31 @@ SMALL_FILE_BYTES = 1 << 16
 BATCH_SECONDS = 300
 
 
-def batches(actions: Iterable[Action], size: int) -> Iterator[StepHeading | list[Change]]:
-    """Yield the headings, and the changes between them in batches of at most `size`."""
+def batches(actions: Iterable[Action], size: int) -> Iterator[Step | list[Change]]:
+    """Yield the steps, and the changes between them in batches of at most `size`."""
     batch: list[Change] = []
     for action in actions:
-        if type(action) is NoOp:
+        if isinstance(action, NoOp):
             continue
-        if batch and not (len(batch) < size and _is_quick(batch[0]) and _is_quick(action)):
+
+        if batch and not _can_join(batch, action, size):
             yield batch
             batch = []
-        if isinstance(action, StepHeading):
+
+        if isinstance(action, Step):
             yield action
-        elif not isinstance(action, NoOp):
+        else:
             batch.append(action)
+
     if batch:
         yield batch
+
+
+def _can_join(batch: Sequence[Change], action: Action, size: int) -> bool:
+    """Return True if `action` can share a round trip with the changes in `batch`."""
+    if len(batch) >= size:
+        return False
+    return _is_quick(batch[0]) and _is_quick(action)
 
 
 def _is_quick(action: Action) -> bool:

@@ -24,6 +24,7 @@ from provision.connect.placement import MARK
 from provision.host import integrity, server_commands
 from provision.host.layout import managed_paths, secret_path, tls_files
 from provision.host.server_commands import exposed_script
+from provision.host.stored_config import StoredConfig
 from provision.inventory.schema import Host, Inventory
 
 MARKER = "=== faultline fact "
@@ -85,6 +86,40 @@ class UserFact:
 
 
 @dataclass(frozen=True)
+class ListenerFact:
+    """A process that listens on one of Redis's ports. `directory` is its working directory."""
+
+    port: int
+    address: str
+    process: str
+    directory: str
+
+    def runs_in(self, folder: str) -> bool:
+        """Return True if the working directory is `folder`, or is inside it."""
+        return f"{self.directory}/".startswith(f"{folder}/")
+
+
+@dataclass(frozen=True)
+class LibraryFact:
+    """The state of a host's Redis and its function library. The defaults mean that it is down."""
+
+    responds: bool = False
+    loaded_version: str | None = None
+    needed_version: str | None = None
+    #: The settings and users that no longer match Redis's configuration files.
+    changed_settings: tuple[str, ...] = ()
+
+    @property
+    def is_current(self) -> bool:
+        return self.responds and self.loaded_version == self.needed_version
+
+    @property
+    def is_admin_locked_out(self) -> bool:
+        """True if a change at run time keeps the `admin` user from logging in."""
+        return bool(self.changed_settings) and not self.responds
+
+
+@dataclass(frozen=True)
 class Facts:
     """The observed state of one host.
 
@@ -114,11 +149,11 @@ class Facts:
     is_noexec: bool = False  # whether the data directory's file system forbids running programs
     lacks_address: bool = False  # whether none of an SSH host's interfaces has its address
     pending: frozenset[str] = frozenset()  # programs that still need a restart
-    listeners: Sequence[tuple[int, str, str, str]] = ()  # port, address, process, directory
+    listeners: Sequence[ListenerFact] = ()
     #: Each program's state, or None if supervisord is not running in the host's network.
     programs: dict[str, str] | None = None
     damaged: bool = False  # whether Redis exited because it could not read its data
-    library: dict[str, Any] = field(default_factory=dict)  # from `wc.cli.redis_admin check`
+    library: LibraryFact = field(default_factory=LibraryFact)
     faults: Sequence[ActiveFault] = ()
     not_ready: Sequence[str] = ()  # user programs that are not ready
     foreign: frozenset[str] = frozenset()  # directories at our paths that we did not create
@@ -128,12 +163,17 @@ class Facts:
     programs_conf: str = ""  # the contents of programs.conf
     has_raft_log: bool = False  # whether the host's Raft node has joined a cluster
     redis_users: frozenset[str] = frozenset()  # the users in users.acl
-    config: dict[str, Any] = field(default_factory=dict)  # the contents of wc.json
+    config: StoredConfig = field(default_factory=StoredConfig)  # the contents of wc.json
     ca_certificate: bytes = b""
     host_certificate: bytes = b""
     clock: int = 0  # the host's time, in seconds since the epoch
     disk: frozenset[str] = frozenset()  # the keywords printed by `disk_script`
     stale: bool = False  # whether the host has changed since these facts were gathered
+
+    @property
+    def is_provisioned(self) -> bool:
+        """True if the host has a readable wc.json."""
+        return bool(self.config.settings)
 
 
 @dataclass(frozen=True)
@@ -225,7 +265,7 @@ def host_facts(inventory: Inventory, host: Host) -> list[Fact]:
         Fact("unused_environments", unused_script(cluster), words),
         Fact("foreign", f"{OURS}\n{foreign}", words),
         Fact("exposed", exposed_script(host.data, inventory.cluster.one_user), words),
-        Fact("config", f"cat {etc}/wc.json", json_object),
+        Fact("config", f"cat {etc}/wc.json", stored_config),
         Fact("ca_certificate", f"base64 {tls_files(folder)['ca']}", b64decode),
         Fact("host_certificate", f"base64 {tls_files(folder)['certificate']}", b64decode),
         Fact("clock", "date +%s", least),
@@ -240,7 +280,7 @@ def host_facts(inventory: Inventory, host: Host) -> list[Fact]:
         Fact("disk", disk_script(folder), words),
         Fact("pending", f"ls {folder}/run/pending", words),
         Fact("damaged", f"{is_damaged(folder)} && echo yes", bool),
-        Fact("library", _library_command(inventory, host), json_object),
+        Fact("library", _library_command(inventory, host), library),
     ]
 
 
@@ -423,6 +463,22 @@ def paths(text: str) -> dict[str, PathFact]:
         if moved := facts.get(f"{path.rpartition('/')[0]}/{facts.pop(path).target}"):
             facts[path] = moved
     return {path: replace(fact, sha256=digests.get(path, "")) for path, fact in facts.items()}
+
+
+def stored_config(text: str) -> StoredConfig:
+    """Parse wc.json."""
+    return StoredConfig.decode(json_object(text))
+
+
+def library(text: str) -> LibraryFact:
+    """Parse the output of `wc.cli.redis_admin check`."""
+    report = json_object(text)
+    return LibraryFact(
+        responds=report.get("ping", False),
+        loaded_version=report.get("library"),
+        needed_version=report.get("needed"),
+        changed_settings=tuple(report.get("changed", ())),
+    )
 
 
 def json_object(text: str) -> dict[str, Any]:

@@ -55,12 +55,27 @@ apt update && apt install -y --no-install-recommends {names} || exit 1
 
 @dataclass(frozen=True)
 class NoOp:
+    """A check that found nothing to change."""
+
     reason: str
 
 
 @dataclass(frozen=True)
-class StepHeading(NoOp):
-    """The start of a new step. A summary of changes names the step instead of its actions."""
+class Step:
+    """A heading for the actions that follow it.
+
+    A brief report sums up routine actions with the name of their step. Writing a file and
+    restarting a program are always routine. Any other command is listed, because it may move data
+    or undo what a user has done, unless its step says otherwise.
+    """
+
+    name: str
+    #: Whether the step's commands only create users, directories and files.
+    is_routine: bool = False
+    #: Whether the step changes the machine itself, which is worth listing even for a new host.
+    changes_machine: bool = False
+    #: The program, if any, that needs this step after each restart. The step is then routine.
+    follows_restart_of: str | None = None
 
 
 @dataclass(frozen=True)
@@ -101,7 +116,8 @@ class WriteFile:
     is_bookkeeping: bool = False
 
 
-Action = NoOp | Command | WriteFile
+Change = Command | WriteFile
+Action = Step | NoOp | Change
 
 
 class PreconditionError(ProvisionError):
@@ -381,10 +397,10 @@ def port_is_free(facts: Facts, folder: str, port: int, key: str = "port") -> Ite
     A process is unrelated if it is running outside the host's directory, `folder`. `key` is the
     [redis] setting to mention in the error.
     """
-    for number, address, process, directory in facts.listeners:
-        if number == port and not f"{directory}/".startswith(f"{folder}/"):
+    for listener in facts.listeners:
+        if listener.port == port and not listener.runs_in(folder):
             raise PreconditionError(
-                f"Port {port} on {address} is already in use by {process}. Stop that process, or"
-                f" change [redis] {key}."
+                f"Port {port} on {listener.address} is already in use by {listener.process}. Stop"
+                f" that process, or change [redis] {key}."
             )
     yield NoOp(f"port {port} is available")

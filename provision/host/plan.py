@@ -15,30 +15,25 @@ from provision.agent.inspection import Inspect
 from provision.connect.contract import CommandFailed, Connector
 from provision.connect.hosts import Hosts
 from provision.host import execution
-from provision.host.execution import Change
-from provision.host.facts import Facts, gather, host_facts
+from provision.host.facts import Facts, ListenerFact, gather, host_facts
 from provision.host.integrity import INTACT
 from provision.host.layout import readiness_checks
-from provision.host.operations import Action, Command, NoOp, StepHeading, WriteFile
-from provision.host.supervision import REDIS
+from provision.host.operations import Action, Change, Command, NoOp, Step, WriteFile
 from provision.inventory.schema import Host
 from provision.step_reporter import Reporter
-
-#: The steps whose commands only create users, directories and files.
-ROUTINE_STEPS = ("ports and users", "directories", "Python environment", "secrets", "certificates")
 
 
 @dataclass(frozen=True)
 class Stage:
     """A provisioning stage, which decides what actions to take based on a host's facts.
 
-    If `gather_again` is set, facts are refreshed after the stage changes anything. `step` is the
-    name of the stage's first step, which appears in the summary of a host's changes.
+    If `gather_again` is set, facts are refreshed after the stage changes anything. The stage starts
+    with `step`, or continues the previous step if that is None.
     """
 
     actions: Callable[[Facts], Iterator[Action]]
     gather_again: bool = False
-    step: str = ""
+    step: Step | None = None
 
 
 @dataclass(frozen=True)
@@ -67,6 +62,8 @@ class Plan:
         self.options = options
         self.reporter = reporter
         self._kind = "would" if options.check else "changed"
+        #: The step that each host is working on, by name.
+        self._steps: dict[str, Step] = {}
         #: The facts and stages of each selected host that has responded, by name.
         self.facts: dict[str, Facts] = {}
         self.stages: dict[str, Sequence[Stage]] = {}
@@ -74,25 +71,41 @@ class Plan:
         self.restarted = {host.name: set[str]() for host in self.inventory.hosts}
 
     def gather(self, host: Host) -> Facts:
-        # A host can have files and processes even if its namespace is missing (--check, --limit).
+        """Return a host's facts, including those that only its agent can find out."""
         connector = self.cluster.connector(host)
+        # A host can have files and processes even if its namespace is missing (--check, --limit).
         outside = connector.lacks_network
         facts = gather(connector, host_facts(self.inventory, host), outside=outside)
-        if not facts.python:  # facts are gathered again once Python is installed
+        if not facts.python:
+            # The agent needs Python. The facts are gathered again once that is installed.
             return facts
-        checks, redis = readiness_checks(self.inventory, host), self.inventory.redis
-        ports = [redis.port, redis.sentinel_port] if redis.replication == "wait" else [redis.port]
-        request = Inspect(checks=checks, address=host.address, ports=ports)
+
         inspection = self.cluster.call(
             host,
-            request,
+            self._inspect_request(host),
             python=shlex.quote(facts.python_path),
             outside=outside,
             is_damaged=any(state != INTACT for state in facts.environments.values()),
         )
-        return replace(facts, **inspection)
+        return replace(
+            facts,
+            programs=inspection["programs"],
+            faults=inspection["faults"],
+            not_ready=inspection["not_ready"],
+            listeners=[ListenerFact(*listener) for listener in inspection["listeners"]],
+        )
+
+    def _inspect_request(self, host: Host) -> Inspect:
+        redis = self.inventory.redis
+        ports = [redis.port]
+        if redis.replication == "wait":
+            ports.append(redis.sentinel_port)
+
+        checks = readiness_checks(self.inventory, host)
+        return Inspect(checks=checks, address=host.address, ports=ports)
 
     def update(self, host: Host) -> None:
+        """Apply all of a host's stages."""
         facts = self.facts[host.name]
         if self.inventory.folder(host) not in facts.paths:
             self.reporter.new_hosts.add(host.name)
@@ -110,33 +123,55 @@ class Plan:
         Raises ConnectorError or PreconditionError at the first action that fails.
         """
         for stage in stages:
-            if stage.step:
-                self.reporter.step(host.name, stage.step)
-            actions = list(stage.actions(facts))
-            todo = [action for action in actions if _is_change(action)]
-            self.reporter.counts[host.name].ok += sum(type(action) is NoOp for action in actions)
-            restarts = {name for action in todo for name in action.notify}
-            if restarts and not self.options.check:
-                # Record the restarts before changing any file, in case this run is interrupted.
-                pending = f"{self.inventory.folder(host)}/run/pending"
-                paths = " ".join(f"{pending}/{name}" for name in sorted(restarts))
-                self.cluster.connector(host).run(f"mkdir -p {pending} && touch {paths}")
-            self._perform(host, actions)
-            if todo and stage.gather_again and not self.options.check:
-                facts = self.gather(host)
-            elif todo:
-                facts = replace(facts, pending=facts.pending | restarts, stale=True)
+            facts = self._apply_stage(host, stage, facts)
+
+    def _apply_stage(self, host: Host, stage: Stage, facts: Facts) -> Facts:
+        """Perform the actions of one stage, and return the facts for the next stage."""
+        if stage.step:
+            self._start_step(host, stage.step)
+
+        actions = list(stage.actions(facts))
+        passed_checks = [action for action in actions if isinstance(action, NoOp)]
+        self.reporter.counts[host.name].ok += len(passed_checks)
+
+        changes = [action for action in actions if _is_change(action)]
+        restarts = {program for change in changes for program in change.notify}
+        self._record_pending_restarts(host, restarts)
+        self._perform(host, actions)
+
+        if not changes:
+            return facts
+        if stage.gather_again and not self.options.check:
+            return self.gather(host)
+        return replace(facts, pending=facts.pending | restarts, stale=True)
+
+    def _start_step(self, host: Host, step: Step) -> None:
+        self._steps[host.name] = step
+        self.reporter.step(host.name, step.name)
+
+    def _record_pending_restarts(self, host: Host, programs: set[str]) -> None:
+        """Note on the host which programs must restart, in case this run is interrupted."""
+        if not programs or self.options.check:
+            return
+
+        pending = f"{self.inventory.folder(host)}/run/pending"
+        paths = " ".join(f"{pending}/{program}" for program in sorted(programs))
+        self.cluster.connector(host).run(f"mkdir -p {pending} && touch {paths}")
 
     def _perform(self, host: Host, actions: Sequence[Action]) -> None:
+        """Perform actions in as few round trips as possible, and report each one."""
         connector = self.cluster.connector(host)
-        size = 1 if self.options.diff else execution.BATCH_SIZE  # a diff needs the old file
+        # A diff must read each old file just before it is replaced, which rules out batches.
+        size = 1 if self.options.diff else execution.BATCH_SIZE
+
         for batch in execution.batches(actions, size):
-            if isinstance(batch, StepHeading):
-                self.reporter.step(host.name, batch.reason)
+            if isinstance(batch, Step):
+                self._start_step(host, batch)
                 continue
-            detail = _difference(connector, batch[0]) if self.options.diff else ""
+
+            diff = _difference(connector, batch[0]) if self.options.diff else ""
             for action in self._execute(host, batch):
-                self._report(host, action, detail)
+                self._report(host, action, diff)
 
     def _execute(self, host: Host, batch: Sequence[Change]) -> Iterable[Change]:
         if self.options.check:
@@ -145,27 +180,29 @@ class Plan:
         return execution.execute(self.cluster.connector(host), batch)
 
     def _report(self, host: Host, action: Change, detail: str) -> None:
+        """Count an action that has been performed, and report it if it changed the host."""
         if not _is_change(action):
             self.reporter.counts[host.name].ok += 1
             return
+
         restarts = action.restarts if isinstance(action, Command) else ()
         self.restarted[host.name].update(restarts)
-        is_routine = bool(restarts) or isinstance(action, WriteFile) or self._is_routine_step(host)
+
+        is_routine = self._is_routine(host, action)
         self.reporter.event(
             host.name, self._kind, action.reason, detail, is_routine=is_routine, restarts=restarts
         )
 
-    def _is_routine_step(self, host: Host) -> bool:
-        """Return True if a summary is enough for the commands of the host's current step.
+    def _is_routine(self, host: Host, action: Change) -> bool:
+        """Return True if a brief report can sum up an action instead of listing it."""
+        if isinstance(action, WriteFile) or action.restarts:
+            return True
 
-        Other commands are always listed, because they may move data or undo what a user has done.
-        """
-        step = self.reporter.steps.get(host.name)
-        if host.name in self.reporter.new_hosts:  # it has nothing to lose, but its machine may
-            return step != "system packages"
-        if step == "Redis functions":  # they are loaded after every restart
-            return REDIS in self.restarted[host.name]
-        return step in ROUTINE_STEPS
+        step = self._steps[host.name]
+        if host.name in self.reporter.new_hosts:
+            # A new host has nothing to lose, but the machine that it runs on may.
+            return not step.changes_machine
+        return step.is_routine or step.follows_restart_of in self.restarted[host.name]
 
     def report_change(self, host: Host, text: str) -> None:
         """Report a routine change that was made outside the stages."""
@@ -179,18 +216,22 @@ def _is_change(action: Action) -> TypeGuard[Change]:
 
 
 def _difference(connector: Connector, action: Action) -> str:
+    """Return a unified diff of the file that an action writes, or "" for any other action."""
     if not isinstance(action, WriteFile):
         return ""
     if action.secret:
         return "(secret content not shown)\n"
+
     try:
         new = action.content.decode()
     except UnicodeDecodeError:
         return f"({len(action.content)} bytes)\n"
+
     try:
         old = connector.get(action.path).decode("utf-8", "replace")
     except CommandFailed:  # no such file yet
         old = ""
+
     lines = difflib.unified_diff(
         old.splitlines(keepends=True),
         new.splitlines(keepends=True),

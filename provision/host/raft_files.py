@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterator
 from functools import partial
 
-from provision.host import operations, server_commands
+from provision.host import operations, server_commands, steps
 from provision.host.facts import Facts
 from provision.host.operations import Action, Command, WriteFile
 from provision.host.plan import Stage
@@ -22,7 +22,7 @@ REMEDY = (
 
 def stage(inventory: Inventory, host: Host) -> Stage:
     """Return the stage that installs the files. Later stages depend on the server's version."""
-    return Stage(partial(_install, inventory, host), gather_again=True, step="RedisRaft")
+    return Stage(partial(_install, inventory, host), gather_again=True, step=steps.REDIS_RAFT)
 
 
 def _install(inventory: Inventory, host: Host, facts: Facts) -> Iterator[Action]:
@@ -47,5 +47,5 @@ def _install(inventory: Inventory, host: Host, facts: Facts) -> Iterator[Action]
     yield Command(
         "test and install Redis and RedisRaft",
         f"({trial}) || {{ {refuse}; }}; {moves}",
-        notify=(REDIS,) if facts.config.get("replication") == "raft" else (),
+        notify=(REDIS,) if facts.config.replication == "raft" else (),
     )

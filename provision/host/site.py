@@ -13,10 +13,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from threading import Lock
-from typing import Any
 from zlib import crc32
 
-from provision import system_programs
 from provision.agent.programs import reaper
 from provision.connect.contract import run_as
 from provision.connect.factory import capabilities
@@ -33,29 +31,34 @@ from provision.host import (
     raft_files,
     server_commands,
     start_order,
+    steps,
     supervision,
     worker_groups,
 )
 from provision.host.config_files import render
-from provision.host.facts import REDIS_AT_LEAST, Facts, dotted, redis_failure
+from provision.host.facts import Facts, redis_failure
 from provision.host.operations import (
     Action,
     Command,
     NoOp,
     PreconditionError,
-    StepHeading,
     WriteFile,
 )
 from provision.host.plan import Stage
+from provision.host.preconditions import (
+    check_format,
+    check_redis,
+    install_packages,
+    placement_problems,
+)
 from provision.host.redis_users import USERS, commands
 from provision.host.secrets import host_tls
 from provision.host.secrets.secret_files import Identity, Key, Reader, install_passwords
+from provision.host.stored_config import StoredConfig
 from provision.host.supervision import DRIVER, REDIS, RELOAD, REPAIR, SENTINEL, UPDATE, WORKERS
 from provision.inventory.schema import Host, Inventory
 from provision.software import raft
-from provision.software.cache import version
 from provision.software.wheels import Bundle, Platform, WheelError, bundle
-from wc.protocol.versions import FORMAT
 
 REDIS_WAIT_SECONDS = 60
 #: How long Raft nodes wait for each other, in seconds. They are provisioned in parallel.
@@ -101,21 +104,21 @@ class Site:
         #: The sections of programs.conf that are changed by `files`, or None if unknown.
         self._updated: list[str] | None = None
         self.stages = (
-            Stage(self.software, gather_again=True, step="system packages"),
+            Stage(self.software, gather_again=True, step=steps.SYSTEM_PACKAGES),
             Stage(lambda facts: disk_image.mounted(facts, inventory, host), gather_again=True),
             Stage(self.stranded_redis, gather_again=True),
             Stage(self.redis_without_user, gather_again=True),
-            Stage(self.base, step="ports and users"),
+            Stage(self.base, step=steps.PORTS_AND_USERS),
             *([raft_files.stage(inventory, host)] if self.copies_raft else []),
-            Stage(self.files, step="Python environment"),
-            Stage(self.contents, gather_again=True, step="data files"),
+            Stage(self.files, step=steps.PYTHON_ENVIRONMENT),
+            Stage(self.contents, gather_again=True, step=steps.DATA_FILES),
             Stage(
                 lambda facts: disk_image.moved(facts, inventory, host, self._save_redis()),
                 gather_again=True,
-                step="disk" if inventory.cluster.disk else "",
+                step=steps.DISK,
             ),
-            Stage(self.programs, step="supervisord"),
-            Stage(self.library, step="Redis functions" if self.has_redis else ""),
+            Stage(self.programs, step=steps.SUPERVISORD),
+            Stage(self.library, step=steps.REDIS_FUNCTIONS),
         )
 
     def software(self, facts: Facts) -> Iterator[Action]:
@@ -127,7 +130,7 @@ class Site:
         if problems := list(placement_problems(facts, self.inventory, self.host)):
             raise PreconditionError(" ".join(problems))
         if not self.shares_machine:
-            yield from software(facts)
+            yield from install_packages(facts)
 
     def stranded_redis(self, facts: Facts) -> Iterator[Action]:
         """Kill the host's programs if Redis's directory was deleted while it was running.
@@ -136,7 +139,7 @@ class Site:
         results and the other replicas.
         """
         deleted = [f"{self.folder}/{name} (deleted)" for name in ("redis", "disk/redis")]
-        if not any(directory in deleted for *_, directory in facts.listeners):
+        if not any(listener.directory in deleted for listener in facts.listeners):
             return
         config = f"{self.folder}/etc/wc.json"
         save = f"{self.folder}/env/bin/python -P -m wc results --save --config {config}"
@@ -172,7 +175,7 @@ class Site:
             yield from operations.existing_user(facts, self.inventory.worker_user)
         else:
             yield from operations.cluster_user(facts, self.inventory.worker_user, comment)
-        yield StepHeading("directories")
+        yield steps.DIRECTORIES
         kind = "" if capabilities(self.inventory).has_firewall else LOOPBACK
         yield from operations.cluster_folder(facts, self.host.data, self.cluster_folder, kind)
         yield from operations.marked_folder(facts, self.folder)
@@ -220,19 +223,19 @@ class Site:
         readers = (*driver, *repair, WORKERS)
         clients = Reader(self.inventory.worker_user, group, readers)
         if self.counting:
-            yield StepHeading("secrets")
+            yield steps.SECRETS
             yield from install_passwords(facts, self.inventory, self.host, self.secrets, clients)
         if self.identity:
-            yield StepHeading("certificates")
+            yield steps.CERTIFICATES
             yield from host_tls.install(facts, self.inventory, self.host, self.identity, clients)
-        yield StepHeading("configuration")
+        yield steps.CONFIGURATION
         yield from program_files.install(
             facts, self.inventory, self.host, group, self._packages(facts)
         )
         values = self._values(facts, environment)
         etc = f"{self.folder}/etc"
         content = config_files.wc_json(self.inventory, self.host)
-        notify = _affected_readers(readers, facts.config, json.loads(content))
+        notify = _affected_readers(readers, facts.config, StoredConfig.decode(json.loads(content)))
         config = operations.file(
             facts, f"{etc}/wc.json", content, group=group, mode=0o640, notify=notify
         )
@@ -282,7 +285,7 @@ class Site:
     def programs(self, facts: Facts) -> Iterator[Action]:
         # If counting is off, the log may belong to a user program named redis.
         is_damaged = facts.damaged and self.counting
-        if is_damaged and not facts.library.get("ping") and not self.is_raft:
+        if is_damaged and not facts.library.responds and not self.is_raft:
             # supervisord keeps retrying. An attempt that has opened the damaged data would still
             # fail after the move, and the next attempt may be minutes away.
             if facts.programs and REDIS in facts.programs:
@@ -320,13 +323,13 @@ class Site:
             return
         library = facts.library
         restarted = self._may_restart_redis(facts)
-        if (changed := library.get("changed")) and not restarted:
+        if (changed := library.changed_settings) and not restarted:
             yield Command(
                 f"restore Redis settings: {', '.join(changed)}",
                 f"{self._redis_admin('restore')} --redis-config {self.folder}/etc/redis.conf",
             )
-        if not restarted and library.get("ping") and library["library"] == library["needed"]:
-            yield NoOp(f"Redis is running with function library {library['library']}")
+        if not restarted and library.is_current:
+            yield NoOp(f"Redis is running with function library {library.loaded_version}")
             return
         load = server_commands.admin_command(self.inventory, self.host, "load")
         if self.is_raft:
@@ -342,12 +345,12 @@ class Site:
     def changes_links(self, facts: Facts) -> bool:
         """Return True if the ports, the passwords or the certificate authority will change."""
         redis = self.inventory.redis
-        ports = {"servers": redis.port, "sentinels": redis.sentinel_port}
         passwords = {u: facts.paths.get(layout.secret_path(self.folder, u)) for u in self.secrets}
         return (
-            any(one["port"] != ports[key] for key in ports for one in facts.config.get(key, ()))
+            any(server.port != redis.port for server in facts.config.servers)
+            or any(server.port != redis.sentinel_port for server in facts.config.sentinels)
             or any(not old or old.sha256 != self.secrets[u].sha256 for u, old in passwords.items())
-            or ("tls" in facts.config) != redis.tls
+            or facts.config.has_tls != redis.tls
             or bool(self.identity and self.identity.ca_certificate != facts.ca_certificate)
         )
 
@@ -414,8 +417,7 @@ class Site:
 
     def _had_redis(self, facts: Facts) -> bool:
         """Return True if this host runs Redis according to its existing configuration file."""
-        servers = [*facts.config.get("servers", ()), *facts.config.get("replicas", ())]
-        return any(server["host"] == self.host.name for server in servers)
+        return facts.config.has_redis_on(self.host.name)
 
     def _redis_admin(self, action: str) -> str:
         command = server_commands.admin_command(self.inventory, self.host, action)
@@ -531,23 +533,19 @@ def _build(pip: tuple[str, ...], platform: Platform) -> Bundle:
 
 
 def _affected_readers(
-    readers: tuple[str, ...], old: Mapping[str, Any], new: Mapping[str, Any]
+    readers: tuple[str, ...], old: StoredConfig, new: StoredConfig
 ) -> tuple[str, ...]:
     """Return the readers of wc.json that must restart when it changes from `old` to `new`.
 
     They all notice a new number of workers while they run, except that a driver only reads the
     limits for scaling when it starts.
     """
-    changed = {key for key in {*old, *new} if old.get(key) != new.get(key)}
+    changed = old.changed_keys(new)
     if not changed or changed - {"workers_per_host", "workers_most"}:
         return readers
-    if DRIVER in readers and (_can_scale(old) or _can_scale(new)):
+    if DRIVER in readers and (old.can_scale or new.can_scale):
         return (DRIVER,)
     return ()
-
-
-def _can_scale(config: Mapping[str, Any]) -> bool:
-    return config.get("workers_most") != config.get("workers_per_host")
 
 
 def _has_read_programs_conf(facts: Facts) -> bool:
@@ -562,52 +560,5 @@ def _pending(facts: Facts) -> frozenset[str]:
     Redis is included if its settings were changed at runtime and the `admin` user can no longer log
     in. Only a restart can restore access.
     """
-    locked_out = facts.library.get("changed") and not facts.library.get("ping")
+    locked_out = facts.library.is_admin_locked_out
     return facts.pending | ({REDIS} if locked_out else set())
-
-
-def check_format(facts: Facts) -> None:
-    """Raise PreconditionError if the host was provisioned by an incompatible newer version."""
-    if facts.config.get("format", FORMAT) > FORMAT:
-        raise PreconditionError(
-            f"This host was provisioned by faultline {facts.config.get('version')} (format"
-            f" {facts.config['format']}), but version {version()} only supports formats up to"
-            f" {FORMAT}. Use the newer version to manage or destroy the host."
-        )
-
-
-def placement_problems(facts: Facts, inventory: Inventory, host: Host) -> Iterator[str]:
-    """Yield the reasons why a host cannot run with its data directory and its address."""
-    if facts.is_noexec:
-        is_local = capabilities(inventory).is_local
-        setting = "XDG_DATA_HOME (without root)" if is_local else "`data`"
-        yield (
-            f"{host.data} is on a file system that is mounted noexec, so the host cannot execute"
-            f" its programs. Remount it with exec, or set {setting} to another directory."
-        )
-    if facts.lacks_address and host in inventory.redis_hosts:
-        yield (
-            f"None of this host's interfaces has the address {host.address}, so Redis cannot listen"
-            " on it. If the host is behind NAT, set `address` to its private address, and"
-            " `ssh_address` to its public one."
-        )
-
-
-def software(facts: Facts) -> Iterator[Action]:
-    """Install any missing system programs.
-
-    Raises PreconditionError before changing anything if the installed Redis server is unusable.
-    """
-    if facts.server_problems:
-        raise PreconditionError(" ".join(facts.server_problems))
-    check_redis(facts)
-    yield from operations.packages(facts)
-
-
-def check_redis(facts: Facts) -> None:
-    """Raise PreconditionError if the installed Redis is too old."""
-    if facts.server and facts.redis < REDIS_AT_LEAST:
-        raise PreconditionError(
-            f"{facts.server} is {dotted(facts.redis)}, but 7.0 or later is required."
-            f" {system_programs.CONDA_REDIS}"
-        )

@@ -19,6 +19,7 @@ from provision.host.facts import Facts
 from provision.host.redis_users import USERS
 from provision.host.secrets.secret_files import Key
 from provision.host.site import Site
+from provision.host.stored_config import StoredConfig
 from tests.disks import give_disks
 from tests.end_to_end.support import admin
 from tests.large import large
@@ -233,7 +234,7 @@ def test_provision_updates_wc_json_before_converting_redis_data(tmp_path):
         machine=platform.machine(),
         redis=(7, 0, 15),
         append_only="yes",
-        config={"replicas": [{"host": "h1"}]},
+        config=StoredConfig.decode({"replicas": [{"host": "h1"}]}),
     )
 
     steps = [getattr(action, "reason", "") for action in site.files(facts)]

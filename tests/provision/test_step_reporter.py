@@ -8,7 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from provision.host.operations import Command, StepHeading, WriteFile, quarantine_data
+from provision.host import steps
+from provision.host.operations import Command, Step, WriteFile, quarantine_data
 from provision.host.plan import Options, Plan, Stage
 from provision.inventory.inventory_file import load
 from provision.step_reporter import Reporter
@@ -16,14 +17,14 @@ from tests.netns import CHECKOUT
 
 INVENTORY = load(CHECKOUT / "inventory.toml")
 ROUTINE = [
-    StepHeading("directories"),
+    steps.DIRECTORIES,
     Command("create /etc", ""),
-    StepHeading("configuration"),
+    steps.CONFIGURATION,
     WriteFile("create redis.conf", "", b""),
     WriteFile("create wc.json", "", b""),
-    StepHeading("supervisord"),
+    steps.SUPERVISORD,
     Command("start supervisord", "", restarts=("redis", "workers")),
-    StepHeading("Redis functions"),
+    steps.REDIS_FUNCTIONS,
     Command("load the function library", ""),
 ]
 
@@ -37,13 +38,13 @@ def printed(actions, *, is_new=False, is_brief=True):
         plan.stages["h1"] = [Stage(lambda _: iter(actions), gather_again=True)]
         plan.gather = Mock()
         plan.update(host)
-    assert reporter.counts["h1"].changed == sum(type(one) is not StepHeading for one in actions)
+    assert reporter.counts["h1"].changed == sum(type(one) is not Step for one in actions)
     return [line.removeprefix("changed  h1: ") for line in out.getvalue().splitlines()]
 
 
 def test_routine_changes_take_one_line_unless_the_details_are_wanted():
-    steps = "directories, configuration, Redis functions"
-    assert printed(ROUTINE) == [f"{steps}; restarted redis and workers"]
+    names = "directories, configuration, Redis functions"
+    assert printed(ROUTINE) == [f"{names}; restarted redis and workers"]
     assert printed(ROUTINE, is_new=True) == ["new host; started redis and workers"]
     assert len(printed(ROUTINE, is_brief=False)) == 5
 
@@ -51,14 +52,14 @@ def test_routine_changes_take_one_line_unless_the_details_are_wanted():
 @pytest.mark.parametrize(
     ("step", "action", "is_new"),
     [
-        ("system packages", Command("install redis-server", ""), True),
-        ("configuration", Command("convert Redis data", ""), False),
-        ("supervisord", next(quarantine_data("dump.rdb")), False),
-        ("Redis functions", Command("restore Redis settings", ""), False),
+        (steps.SYSTEM_PACKAGES, Command("install redis-server", ""), True),
+        (steps.CONFIGURATION, Command("convert Redis data", ""), False),
+        (steps.SUPERVISORD, next(quarantine_data("dump.rdb")), False),
+        (steps.REDIS_FUNCTIONS, Command("restore Redis settings", ""), False),
     ],
 )
 def test_a_change_that_is_not_routine_is_always_listed(step, action, is_new):
-    assert printed([StepHeading(step), action], is_new=is_new) == [action.reason]
+    assert printed([step, action], is_new=is_new) == [action.reason]
 
 
 @pytest.mark.parametrize("prefix", ["", "h1: ", "h1 (root@server port 22): "])

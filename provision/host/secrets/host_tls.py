@@ -35,7 +35,7 @@ def plan(
     Raises PreconditionError if provisioning `hosts` would cut them off from the other hosts.
     """
     wanted = survey.inventory.redis.tls
-    provisioned = [host for host, facts in survey.facts.items() if facts.config.get("servers")]
+    provisioned = [host for host, facts in survey.facts.items() if facts.config.servers]
 
     def require_together(change: str, outdated: list[Host]) -> None:
         if excluded := [host.name for host in outdated if host not in hosts]:
@@ -51,7 +51,7 @@ def plan(
         # An earlier run has already switched some hosts, so it is better to continue.
         note(f"Cannot reach {names} to {change}. Run `fab provision` again when all hosts are up.")
 
-    switching = [host for host in provisioned if ("tls" in survey.facts[host].config) != wanted]
+    switching = [host for host in provisioned if survey.facts[host].config.has_tls != wanted]
     require_together(f"turn TLS {'on' if wanted else 'off'}", switching)
     for host, facts in survey.facts.items():
         # The files may be up to date while the programs still run with the previous settings.

@@ -8,7 +8,7 @@ import pytest
 
 from provision.connect.contract import ConnectorError
 from provision.host import execution
-from provision.host.operations import Command, NoOp, StepHeading, WriteFile
+from provision.host.operations import Command, NoOp, Step, WriteFile
 from tests.provision.connect.test_put import PausingConnector
 
 USER = pwd.getpwuid(os.getuid())
@@ -25,7 +25,7 @@ def test_only_small_actions_of_one_step_share_a_batch() -> None:
     slow = Command("install packages", ":")
     small = write(Path("small"), b"x")
     large = write(Path("large"), bytes(execution.SMALL_FILE_BYTES + 1))
-    heading = StepHeading("secrets")
+    heading = Step("secrets")
     actions = [quick, NoOp("exists"), small, small, quick, slow, large, small, heading, small]
     assert list(execution.batches(actions, size=3)) == [
         [quick, small, small],

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from provision.host import operations, supervision
-from provision.host.facts import Facts, PathFact, UserFact
+from provision.host.facts import Facts, ListenerFact, PathFact, UserFact
 from provision.host.operations import PreconditionError
 from provision.software.wheels import Bundle
 
@@ -48,6 +48,7 @@ def facts_from(raw: dict[str, Any]) -> Facts:
         built[name] = frozenset(raw.get(name, ()))
     built["paths"] = {path: PathFact(**fact) for path, fact in raw.get("paths", {}).items()}
     built["users"] = {name: UserFact(**fact) for name, fact in raw.get("users", {}).items()}
+    built["listeners"] = [ListenerFact(*row) for row in raw.get("listeners", ())]
     return Facts(**built)
 
 

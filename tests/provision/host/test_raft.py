@@ -12,7 +12,7 @@ import pytest
 from provision.host import server_commands
 from provision.host.facts import Facts, lines
 from provision.host.operations import PreconditionError
-from provision.host.site import software
+from provision.host.preconditions import install_packages
 from provision.inventory.inventory_file import load
 from provision.inventory.schema import Inventory
 from provision.software import raft
@@ -52,7 +52,7 @@ def test_a_missing_server_is_refused(inventory: Inventory) -> None:
     with pytest.raises(
         PreconditionError, match=r'raft_server = "/nowhere/redis": .*does not exist'
     ):
-        list(software(facts))
+        list(install_packages(facts))
 
 
 def test_a_module_is_refused_if_other_users_can_modify_it(inventory: Inventory) -> None:

@@ -16,9 +16,11 @@ from provision.host import config_files
 from provision.host.facts import Facts, PathFact
 from provision.host.layout import program_names, secret_path
 from provision.host.operations import Command, PreconditionError
+from provision.host.preconditions import check_format
 from provision.host.redis_users import USERS
 from provision.host.secrets.secret_files import Key, Survey, choose_passwords
-from provision.host.site import Site, check_format
+from provision.host.site import Site
+from provision.host.stored_config import StoredConfig
 from provision.inventory.inventory_file import load
 from wc.host.config import load as load_config
 from wc.protocol.versions import FORMAT
@@ -152,10 +154,10 @@ def test_a_new_redis_user_is_not_expected_to_have_a_password(tmp_path: Path) -> 
 
 def test_a_host_is_refused_if_a_newer_version_provisioned_it() -> None:
     for known in ({}, {"format": FORMAT, "version": "0.0"}):
-        check_format(replace(Facts(), config=known))
+        check_format(replace(Facts(), config=StoredConfig.decode(known)))
     newer = {"format": FORMAT + 1, "version": "3.1"}
     with pytest.raises(PreconditionError, match=r"faultline 3.1 .*format 2"):
-        check_format(replace(Facts(), config=newer))
+        check_format(replace(Facts(), config=StoredConfig.decode(newer)))
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from provision.host import supervision
-from provision.host.facts import Facts, json_object
+from provision.host.facts import Facts, stored_config
 from provision.host.layout import program_names
 from provision.host.operations import Command, WriteFile
 from provision.host.site import Site
@@ -35,7 +35,7 @@ class PlannedHost:
         actions = list(site.programs(replace(self.facts, pending=pending)))
         self.facts = replace(
             self.facts,
-            config=json_object(files["wc.json"].content.decode()),
+            config=stored_config(files["wc.json"].content.decode()),
             programs_conf=files["programs.conf"].content.decode(),
             programs=dict.fromkeys(program_names(inventory, site.host), "RUNNING"),
         )

@@ -20,10 +20,12 @@ from provision.host.facts import Facts, PathFact
 from provision.host.operations import PreconditionError, WriteFile
 from provision.host.secrets import certificates, host_tls
 from provision.host.secrets.secret_files import Reader, Survey, sha256
+from provision.host.stored_config import StoredConfig
 from provision.inventory.inventory_file import InventoryError, load
 from provision.inventory.schema import Host
 
 ALL = ("h1", "h2", "h3")
+SERVERS = [{"host": name} for name in ALL]
 CA, HOST = "tls/ca.crt", "tls/host.crt"
 CA_KEY, CLIENT_KEY, SERVER_KEY = (f"secrets/{name}.key" for name in ("ca", "client", "server"))
 FILES = (CA_KEY, CLIENT_KEY, SERVER_KEY, CA, HOST)
@@ -54,7 +56,7 @@ class Cluster:
             ca_certificate=found.get(etc / CA, b""),
             host_certificate=found.get(etc / HOST, b""),
             clock=int(time.time()) + 86400 * self.days_ahead[name],
-            config=self.configs.get(name, {}),
+            config=StoredConfig.decode(self.configs.get(name, {})),
             pending=self.pending,
         )
 
@@ -77,7 +79,7 @@ class Cluster:
                     path.parent.mkdir(parents=True, exist_ok=True)
                     path.write_bytes(action.content)
                     written.append((host.name, str(path.relative_to(self.etc(host.name)))))
-            self.configs[host.name] = {"servers": ALL, "tls": {}}
+            self.configs[host.name] = {"servers": SERVERS, "tls": {}}
         return written
 
     def context(self, name: str, protocol: int, key: str) -> ssl.SSLContext:
@@ -198,7 +200,7 @@ def test_the_ca_is_replaced_only_if_no_host_has_its_key(hosts: Cluster) -> None:
 @pytest.mark.parametrize("on", [True, False])
 def test_tls_is_switched_on_or_off_for_all_hosts_together(hosts: Cluster, on: bool) -> None:
     # Changing the TLS setting is refused while a host is unreachable.
-    configs = {False: {"servers": ALL}, True: hosts.configs["h1"]}
+    configs = {False: {"servers": SERVERS}, True: hosts.configs["h1"]}
     hosts.configs = dict.fromkeys(ALL, configs[not on])
     hosts.inventory = replace(hosts.inventory, redis=replace(hosts.inventory.redis, tls=on))
     with pytest.raises(PreconditionError, match="Cannot reach h3"):

@@ -1,0 +1,79 @@
+"""What provisioning needs to know about the wc.json that a host has now.
+
+Any version of faultline may have written the file, so every key is optional.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from wc.protocol.versions import FORMAT
+
+
+@dataclass(frozen=True)
+class ServerAddress:
+    """Where a Redis server or a Sentinel listens. `host` is the name of its host."""
+
+    host: str
+    address: str
+    port: int
+
+
+@dataclass(frozen=True)
+class StoredConfig:
+    """The contents of a host's wc.json. The defaults stand for a host that has no such file."""
+
+    format: int = FORMAT
+    version: str | None = None
+    replication: str = "crdt"
+    servers: tuple[ServerAddress, ...] = ()
+    replicas: tuple[ServerAddress, ...] = ()
+    sentinels: tuple[ServerAddress, ...] = ()
+    has_tls: bool = False
+    #: Whether the host's driver may ask for more workers than those that always run.
+    can_scale: bool = False
+    #: The whole file, including the keys that have no field here.
+    settings: Mapping[str, object] = field(default_factory=dict)
+
+    @classmethod
+    def decode(cls, settings: Mapping[str, Any]) -> StoredConfig:
+        def addresses(key: str) -> tuple[ServerAddress, ...]:
+            servers = settings.get(key)
+            if not isinstance(servers, list):
+                return ()
+            return tuple(
+                ServerAddress(
+                    host=server.get("host", ""),
+                    address=server.get("address", ""),
+                    port=server.get("port", 0),
+                )
+                for server in servers
+                if isinstance(server, dict)
+            )
+
+        return cls(
+            format=settings.get("format", FORMAT),
+            version=settings.get("version"),
+            replication=settings.get("replication", "crdt"),
+            servers=addresses("servers"),
+            replicas=addresses("replicas"),
+            sentinels=addresses("sentinels"),
+            has_tls="tls" in settings,
+            can_scale=settings.get("workers_most") != settings.get("workers_per_host"),
+            settings=settings,
+        )
+
+    @property
+    def redis_servers(self) -> tuple[ServerAddress, ...]:
+        """The cluster's Redis servers. Older versions listed them only as its replicas."""
+        return self.servers if self.servers else self.replicas
+
+    def has_redis_on(self, host: str) -> bool:
+        return any(server.host == host for server in (*self.servers, *self.replicas))
+
+    def changed_keys(self, other: StoredConfig) -> set[str]:
+        """Return the keys whose values differ between the two files."""
+        keys = self.settings.keys() | other.settings.keys()
+        return {key for key in keys if self.settings.get(key) != other.settings.get(key)}
