@@ -49,7 +49,7 @@ def work_left(replicas: Sequence[Replica], job: str, compacts: bool, save: bool)
                 if origin.through != origin.total or replica.client.hlen(JobKeys(job).deltas(name)):
                     yield f"{replica.name} has not finished compacting the counts from {name}."
         for replica in replicas:  # Check this last, because compaction creates unsaved changes.
-            info = replica.server()
+            info = replica.client.info()
             if info["rdb_changes_since_last_save"] or info["rdb_bgsave_in_progress"]:
                 if save and not info["rdb_bgsave_in_progress"]:
                     with suppress(RedisError):  # The driver may have just started one.

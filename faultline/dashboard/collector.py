@@ -110,7 +110,8 @@ class Collector:
         self._log.extend(f"{host} {line}" for line in answer["log"])
         if job := answer["state"]["job"]:
             self._jobs[host].append((now, job))
-        if raft := (answer["state"]["redis"] or {}).get("raft"):
+        server = answer["state"]["redis"]
+        if server and (raft := server.get("raft")):
             self._elections.observe(host, raft["leader"], raft["term"])
         self._latest[host] = now, answer
 

@@ -38,7 +38,7 @@ from provision.connect.hosts import split_results
 from provision.host.layout import program_names, readiness_checks
 from provision.host.supervised_processes import parse_processes
 from provision.inventory.schema import Host, Inventory
-from wc.protocol.replies import COUNTING_PHASES, HostState, Snapshot, StreamFacts
+from wc.protocol.replies import COUNTING_PHASES, HostState, ServerFacts, Snapshot, StreamFacts
 from wc.protocol.versions import FORMAT
 
 #: The connection timeout when streaming snapshots. Slower links are reported as blocked.
@@ -367,7 +367,7 @@ def compose(
             for worker in workers.of_snapshot(name, snapshot, newest, has_ended=has_ended)
         ],
         "replicas": replicas,
-        "servers": max((state["servers"] for state in states.values()), key=_sentinels),
+        "servers": _servers(states.values()),
         "repair": {
             h.name: dict(done) for h in inventory.repairing if (done := states[h.name]["repair"])
         },
@@ -434,7 +434,13 @@ def _host(inventory: Inventory, host: Host, answer: Snapshot | HostError) -> Hos
     return status
 
 
-def _sentinels(servers: list[dict[str, Any]]) -> int:
+def _servers(states: Iterable[HostState]) -> list[dict[str, Any]]:
+    """Describe the servers, according to the host that reached the most Sentinels."""
+    servers = max((state["servers"] for state in states), key=_sentinels)
+    return [dict(server) for server in servers]
+
+
+def _sentinels(servers: list[ServerFacts]) -> int:
     return sum(server["sentinel"] for server in servers)
 
 
@@ -459,7 +465,7 @@ def _replica(state: HostState, job: str, missing: int | None) -> ReplicaStatus:
         "digest": digest,
         "published": bool(of_job and of_job["published"]),
         "extent": of_job["extent"] if of_job else None,
-        "redis": state["redis"],
+        "redis": dict(state["redis"]) if state["redis"] else None,
         "error": state.get("error", ""),
         "refuses": state["refuses"],
         "short_digest": short_digest(digest),

@@ -14,20 +14,29 @@ import json
 import re
 import threading
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import TypedDict
 
 import redis
 
 from faultline_common.files import atomic_file
 
-#: {replica: {kind: {"count", "text": latest message, "at": its Unix timestamp}}}
-Counts = dict[str, dict[str, dict[str, Any]]]
-
 FOLDER = ".errors"
 _CODE = re.compile(r"[A-Z]{2,}\b")
+
+
+class ErrorCount(TypedDict):
+    """How often one kind of error has occurred, and the message and Unix time of the latest one."""
+
+    count: int
+    text: str
+    at: float
+
+
+#: Error counts, by replica and then by kind of error.
+Counts = dict[str, dict[str, ErrorCount]]
 
 
 def kind_of(error: Exception, text: str) -> str:
@@ -46,7 +55,7 @@ class ErrorCounts:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._kinds: dict[str, dict[str, Any]] = {}
+        self._kinds: dict[str, ErrorCount] = {}
 
     def add(self, error: Exception, text: str) -> None:
         kind = kind_of(error, text)
@@ -58,7 +67,7 @@ class ErrorCounts:
     def total(self) -> int:
         return sum(errors["count"] for errors in self.kinds().values())
 
-    def kinds(self) -> dict[str, dict[str, Any]]:
+    def kinds(self) -> dict[str, ErrorCount]:
         with self._lock:
             return dict(self._kinds)
 
@@ -88,17 +97,21 @@ def read(jobs: Path) -> Counts:
     return merged([_read(path) for path in paths if path.suffix != ".part"])
 
 
-def merged(parts: Iterable[Mapping[str, Mapping[str, Mapping[str, Any]]]]) -> Counts:
+def merged(parts: Iterable[Counts]) -> Counts:
     """Add up error counts, keeping the most recent message for each kind of error."""
     total: Counts = {}
     for counts in parts:
         for replica, kinds in counts.items():
-            sums = total.setdefault(replica, {})
+            replica_total = total.setdefault(replica, {})
             for kind, errors in kinds.items():
-                earlier = sums.get(kind, {"count": 0, "text": "", "at": 0.0})
-                latest = max(earlier, errors, key=lambda entry: float(entry["at"]))
-                sums[kind] = {**latest, "count": earlier["count"] + errors["count"]}
+                earlier = replica_total.get(kind, ErrorCount(count=0, text="", at=0.0))
+                replica_total[kind] = _combined(earlier, errors)
     return total
+
+
+def _combined(first: ErrorCount, second: ErrorCount) -> ErrorCount:
+    latest = max(first, second, key=lambda errors: float(errors["at"]))
+    return {**latest, "count": first["count"] + second["count"]}
 
 
 def _read(path: Path) -> Counts:

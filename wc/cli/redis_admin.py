@@ -95,8 +95,8 @@ def primary(config: Config) -> dict[str, Any]:
     Raises Unavailable if there is currently none.
     """
     replica = open_replicas(config, "admin")[0]
-    if config.replication == "raft":
-        return {"primary": replica.server()["raft"]["leader"]}
+    if config.replication == "raft" and (cluster := replica.server().raft):
+        return {"primary": cluster["leader"]}
     servers = replica.servers()
     for server in servers:
         if server["role"] == "primary":

@@ -115,7 +115,7 @@ class MidJobCompaction:
     @cached_property
     def _redis_bytes(self) -> float:
         """The memory limit of the local replica, which may be infinite."""
-        return int(self._job.own.server().get("maxmemory", 0)) or math.inf
+        return self._job.own.server().maxmemory or math.inf
 
     def _awaits_first_base(self, status: JobStatus) -> bool:
         return not status.has_bases

@@ -106,7 +106,7 @@ class Recorder(threading.Thread):
         applied = {name: origin.applied for name, origin in status.origins.items()}
         self._replica = {"digest": status.digest, "applied": applied}
         return {
-            "redis": {"id": info["run_id"][:8], "memory": info["used_memory"]},
+            "redis": {"id": info.run_id[:8], "memory": info.used_memory},
             "oldest": queue.oldest(name),
             "stats": {name: status.stats.get(name, 0) for name in STATS},
             "latency": queue.take_latencies(),

@@ -100,6 +100,12 @@ class SolutionFacts(TypedDict):
     top: list[tuple[str, int]]
 
 
+class SplitError(TypedDict):
+    """Why a split failed. Depending on the cause, there are further keys, such as its ``path``."""
+
+    error: str
+
+
 class JobFacts(TypedDict):
     """The state of a job, according to one host's replica and driver.
 
@@ -125,7 +131,7 @@ class JobFacts(TypedDict):
     stats: dict[str, int]
     digest: str
     published: bool
-    dead: dict[str, dict[str, Any]]
+    dead: dict[str, SplitError]
     outcome: dict[str, Any] | None
     has_ever_ended: bool
     manual_repair: bool
@@ -190,6 +196,52 @@ class RepairStats(RepairFigures):
     last: RepairFigures
 
 
+class RaftFacts(TypedDict):
+    """A Raft cluster, as its leader sees it. ``nodes`` has the state of each host's node."""
+
+    leader: str
+    term: int
+    nodes: dict[str, str]
+
+
+class RedisFacts(TypedDict):
+    """The Redis server behind a replica. With Sentinel or Raft, this is the primary or leader."""
+
+    version: str
+    #: The number of seconds since the server started.
+    uptime: int
+    #: The memory in use, in bytes.
+    memory: int
+    clients: int
+    #: The Unix time of the latest checkpoint.
+    last_save: int
+    role: str
+    raft: RaftFacts | None
+
+
+#: A server's role is "unknown" while the primary, which lists the replicas, is unreachable.
+ServerRole = Literal["primary", "replica", "away", "unknown"]
+
+
+class ServerFacts(TypedDict):
+    """One of the servers that Sentinel manages."""
+
+    host: str
+    role: ServerRole
+    #: How many bytes a replica is behind the primary. None for the other roles.
+    lag: int | None
+    #: True if the host's Sentinel is responding.
+    sentinel: bool
+
+
+class ErrorFacts(TypedDict):
+    """How often one kind of error has occurred, and the message and age of the latest one."""
+
+    count: int
+    text: str
+    seconds_ago: float
+
+
 class HostState(TypedDict):
     """The state of a host's replica and of the requested (or latest) job.
 
@@ -211,17 +263,17 @@ class HostState(TypedDict):
     replica: str
     kernel: str | None
     refuses: str
-    redis: dict[str, Any] | None
-    servers: list[dict[str, Any]]
+    redis: RedisFacts | None
+    servers: list[ServerFacts]
     repair: RepairStats | None
     unreadable: dict[str, str]
     checkpoints: list[CheckpointFacts]
-    errors: dict[str, Any]
+    errors: dict[str, dict[str, ErrorFacts]]
     planning: int | None
     problems: NotRequired[dict[str, str]]
 
 
-def has_sentinel_majority(servers: list[dict[str, Any]]) -> bool:
+def has_sentinel_majority(servers: list[ServerFacts]) -> bool:
     """Return True if the host that listed these servers reached most of their Sentinels."""
     reached = [server for server in servers if server["sentinel"]]
     return len(reached) > len(servers) / 2

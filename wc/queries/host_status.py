@@ -10,6 +10,7 @@ from wc.backends import error_counts
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
+from wc.backends.redis.server_info import ServerInfo
 from wc.counts import kernel
 from wc.crdt import dot_sets
 from wc.crdt.batching import slices
@@ -23,7 +24,7 @@ from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import HostState, JobFacts, ListedJob, blank_state
+from wc.protocol.replies import ErrorFacts, HostState, JobFacts, ListedJob, RedisFacts, blank_state
 from wc.queries.job_watch import FRESH_SECONDS
 from wc.replication import checkpoints
 from wc.replication.progress_reader import ProgressReader
@@ -47,7 +48,7 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
         "planning": plan_progress.read(config.jobs),
     }
     try:
-        answer["redis"] = _server(replica.server())
+        answer["redis"] = _redis_facts(replica.server())
         answer["reachable"] = True
         answer["refuses"] = replica.write_error()
         answer["repair"] = replica.registry.repair_stats(config.host)
@@ -74,24 +75,30 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
     return answer
 
 
-def _errors(config: Config) -> dict[str, Any]:
-    """Return this host's error counts, with ages instead of times because clocks may differ."""
-    now, counts = time.time(), error_counts.read(config.jobs)
-    for kinds in counts.values():
-        for error in kinds.values():
-            error["seconds_ago"] = round(max(0.0, now - error.pop("at")), 1)
-    return counts
+def _errors(config: Config) -> dict[str, dict[str, ErrorFacts]]:
+    """Return this host's error counts, by replica and then by kind of error."""
+    now = time.time()
+    by_replica = {}
+    for replica, kinds in error_counts.read(config.jobs).items():
+        by_replica[replica] = {kind: _error_facts(errors, now) for kind, errors in kinds.items()}
+    return by_replica
 
 
-def _server(info: dict[str, Any]) -> dict[str, Any]:
+def _error_facts(errors: error_counts.ErrorCount, now: float) -> ErrorFacts:
+    # Send an age instead of a time, because the controller's clock may differ.
+    age = max(0.0, now - errors["at"])
+    return {"count": errors["count"], "text": errors["text"], "seconds_ago": round(age, 1)}
+
+
+def _redis_facts(info: ServerInfo) -> RedisFacts:
     return {
-        "version": info.get("valkey_version", info["redis_version"]),
-        "uptime": info["uptime_in_seconds"],
-        "memory": info["used_memory"],
-        "clients": info["connected_clients"],
-        "last_save": info["rdb_last_save_time"],
-        "role": info["role"],
-        "raft": info.get("raft"),
+        "version": info.version,
+        "uptime": info.uptime_in_seconds,
+        "memory": info.used_memory,
+        "clients": info.connected_clients,
+        "last_save": info.rdb_last_save_time,
+        "role": info.role,
+        "raft": info.raft,
     }
 
 

@@ -101,7 +101,7 @@ class CheckpointLoop(threading.Thread):
                 wait = seconds + (PUBLISHING_SECONDS if self._is_publishing() else 0.0)
                 if now < changed + wait:
                     continue
-                memory = self._server.server()["used_memory"]
+                memory = self._server.server().used_memory
                 cost = memory * self._byte_seconds if self._config.checkpoint_by_cost else 0.0
                 spacing = pacing.interval(cost / TIME_FRACTION, len(self._config.replicas))
                 if spacing <= now - changed:

@@ -242,7 +242,8 @@ class Injector(threading.Thread):
         settled = self._manifest.bytes_until(max(0, self.high - self.backlog))
         self._memory_until, self._measured_at = inf, time.monotonic()
         for name, info in self._job.replicas.ask_all(lambda replica: replica.server()).items():
-            used, maximum = int(info["used_memory"]), int(info.get("maxmemory", 0))
+            used = info.used_memory
+            maximum = info.maxmemory
             until = settled + (FULL * maximum - used) / self._manifest.of if maximum else inf
             if until < self._memory_until:
                 self._memory_until = until

@@ -46,7 +46,7 @@ def states(cluster: RaftCluster) -> dict[str, str]:
     """Return each node's state according to the leader, or {} if there is no leader."""
     replica = cluster.replica("admin")
     try:
-        nodes: dict[str, str] = replica.server()["raft"]["nodes"]
+        nodes: dict[str, str] = replica.server().raft["nodes"]
         return nodes
     except Unavailable:
         return {}
@@ -169,7 +169,7 @@ def test_a_deposed_leader_is_not_reported_as_the_leader(raft: RaftCluster) -> No
         raft.client(first.name).execute_command("RAFT.TRANSFER_LEADER")
 
     replica.nodes.leader.exists = read_and_step_down
-    assert replica.server()["raft"]["leader"] != first.name
+    assert replica.server().raft["leader"] != first.name
     replica.close()
 
 

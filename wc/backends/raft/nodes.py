@@ -17,6 +17,7 @@ import redis
 from wc.backends.redis import keys
 from wc.backends.redis.tls_connection import CertificateError, Connection
 from wc.host.config import ReplicaAddress
+from wc.protocol.replies import RaftFacts
 
 T = TypeVar("T")
 
@@ -150,7 +151,7 @@ class Nodes:
         self._leader, self._ahead = address, ahead
         return True
 
-    def cluster(self, info: dict[str, Any]) -> dict[str, Any]:
+    def cluster(self, info: dict[str, Any]) -> RaftFacts:
         """Summarize the leader's `INFO raft` output.
 
         The result has the form {"leader", "term", "nodes": {name: state}}. Nodes that have not

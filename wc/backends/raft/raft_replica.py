@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
+import msgspec
 import redis
 
 from faultline_common import host_speed
@@ -18,9 +19,11 @@ from wc.backends.raft.nodes import NodeClient, Nodes, timed
 from wc.backends.redis import functions, keys
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.replica import ANSWER_SECONDS, Replica, error_message, options
+from wc.backends.redis.server_info import ServerInfo
 from wc.backends.redis.work_queue import WorkQueue
 from wc.crdt.guarded_client import Guard, GuardedPipeline, GuardedRedis
 from wc.host.config import Config, ReplicaAddress, TLSFiles
+from wc.protocol.replies import RaftFacts
 
 T = TypeVar("T")
 
@@ -124,12 +127,12 @@ class RaftReplica(Replica):
             except (redis.RedisError, OSError) as error:
                 self.breaker.failed(error_message(error))
 
-    def server(self) -> dict[str, Any]:
-        """Return the leader's INFO output, with the result of ``Nodes.cluster`` under "raft"."""
+    def server(self) -> ServerInfo:
+        """Return the leader's INFO output, including the state of the cluster."""
         cluster = self._guard(self._describe_cluster)
-        return super().server() | {"role": "leader", "raft": cluster}
+        return msgspec.structs.replace(super().server(), role="leader", raft=cluster)
 
-    def _describe_cluster(self) -> dict[str, Any]:
+    def _describe_cluster(self) -> RaftFacts:
         # Every node responds to INFO, but only a leader with a majority can serve a read.
         self.nodes.leader.exists(keys.REGISTRY)
         info: Any = self.nodes.leader.info("raft")

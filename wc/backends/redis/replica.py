@@ -20,7 +20,7 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import redis
 from redis.backoff import NoBackoff
@@ -36,6 +36,7 @@ from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.packer import Packer
 from wc.backends.redis.result_store import ResultStore
+from wc.backends.redis.server_info import ServerInfo
 from wc.backends.redis.sum_offer import SumOffer
 from wc.backends.redis.tls_connection import Connection
 from wc.backends.redis.work_queue import WorkQueue
@@ -45,6 +46,7 @@ from wc.crdt.status import JobStatus
 from wc.errors import Rejected, Unavailable
 from wc.host.config import ReplicaAddress, TLSFiles
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import ServerFacts
 
 T = TypeVar("T")
 #: A connection pool factory that takes the response timeout in seconds.
@@ -132,6 +134,20 @@ def local_server(name: str, path: Path, user: str, password: str) -> Replica:
     return Replica(name, user, pool)
 
 
+class DataVersion(NamedTuple):
+    """A token that changes whenever a replica is written to.
+
+    It is derived from Redis's save statistics, so a write can go unnoticed if Redis saves twice
+    within a second. As a safeguard, the token also changes once a minute.
+    """
+
+    run_id: str
+    saves: int
+    last_save_time: int
+    unsaved_changes: int
+    minute: int
+
+
 class Replica:
     """A client for one replica. Any call may raise Unavailable or Rejected."""
 
@@ -177,30 +193,25 @@ class Replica:
         """The jobs on this replica."""
         return JobRegistry(self.client)
 
-    def server(self) -> dict[str, Any]:
+    def server(self) -> ServerInfo:
         """Return the output of the Redis INFO command."""
-        info: Any = self.client.info()
-        return dict(info)
+        return ServerInfo.read(self.client)
 
-    def version(self) -> tuple[Any, ...]:
-        """Return a token that changes whenever the replica is written to.
-
-        The token is derived from Redis's save statistics, so a write can go unnoticed if Redis
-        saves twice within a second. As a safeguard, the token also changes once a minute.
-        """
+    def version(self) -> DataVersion:
+        """Return a token that changes whenever the replica is written to."""
         info = self.server()
-        fields = ("run_id", "rdb_saves", "rdb_last_save_time", "rdb_changes_since_last_save")
-        return *(info.get(field) for field in fields), int(time.monotonic() // 60)
+        return DataVersion(
+            run_id=info.run_id,
+            saves=info.rdb_saves,
+            last_save_time=info.rdb_last_save_time,
+            unsaved_changes=info.rdb_changes_since_last_save,
+            minute=int(time.monotonic() // 60),
+        )
 
-    def servers(self) -> list[dict[str, Any]]:
+    def servers(self) -> list[ServerFacts]:
         """Describe the servers behind this replica, or return [] if there is only one.
 
-        This method never raises an exception. Each server is a dict with these keys:
-
-        - "host": the host name.
-        - "role": "primary", "replica" or "away", or "unknown" if the primary is unreachable.
-        - "lag": the replication lag in bytes, or None.
-        - "sentinel": True if the host's Sentinel is responding.
+        This method never raises an exception.
         """
         return []
 

@@ -7,7 +7,6 @@ A demoted primary rejects writes, which causes the client to disconnect from it.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Any
 
 import redis
@@ -16,12 +15,14 @@ from redis.sentinel import SentinelConnectionPool, SentinelManagedConnection
 from wc.backends.redis import keys
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
+from wc.backends.redis.server_info import Endpoint, ServerInfo
 from wc.backends.redis.tls_connection import Connection
 from wc.backends.sentinel import sentinels
 from wc.backends.sentinel.sentinels import Login, Sentinels
 from wc.crdt.guarded_client import GuardedRedis
 from wc.errors import Unavailable
 from wc.host.config import Config
+from wc.protocol.replies import ServerFacts, ServerRole
 
 #: How many seconds a commit waits for replication. This must be less than the client timeout.
 WAIT_SECONDS = 2.0
@@ -73,31 +74,39 @@ class SentinelReplica(Replica):
             return f"The Sentinel on {own.name} is not responding."
         return self.write_error()
 
-    def servers(self) -> list[dict[str, Any]]:
+    def servers(self) -> list[ServerFacts]:
         config = self._config
         states = sentinels.states(config.sentinels, config.cluster, self._login)
         primary = sentinels.primary(states)
-        info: Any = {}
-        with suppress(Unavailable):
-            info = self.client.info("replication")
-        end = info.get("master_repl_offset", 0)
-        # The INFO fields slave0, slave1 and so on describe the replicas.
-        fields = [value for key, value in info.items() if key.removeprefix("slave").isdigit()]
-        connected = [value for value in fields if isinstance(value, dict)]
-        offsets = {(each["ip"], int(each["port"])): int(each["offset"]) for each in connected}
-        rows = []
+        try:
+            primary_info = ServerInfo.read(self.client, "replication")
+        except Unavailable:
+            primary_info = None
+
+        servers = []
         for server in config.servers:
-            place = (server.host, server.port)
-            if place == primary:
-                role = "primary" if info else "away"
-            elif place in offsets:
-                role = "replica"
-            else:
-                role = "away" if info else "unknown"
-            lag = end - offsets[place] if role == "replica" else None
-            sentinel = server.name in states
-            rows.append({"host": server.name, "role": role, "lag": lag, "sentinel": sentinel})
-        return rows
+            role, lag = _role_and_lag((server.host, server.port), primary, primary_info)
+            has_sentinel = server.name in states
+            servers.append(ServerFacts(host=server.name, role=role, lag=lag, sentinel=has_sentinel))
+        return servers
+
+
+def _role_and_lag(
+    server: Endpoint, primary: Endpoint | None, primary_info: ServerInfo | None
+) -> tuple[ServerRole, int | None]:
+    """Return a server's role and, if it is a replica, how many bytes it is behind the primary.
+
+    ``primary_info`` is None if the primary is unreachable.
+    """
+    if primary_info is None:
+        role: ServerRole = "away" if server == primary else "unknown"
+        return role, None
+    if server == primary:
+        return "primary", None
+    if server in primary_info.replica_offsets:
+        lag = primary_info.master_repl_offset - primary_info.replica_offsets[server]
+        return "replica", lag
+    return "away", None
 
 
 class _WaitingResultStore(ResultStore):
