@@ -9,11 +9,14 @@ and skips the steps that already completed.
 from __future__ import annotations
 
 import shlex
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, field
+from functools import partial
 
 from faultline_common.reporting.exit_codes import ProvisionError
-from faultline_common.reporting.formats import format_list, format_not_ready
+from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result, reasons
 from provision import mode_change, ownership, rollout
 from provision.agent.programs.isolation import WARNING
@@ -28,9 +31,7 @@ from provision.host import (
     isolation_prefix,
     namespaces,
     raft_files,
-    readiness,
     server_commands,
-    start_order,
     steps,
 )
 from provision.host.facts import Facts, gather, machine_facts
@@ -38,18 +39,26 @@ from provision.host.operations import NoOp
 from provision.host.plan import Options, Plan, Stage
 from provision.host.preconditions import install_packages
 from provision.host.secrets import host_tls
-from provision.host.secrets.secret_files import Survey, choose_passwords
+from provision.host.secrets.secret_files import Identity, Key, Survey, choose_passwords
 from provision.host.site import Site
 from provision.inventory.inventory_file import InventoryError
 from provision.inventory.programs import shell_problems
-from provision.inventory.schema import DURABILITY, Host, Inventory
+from provision.inventory.schema import DURABILITY, Host, Inventory, RedisSettings
 from provision.software import bytecode
 from provision.step_reporter import Recap, Reporter
 from provision.stored_results.distribution import Results
-from provision.stored_results.guard import guarding
+from provision.stored_results.guard import Guard, guarding
 from wc.requests.replica_requests import ListResults
 
 SOFTWARE = Stage(install_packages, step=steps.SYSTEM_PACKAGES)
+
+
+@dataclass(frozen=True)
+class _Secrets:
+    """The password of each Redis user, and the TLS keys and certificates of each host."""
+
+    passwords: Mapping[str, Key] = field(default_factory=dict)
+    identities: Mapping[Host, Identity] = field(default_factory=dict)
 
 
 def run(
@@ -58,17 +67,24 @@ def run(
     """Provision `hosts`, show the progress and return the recap."""
     if not options.check:
         bytecode.compile_checkout()
+
     names = [host.name for host in hosts]
-    is_brief = not (options.verbose or options.check or options.diff)
-    with Reporter(names, listener.out, is_brief=is_brief) as reporter:
+    lists_every_change = options.verbose or options.check or options.diff
+    with Reporter(names, listener.out, is_brief=not lists_every_change) as reporter:
         provision(inventory, hosts, options, reporter)
-    result = reporter.recap()
-    if not (result.failed or options.check) and listener.is_person and reporter.console.is_terminal:
-        if inventory.has_word_count:
-            listener.say("Next, run `fab start-job` to start counting words.")
-        else:
-            listener.say("Next, run `fab status` to see your programs.")
-    return result
+    recap = reporter.recap()
+
+    is_provisioned = not recap.failed and not options.check
+    is_interactive = listener.is_person and reporter.console.is_terminal
+    if is_provisioned and is_interactive:
+        listener.say(_next_step(inventory))
+    return recap
+
+
+def _next_step(inventory: Inventory) -> str:
+    if inventory.has_word_count:
+        return "Next, run `fab start-job` to start counting words."
+    return "Next, run `fab status` to see your programs."
 
 
 def provision(
@@ -78,72 +94,106 @@ def provision(
 
     Raises a CommandError, such as ProvisionError, if provisioning cannot proceed at all.
     """
-    if problems := [f"{inventory.path}: {one}" for one in shell_problems(inventory.programs)]:
-        raise InventoryError("\n".join(problems))
-    if inventory.cluster.disk and (reason := disk_image.refusal(inventory)):
-        raise ProvisionError(reason)
-    if reason := server_commands.copy_problem(inventory):
-        raise ProvisionError(reason)
+    _require_usable_settings(inventory)
+
     with (
         cluster_lock(inventory.cluster.name),
         Hosts(inventory, may_differ=True) as cluster,
         exclusive_hosts(cluster, hosts),
     ):
-        existing = cluster.read_rosters(hosts)
+        existing_rosters = cluster.read_rosters(hosts)
         if not options.take_over:
-            ownership.require_ours(inventory, existing)
-        _require_free_addresses(inventory, hosts, existing)
+            ownership.require_ours(inventory, existing_rosters)
+        _require_free_addresses(inventory, hosts, existing_rosters)
+        _note_surprising_settings(inventory, reporter)
+
         plan = Plan(cluster, options, reporter)
-        notes = placement.note(inventory), placement.data_note(inventory)
-        for note in filter(None, (*notes, *unused_settings(inventory))):
-            reporter.note(note)
-        if not options.check:
-            data_link.create(inventory)
-        if capabilities(inventory).is_local:
-            _prepare_machine(plan, hosts[0])
-        if capabilities(inventory).has_namespace:
-            _create_namespaces(plan, hosts)
+        _create_local_hosts(plan, hosts)
+
         plan.facts = reporter.successes(cluster.each(plan.gather, hosts))
         if plan.facts:
             _update_hosts(plan, hosts)
+
         if not options.check:
             _note_missing_isolation(plan, hosts)
         check_ports(cluster, plan.facts, reporter, dry_run=options.check)
 
 
+def _require_usable_settings(inventory: Inventory) -> None:
+    """Reject the settings that only matter to provisioning, and so pass when they are loaded."""
+    if problems := list(shell_problems(inventory.programs)):
+        raise InventoryError("\n".join(f"{inventory.path}: {problem}" for problem in problems))
+    if inventory.cluster.disk and (reason := disk_image.refusal(inventory)):
+        raise ProvisionError(reason)
+    if reason := server_commands.copy_problem(inventory):
+        raise ProvisionError(reason)
+
+
 def _require_free_addresses(
-    inventory: Inventory, hosts: list[Host], existing: Mapping[str, Roster]
+    inventory: Inventory, hosts: list[Host], existing_rosters: Mapping[str, Roster]
 ) -> None:
-    """Raise ProvisionError if one of `hosts` would share its address with a host that stays."""
-    wanted = {host.address: host.name for host in hosts}
-    for name, roster in existing.items():
-        address = next((host.address for host in roster.members if host.name == name), "")
-        if name in wanted.values() or address not in wanted:
+    """Raise ProvisionError if one of `hosts` wants an address that another host still uses."""
+    claimants = {host.address: host.name for host in hosts}
+    for name, roster in existing_rosters.items():
+        if name in claimants.values():  # this run gives the host its new address
             continue
-        remedy = "Run `fab provision` without --limit."
-        if name not in (host.name for host in inventory.hosts):
-            remedy = (
-                f"Remove {name} first with `fab destroy --orphans`, or choose another address. A"
-                " host cannot be renamed, because its directory and its jobs refer to it by name."
+
+        address = _address_in(roster, name)
+        if address in claimants:
+            raise ProvisionError(
+                f"{claimants[address]} cannot have the address {address}, because {name} still"
+                f" uses it. {_how_to_free_address(inventory, name)}"
             )
-        raise ProvisionError(
-            f"{wanted[address]} cannot have the address {address}, because {name} still uses it."
-            f" {remedy}"
-        )
+
+
+def _address_in(roster: Roster, name: str) -> str:
+    """Return the address of the host `name` according to a roster, or "" if it is not a member."""
+    return next((host.address for host in roster.members if host.name == name), "")
+
+
+def _how_to_free_address(inventory: Inventory, name: str) -> str:
+    if any(host.name == name for host in inventory.hosts):
+        return "Run `fab provision` without --limit."
+    return (
+        f"Remove {name} first with `fab destroy --orphans`, or choose another address. A"
+        " host cannot be renamed, because its directory and its jobs refer to it by name."
+    )
+
+
+def _note_surprising_settings(inventory: Inventory, reporter: Reporter) -> None:
+    notes = [placement.note(inventory), placement.data_note(inventory), *unused_settings(inventory)]
+    for note in notes:
+        if note:
+            reporter.note(note)
 
 
 def unused_settings(inventory: Inventory) -> Iterator[str]:
     """Yield a warning for each setting that promises durability which Redis will not provide."""
     redis = inventory.redis
-    for key, is_set, needed in (
-        ("aof_fsync", redis.aof_fsync != "everysec", "aof"),
-        ("checkpoint_seconds", redis.checkpoint_seconds != "auto", "checkpoint"),
-    ):
-        if is_set and redis.durability != needed:
-            cause, fix = f'durability = "{redis.durability}"', f' or set durability = "{needed}"'
-            if redis.replication in DURABILITY:
-                cause, fix = f'replication = "{redis.replication}"', ""
-            yield f"[redis] {key} has no effect with {cause}. Remove it{fix}."
+    if redis.aof_fsync != "everysec" and redis.durability != "aof":
+        yield _has_no_effect("aof_fsync", redis, needed_durability="aof")
+    if redis.checkpoint_seconds != "auto" and redis.durability != "checkpoint":
+        yield _has_no_effect("checkpoint_seconds", redis, needed_durability="checkpoint")
+
+
+def _has_no_effect(key: str, redis: RedisSettings, needed_durability: str) -> str:
+    if redis.replication in DURABILITY:  # the mode dictates the durability
+        return f'[redis] {key} has no effect with replication = "{redis.replication}". Remove it.'
+    return (
+        f'[redis] {key} has no effect with durability = "{redis.durability}". Remove it or set'
+        f' durability = "{needed_durability}".'
+    )
+
+
+def _create_local_hosts(plan: Plan, hosts: list[Host]) -> None:
+    """Prepare this machine and create the hosts' networks on it. SSH hosts need none of this."""
+    inventory = plan.inventory
+    if not plan.options.check:
+        data_link.create(inventory)
+    if capabilities(inventory).is_local:
+        _prepare_machine(plan, hosts[0])
+    if capabilities(inventory).has_namespace:
+        _create_namespaces(plan, hosts)
 
 
 def _prepare_machine(plan: Plan, host: Host) -> None:
@@ -162,6 +212,7 @@ def _prepare_machine(plan: Plan, host: Host) -> None:
             f"This container is not allowed to create namespaces. Start it with {flags}, or"
             ' set connection = "auto" to run the hosts as plain processes.'
         )
+
     facts = gather(connector, machine_facts(plan.inventory), outside=True)
     plan.apply(host, [SOFTWARE], facts)
 
@@ -177,102 +228,98 @@ def _create_namespaces(plan: Plan, hosts: list[Host]) -> None:
 
 
 def _update_hosts(plan: Plan, selected: list[Host]) -> None:
-    """Choose the secrets and the stages of every host that has responded, and roll them out."""
-    cluster, inventory, reporter = plan.cluster, plan.inventory, plan.reporter
-    others = [h for h in inventory.hosts if inventory.cluster.counting and h not in selected]
-    excluded = split_results(cluster.each(plan.gather, others))[0]
-    passwords, identities = {}, {}
-    if inventory.cluster.counting:
-        known = _known_facts(plan, excluded)
-        survey = Survey(inventory, known, lambda host, path: cluster.connector(host).get(path))
-        passwords = choose_passwords(survey)
-        identities = host_tls.plan(survey, [*map(inventory.host, plan.facts)], reporter.note)
-        if inventory.redis.replication == "wait":
-            _require_one_release(plan, excluded)
-        if server_commands.copied_raft_files(inventory) and not plan.options.check:
-            _install_raft(plan)
+    """Work out the desired state of every host that has responded, and roll it out."""
+    excluded_facts = {}
+    secrets = _Secrets()
+    if plan.inventory.cluster.counting:
+        excluded_facts = _gather_outside_limit(plan, selected)
+        secrets = _choose_secrets(plan, excluded_facts)
+        _install_servers(plan, excluded_facts)
     if not plan.facts:  # installing Redis failed on every host
         return
+
     orphans = _find_orphans(plan)
     _note_missing_systemd(plan)
 
-    known = _known_facts(plan, excluded)
-    provisioned = [host for host in known if known[host].is_provisioned]
-    is_new = not provisioned and len(known) == len(inventory.hosts)
-    roster = Roster(
-        members=inventory.hosts,
-        orphans=tuple(orphans),
-        settings=rosters.shared_settings(inventory),
-        project=ownership.project_of(inventory),
-    )
-    sites = {}
-    for host in known:
-        old_roster = cluster.rosters.get(host.name)
-        identity = identities.get(host)
-        sites[host] = Site(inventory, host, passwords, roster, old_roster, identity, is_new)
+    facts = _facts_by_host(plan, excluded_facts)
+    sites = _desired_states(plan, facts, secrets, orphans)
     plan.stages = {host.name: site.stages for host, site in sites.items()}
-    changes_links = any(sites[host].changes_links(known[host]) for host in provisioned)
-    _roll_out(plan, known, orphans, changes_links)
+
+    changes_links = any(sites[host].changes_links(facts[host]) for host in _provisioned(facts))
+    _roll_out(plan, facts, orphans, changes_links)
 
 
-def _roll_out(
-    plan: Plan, known: dict[Host, Facts], orphans: list[Host], changes_links: bool
-) -> None:
-    """Update the hosts. Raises ProvisionError, before changing any, if results could be lost."""
-    cluster, inventory, reporter = plan.cluster, plan.inventory, plan.reporter
-    options = plan.options
-    provisioned = [host for host in known if known[host].is_provisioned]
-    sources = [*provisioned, *orphans] if inventory.cluster.counting else []
-    extended = inventory.with_hosts(orphans)
-    with Hosts(extended, may_differ=True) if orphans else nullcontext(cluster) as everyone:
-        if change := mode_change.reason(inventory, known):
-            with guarding(
-                cluster, force=options.force, warn=reporter.note, dry_run=options.check
-            ) as guard:
-                results = _find_results(everyone, sources, orphans, reporter)
-                mode_change.prepare(plan, change, results, guard)
-                _update_batches(plan, [list(inventory.hosts)], results)
-            return
+def _gather_outside_limit(plan: Plan, selected: list[Host]) -> dict[str, Facts]:
+    """Return the facts of the reachable hosts that `--limit` leaves out.
 
-        results = _find_results(everyone, sources, orphans, reporter)
-        if orphans and inventory.redis.replication == "wait":
-            if not options.check:
-                results.survey(ListResults(save=True))
-            rollout.retire(everyone, orphans, reporter, check=options.check)
-        batches = rollout.batches(plan, has_jobs=results.has_jobs, changes_links=changes_links)
-        _update_batches(plan, batches, results)
-
-
-def _find_results(
-    cluster: Hosts, sources: list[Host], orphans: list[Host], reporter: Reporter
-) -> Results:
-    results = Results(cluster, sources, reporter)
-    for host in orphans:
-        if host.name in results.reports.errors:
-            reporter.note(f"Cannot check whether {host.name} has results that the others lack.")
-    return results
-
-
-def _require_one_release(plan: Plan, excluded: dict[str, Facts]) -> None:
-    """Raise ProvisionError unless all hosts run the same Redis release.
-
-    The releases must match because a replica cannot load a snapshot from a newer primary, and
-    would retry forever. If a host does not have Redis yet, it is installed first.
+    The selected hosts must agree with them on the passwords, certificates and Redis release.
     """
+    excluded = [host for host in plan.inventory.hosts if host not in selected]
+    facts, _errors = split_results(plan.cluster.each(plan.gather, excluded))
+    return facts
+
+
+def _facts_by_host(plan: Plan, excluded_facts: dict[str, Facts]) -> dict[Host, Facts]:
+    """Return the facts of the plan's hosts and of the hosts outside `--limit`, in order."""
+    facts = plan.facts | excluded_facts
+    return {host: facts[host.name] for host in plan.inventory.hosts if host.name in facts}
+
+
+def _provisioned(facts: Mapping[Host, Facts]) -> list[Host]:
+    """Return the hosts that have been provisioned before."""
+    return [host for host, host_facts in facts.items() if host_facts.is_provisioned]
+
+
+def _choose_secrets(plan: Plan, excluded_facts: dict[str, Facts]) -> _Secrets:
+    """Reuse the passwords and certificates that the hosts have, and create any that are missing."""
+
+    def read_file(host: Host, path: str) -> bytes:
+        return plan.cluster.connector(host).get(path)
+
+    survey = Survey(plan.inventory, _facts_by_host(plan, excluded_facts), read_file)
+    passwords = choose_passwords(survey)
+
+    hosts = [plan.inventory.host(name) for name in plan.facts]
+    identities = host_tls.plan(survey, hosts, plan.reporter.note)
+    return _Secrets(passwords, identities)
+
+
+def _install_servers(plan: Plan, excluded_facts: dict[str, Facts]) -> None:
+    """Make sure that the replication mode has suitable servers, before any server is stopped."""
+    is_dry_run = plan.options.check
+    if plan.inventory.redis.replication == "wait":
+        if not is_dry_run:
+            _install_redis(plan)
+        _require_one_release(_facts_by_host(plan, excluded_facts))
+
+    if server_commands.copied_raft_files(plan.inventory) and not is_dry_run:
+        _install_raft(plan)
+
+
+def _install_redis(plan: Plan) -> None:
+    """Install Redis on the hosts that lack it. A host where that fails drops out of the plan."""
 
     def install(host: Host) -> Facts:
-        plan.apply(host, [SOFTWARE], plan.facts.pop(host.name))  # a host that fails stays out
+        old_facts = plan.facts.pop(host.name)
+        plan.apply(host, [SOFTWARE], old_facts)
         return plan.gather(host)
 
-    if not plan.options.check:
-        bare = [plan.inventory.host(name) for name, one in plan.facts.items() if not one.server]
-        plan.facts |= plan.reporter.successes(plan.cluster.each(install, bare))
-    answers = _known_facts(plan, excluded)
-    releases = {host.name: one.server_version for host, one in answers.items() if one.server}
+    hosts = [plan.inventory.host(name) for name, facts in plan.facts.items() if not facts.server]
+    new_facts = plan.reporter.successes(plan.cluster.each(install, hosts))
+    plan.facts |= new_facts
+
+
+def _require_one_release(facts: Mapping[Host, Facts]) -> None:
+    """Raise ProvisionError unless all hosts that have Redis run the same release.
+
+    The releases must match because a replica cannot load a snapshot from a newer primary, and
+    would retry forever.
+    """
+    releases = {host.name: facts[host].server_version for host in facts if facts[host].server}
     if len(set(releases.values())) > 1:
-        named = ", ".join(f"{name} has {release}" for name, release in releases.items())
+        listing = ", ".join(f"{name} has {release}" for name, release in releases.items())
         raise ProvisionError(
-            f'replication = "wait" requires the same Redis release on all hosts ({named}).'
+            f'replication = "wait" requires the same Redis release on all hosts ({listing}).'
             " Install the same release everywhere, and set [redis] server to its path."
         )
 
@@ -284,17 +331,21 @@ def _install_raft(plan: Plan) -> None:
     """
 
     def install(host: Host) -> Facts:
-        stage, facts = raft_files.stage(plan.inventory, host), plan.facts[host.name]
-        if all(isinstance(action, NoOp) for action in stage.actions(facts)):
+        stage = raft_files.stage(plan.inventory, host)
+        facts = plan.facts[host.name]
+        is_installed = all(isinstance(action, NoOp) for action in stage.actions(facts))
+        if is_installed:
             return facts
+
         plan.apply(host, [stage], facts)
         return plan.gather(host)
 
-    existing = [plan.inventory.host(name) for name, one in plan.facts.items() if one.is_provisioned]
-    facts, errors = split_results(plan.cluster.each(install, existing))
+    facts_by_host = {plan.inventory.host(name): facts for name, facts in plan.facts.items()}
+    existing = _provisioned(facts_by_host)
+    new_facts, errors = split_results(plan.cluster.each(install, existing))
     if errors:
         raise ProvisionError(f"{reasons(errors)} No server was stopped.")
-    plan.facts |= facts
+    plan.facts |= new_facts
 
 
 def _find_orphans(plan: Plan) -> list[Host]:
@@ -317,86 +368,115 @@ def _note_missing_systemd(plan: Plan) -> None:
         )
 
 
-def _update_batches(plan: Plan, batches: list[list[Host]], results: Results) -> None:
-    """Update one batch of hosts after another. The first batch has nothing to interrupt."""
-    reporter, done = plan.reporter, []
-    for number, batch in enumerate(batches):
-        if number and not plan.options.check and rollout.must_stop(batches[number:], reporter):
-            break
-        reporter.successes(plan.cluster.each(plan.update, batch))
-        done += batch
-        working = [host for host in batch if not reporter.counts[host.name].failed]
-        if plan.options.check:
-            results.note_lacking(working)
-            continue
-        rollout.await_workers(plan, working)
-        working = [host for host in batch if not reporter.counts[host.name].failed]
-        results.catch_up(working, plan.restarted, must_succeed=len(batches) > 1)
-        if number and plan.options.serial:
-            _await_programs(plan, batch)
-            del done[-len(batch) :]
-    if not plan.options.check:
-        results.await_publication()
-    _await_programs(plan, done)
+def _desired_states(
+    plan: Plan, facts: Mapping[Host, Facts], secrets: _Secrets, orphans: list[Host]
+) -> dict[Host, Site]:
+    """Describe how each host in `facts` should be set up."""
+    inventory = plan.inventory
+    roster = Roster(
+        members=inventory.hosts,
+        orphans=tuple(orphans),
+        settings=rosters.shared_settings(inventory),
+        project=ownership.project_of(inventory),
+    )
+    have_all_responded = len(facts) == len(inventory.hosts)
+    is_new_cluster = have_all_responded and not _provisioned(facts)
+
+    sites = {}
+    for host in facts:
+        sites[host] = Site(
+            inventory,
+            host,
+            secrets.passwords,
+            roster,
+            old_roster=plan.cluster.rosters.get(host.name),
+            identity=secrets.identities.get(host),
+            is_new_cluster=is_new_cluster,
+        )
+    return sites
 
 
-def _await_programs(plan: Plan, updated: list[Host]) -> None:
-    """Let the user programs start in order, and wait for them to become ready.
+def _roll_out(
+    plan: Plan, facts: Mapping[Host, Facts], orphans: list[Host], changes_links: bool
+) -> None:
+    """Update the hosts. Raises ProvisionError, before changing any, if results could be lost.
 
-    This runs after all hosts are provisioned, because the programs may depend on each other.
+    `changes_links` means that updated hosts cannot connect to those that are not updated yet.
     """
-    inventory, reporter, texts = plan.inventory, plan.reporter, {}
-    for host in updated:
-        tally, programs = reporter.counts[host.name], inventory.programs_of(host)
-        if tally.failed:
-            continue
-        if programs and (tally.changed or plan.facts[host.name].not_ready):
-            texts[host] = f"bring up {', '.join(program.name for program in programs)}"
-            reporter.step(host.name, "your programs")
-            reporter.event(host.name, "begin", texts[host])
-        else:
-            tally.ok += 1
-    hosts = [] if plan.options.check else texts
-    starting = {host: [one.name for one in inventory.programs_of(host)] for host in hosts}
-    errors = start_order.release(plan.cluster, starting, reporter.note)
-    reached = (host for host in hosts if host.name not in errors)
-    may_daemonize = not all(program.of_solution for program in inventory.programs)
-    reasons, silent, advice = readiness.wait(plan.cluster, reached, steady=may_daemonize)
-    errors |= silent
-    for host, text in texts.items():
-        several = len(inventory.programs_of(host)) > 1
-        found = {name: format_not_ready(why) for name, why in reasons.get(host.name, {}).items()}
-        failures = [f"{name}: {why}" if several else why for name, why in found.items()]
-        if failures and advice:
-            failures.insert(0, advice)
-        if failure := errors.get(host.name) or "\n  ".join(failures):
-            reporter.fail(host.name, f"Could not {text}: {failure}")
-        else:
-            plan.report_change(host, text)
+    with _also_connected_to(orphans, plan.cluster) as all_hosts:
+        if change := mode_change.reason(plan.inventory, facts):
+            with _guarding_results(plan) as guard:
+                results = _find_results(plan, all_hosts, _provisioned(facts), orphans)
+                mode_change.prepare(plan, change, results, guard)
+                rollout.update(plan, [list(plan.inventory.hosts)], results)
+            return
+
+        results = _find_results(plan, all_hosts, _provisioned(facts), orphans)
+        if orphans and plan.inventory.redis.replication == "wait":
+            if not plan.options.check:
+                results.survey(ListResults(save=True))  # while the orphans' Redis still runs
+            rollout.retire(all_hosts, orphans, plan.reporter, check=plan.options.check)
+
+        batches = rollout.batches(plan, has_jobs=results.has_jobs, changes_links=changes_links)
+        rollout.update(plan, batches, results)
+
+
+def _also_connected_to(orphans: list[Host], cluster: Hosts) -> AbstractContextManager[Hosts]:
+    """Return connections to the cluster's hosts and to its orphans, which may have results."""
+    if not orphans:
+        return nullcontext(cluster)
+    return Hosts(cluster.inventory.with_hosts(orphans), may_differ=True)
+
+
+def _guarding_results(plan: Plan) -> AbstractContextManager[Guard]:
+    options = plan.options
+    return guarding(
+        plan.cluster, force=options.force, warn=plan.reporter.note, dry_run=options.check
+    )
+
+
+def _find_results(
+    plan: Plan, all_hosts: Hosts, provisioned: list[Host], orphans: list[Host]
+) -> Results:
+    """Ask the provisioned hosts and the orphans which results they have."""
+    sources = [*provisioned, *orphans] if plan.inventory.cluster.counting else []
+    results = Results(all_hosts, sources, plan.reporter)
+
+    for host in orphans:
+        if host.name in results.reports.errors:
+            plan.reporter.note(
+                f"Cannot check whether {host.name} has results that the others lack."
+            )
+    return results
 
 
 def _note_missing_isolation(plan: Plan, hosts: list[Host]) -> None:
     """Warn about each namespace that the kernel denies to the user's programs."""
+    working = rollout.working_hosts(hosts, plan.reporter)
+    with_programs = [host for host in working if plan.inventory.programs_of(host)]
+    replies = plan.cluster.each(partial(_isolation_warnings, plan), with_programs)
+    warnings_by_host, _errors = split_results(replies)
 
-    def warnings(host: Host) -> list[str]:
-        command = shlex.join([*isolation_prefix.for_programs(plan.inventory, host), "true"])
-        return plan.cluster.connector(host).run(command).stderr.splitlines()
+    hosts_by_warning = defaultdict(list)
+    for name, warnings in warnings_by_host.items():
+        for warning in warnings:
+            hosts_by_warning[warning].append(name)
 
-    working = [host for host in hosts if not plan.reporter.counts[host.name].failed]
-    results = plan.cluster.each(warnings, filter(plan.inventory.programs_of, working))
-    affected: dict[str, list[str]] = {}
-    for name, lines in split_results(results)[0].items():
-        for line in lines:
-            if consequence := line.partition(WARNING)[2]:
-                affected.setdefault(consequence, []).append(name)
-    for consequence, names in affected.items():
+    for warning, names in hosts_by_warning.items():
         plan.reporter.note(
-            f"Your programs on {format_list(names)} {consequence}. In a container, use the"
+            f"Your programs on {format_list(names)} {warning}. In a container, use the"
             " flags listed in docs/how-to/hosts.md."
         )
 
 
-def _known_facts(plan: Plan, excluded: dict[str, Facts]) -> dict[Host, Facts]:
-    """Return the facts of the plan's hosts and of the hosts outside `--limit`, in order."""
-    facts = plan.facts | excluded
-    return {host: facts[host.name] for host in plan.inventory.hosts if host.name in facts}
+def _isolation_warnings(plan: Plan, host: Host) -> list[str]:
+    """Run `true` as if it were one of the user's programs, and return the resulting warnings."""
+    prefix = isolation_prefix.for_programs(plan.inventory, host)
+    trial = plan.cluster.connector(host).run(shlex.join([*prefix, "true"]))
+
+    warnings = []
+    for line in trial.stderr.splitlines():
+        _, _, warning = line.partition(WARNING)
+        if warning:
+            warnings.append(warning)
+    return warnings

@@ -1,4 +1,4 @@
-"""Decide in which order to update the hosts, and wait for each one's programs to start.
+"""Update the hosts in batches, and wait for their programs to start.
 
 Restarting all Redis servers at once would interrupt every job, and would spread a bad change to
 every copy of the data. If the cluster has jobs, its hosts are therefore updated one at a time, like
@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from functools import partial
+from itertools import chain
 
 from faultline_common.reporting.formats import format_list, format_not_ready
 from provision import redis_queries
@@ -19,13 +19,14 @@ from provision.agent.programs.ready import AwaitReady, NotReady
 from provision.agent.programs.supervisord import short_name
 from provision.connect.contract import ConnectorError
 from provision.connect.hosts import Hosts, split_results
-from provision.host import layout
+from provision.host import layout, readiness, start_order
 from provision.host.facts import Facts
 from provision.host.plan import Plan
 from provision.host.progress_deadline import ProgressDeadline
 from provision.host.supervision import REDIS, STOPPED, WORKERS, supervisorctl
-from provision.inventory.schema import Host
+from provision.inventory.schema import Host, Inventory
 from provision.step_reporter import Reporter
+from provision.stored_results.distribution import Results
 
 #: How long each request waits for the programs to start, in seconds.
 ROUND_SECONDS = 2.0
@@ -37,23 +38,23 @@ def batches(plan: Plan, *, has_jobs: bool, changes_links: bool) -> list[list[Hos
     The first batch has the hosts that need no rolling restart, and can be empty. `changes_links`
     means that updated hosts cannot connect to the others.
     """
-    inventory, facts, size = plan.inventory, plan.facts, plan.options.serial
-    hosts = [host for host in inventory.hosts if host.name in facts]
-    running = [host for host in hosts if _is_running(facts[host.name])]
-    if not (running and (size or has_jobs)):
+    hosts = [host for host in plan.inventory.hosts if host.name in plan.facts]
+    running = [host for host in hosts if _is_running(plan.facts[host.name])]
+    rolling = _hosts_to_restart_in_turn(plan, running, has_jobs=has_jobs)
+    if not rolling:
         return [hosts]
-    restarts, failed = split_results(plan.cluster.each(plan.rehearse, running))
-    if not size and not any(REDIS in names for names in restarts.values()):
-        return [hosts]
-    # If the dry run fails, so will the real one, and the rollout stops at that host.
-    later = [host for host in running if host.name in failed or restarts[host.name]]
-    if inventory.cluster.counting and inventory.redis.replication in ("wait", "raft"):
-        if changes_links or not (primary := _primary(plan.cluster, running)):
-            return [hosts]  # no host could catch up before the others have been updated
-        later.sort(key=lambda host: host.name == primary)  # so that there is only one failover
-    size = size or 1
-    first = [host for host in hosts if host not in later]
-    return [first, *(later[start : start + size] for start in range(0, len(later), size))]
+
+    if _has_primary(plan.inventory):
+        # Taking turns only works if each restarted server can catch up from the primary.
+        if changes_links:
+            return [hosts]
+        primary = _find_primary(plan.cluster, running)
+        if not primary:
+            return [hosts]
+        rolling.sort(key=lambda host: host.name == primary)  # last, so there is only one failover
+
+    first_batch = [host for host in hosts if host not in rolling]
+    return [first_batch, *_in_groups(rolling, size=plan.options.serial or 1)]
 
 
 def _is_running(facts: Facts) -> bool:
@@ -61,12 +62,41 @@ def _is_running(facts: Facts) -> bool:
     return facts.programs is not None and facts.programs.get(REDIS) not in (*STOPPED, "BACKOFF")
 
 
-def _primary(cluster: Hosts, hosts: Sequence[Host]) -> str:
+def _hosts_to_restart_in_turn(plan: Plan, running: list[Host], *, has_jobs: bool) -> list[Host]:
+    """Return the hosts whose programs will restart, or [] if they may all restart at once.
+
+    Hosts take turns if the user passed --serial, or if Redis must restart while there are jobs.
+    """
+    is_requested = plan.options.serial > 0
+    if not is_requested and not has_jobs:
+        return []
+
+    restarts, errors = split_results(plan.cluster.each(plan.rehearse, running))
+    restarts_redis = any(REDIS in programs for programs in restarts.values())
+    if not is_requested and not restarts_redis:
+        return []
+
+    # If the rehearsal fails, so will the update, and the rollout stops at that host.
+    return [host for host in running if host.name in errors or restarts[host.name]]
+
+
+def _has_primary(inventory: Inventory) -> bool:
+    return inventory.cluster.counting and inventory.redis.replication in ("wait", "raft")
+
+
+def _find_primary(cluster: Hosts, hosts: Sequence[Host]) -> str:
     """Return the host in the inventory that has the primary or leader, or "" if there is none."""
-    with suppress(ConnectorError, ValueError):  # damaged code may not reply at all
-        name = redis_queries.primary(cluster, hosts)
-        return name if name in (host.name for host in cluster.inventory.hosts) else ""
-    return ""
+    try:
+        primary = redis_queries.primary(cluster, hosts)
+    except (ConnectorError, ValueError):  # a host with damaged code may not reply with JSON
+        return ""
+
+    is_in_inventory = any(host.name == primary for host in cluster.inventory.hosts)
+    return primary if is_in_inventory else ""
+
+
+def _in_groups(hosts: list[Host], size: int) -> list[list[Host]]:
+    return [hosts[start : start + size] for start in range(0, len(hosts), size)]
 
 
 def retire(cluster: Hosts, orphans: Sequence[Host], reporter: Reporter, *, check: bool) -> None:
@@ -74,31 +104,149 @@ def retire(cluster: Hosts, orphans: Sequence[Host], reporter: Reporter, *, check
 
     Otherwise, one of them could be elected primary, and no other host would know about it.
     """
+    outcomes = cluster.each(lambda host: _stop_servers(cluster, host, check=check), orphans)
+    running_by_host, _errors = split_results(outcomes)
 
-    def stop(host: Host) -> bool:
-        connector, control = cluster.connector(host), supervisorctl(cluster.inventory.folder(host))
-        run = partial(connector.run, check=False, outside=connector.lacks_network)
-        states = run(f"{control} status sentinel {REDIS}").stdout
-        if (is_running := "RUNNING" in states and "no such process" not in states) and not check:
-            run(f"{control} stop sentinel {REDIS}")
-        return is_running
-
-    for name, was_running in cluster.each(stop, orphans).items():
-        if was_running is True:
-            verb = "Would stop" if check else "Stopped"
+    verb = "Would stop" if check else "Stopped"
+    for name, was_running in running_by_host.items():
+        if was_running:
             reporter.note(f"{verb} Redis and Sentinel on {name}, which has left the cluster.")
 
 
-def must_stop(remaining: Sequence[Sequence[Host]], reporter: Reporter) -> bool:
+def _stop_servers(cluster: Hosts, host: Host, *, check: bool) -> bool:
+    """Stop a host's Sentinel and Redis, unless `check` is set. Return True if they were running."""
+    connector = cluster.connector(host)
+    control = supervisorctl(cluster.inventory.folder(host))
+    run = partial(connector.run, check=False, outside=connector.lacks_network)
+
+    states = run(f"{control} status sentinel {REDIS}").stdout
+    are_running = "RUNNING" in states and "no such process" not in states
+    if are_running and not check:
+        run(f"{control} stop sentinel {REDIS}")
+    return are_running
+
+
+def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
+    """Update one batch of hosts after another, and wait until their programs are ready.
+
+    If a host fails, the later batches are skipped.
+    """
+    if plan.options.check:
+        _show_updates(plan, batches, results)
+        return
+
+    first_batch, *later_batches = batches
+    is_rolling = bool(later_batches)
+    _update_batch(plan, first_batch, results, is_rolling=is_rolling)
+
+    not_awaited = list(first_batch)
+    for index, batch in enumerate(later_batches):
+        if _must_stop(later_batches[index:], plan.reporter):
+            break
+        _update_batch(plan, batch, results, is_rolling=is_rolling)
+        if plan.options.serial:
+            _bring_up_programs(plan, batch)
+        else:
+            not_awaited += batch
+
+    results.await_publication()
+    _bring_up_programs(plan, not_awaited)
+
+
+def _show_updates(plan: Plan, batches: list[list[Host]], results: Results) -> None:
+    """Report what `update` would do."""
+    hosts = []
+    for batch in batches:
+        plan.reporter.successes(plan.cluster.each(plan.update, batch))
+        results.note_lacking(working_hosts(batch, plan.reporter))
+        hosts += batch
+
+    for host, programs in _announce_programs(plan, hosts).items():
+        plan.report_change(host, _bring_up(programs))
+
+
+def _update_batch(plan: Plan, batch: list[Host], results: Results, *, is_rolling: bool) -> None:
+    """Update some hosts in parallel, wait for their workers and copy the results that they lack.
+
+    In a rolling restart, a host must catch up before the next one goes down.
+    """
+    reporter = plan.reporter
+    reporter.successes(plan.cluster.each(plan.update, batch))
+    await_workers(plan, working_hosts(batch, reporter))
+    results.catch_up(working_hosts(batch, reporter), plan.restarted, must_succeed=is_rolling)
+
+
+def working_hosts(hosts: Sequence[Host], reporter: Reporter) -> list[Host]:
+    """Return the hosts on which nothing has failed so far."""
+    return [host for host in hosts if not reporter.counts[host.name].failed]
+
+
+def _must_stop(remaining: Sequence[Sequence[Host]], reporter: Reporter) -> bool:
     """Return True if a host has failed, and explain that the `remaining` batches are skipped."""
-    if failed := [name for name, counts in reporter.counts.items() if counts.failed]:
-        names = [host.name for batch in remaining for host in batch]
-        reporter.note(
-            f"Stopped before updating {format_list(names)}, because {format_list(failed)} failed."
-            " Fix the problem and run `fab provision` again, or continue with"
-            f" `fab provision --limit {','.join(names)}`."
-        )
-    return bool(failed)
+    failed = [name for name, counts in reporter.counts.items() if counts.failed]
+    if not failed:
+        return False
+
+    skipped = [host.name for host in chain.from_iterable(remaining)]
+    reporter.note(
+        f"Stopped before updating {format_list(skipped)}, because {format_list(failed)} failed."
+        " Fix the problem and run `fab provision` again, or continue with"
+        f" `fab provision --limit {','.join(skipped)}`."
+    )
+    return True
+
+
+def _bring_up_programs(plan: Plan, hosts: list[Host]) -> None:
+    """Let the user's programs on `hosts` start in order, and wait for them to become ready.
+
+    The hosts are handled together, because their programs may depend on each other.
+    """
+    starting = _announce_programs(plan, hosts)
+    errors = start_order.release(plan.cluster, starting, plan.reporter.note)
+
+    released = [host for host in starting if host.name not in errors]
+    may_daemonize = not all(program.of_solution for program in plan.inventory.programs)
+    not_ready, unreachable, advice = readiness.wait(plan.cluster, released, steady=may_daemonize)
+    errors |= unreachable
+
+    for host, programs in starting.items():
+        if host.name in errors:
+            plan.reporter.fail(host.name, f"Could not {_bring_up(programs)}: {errors[host.name]}")
+        elif reasons := not_ready.get(host.name):
+            plan.reporter.fail(host.name, _not_brought_up(programs, reasons, advice))
+        else:
+            plan.report_change(host, _bring_up(programs))
+
+
+def _announce_programs(plan: Plan, hosts: list[Host]) -> dict[Host, list[str]]:
+    """Return the names of the user's programs on each host where they may not be ready yet."""
+    reporter = plan.reporter
+    starting = {}
+    for host in working_hosts(hosts, reporter):
+        counts = reporter.counts[host.name]
+        programs = [program.name for program in plan.inventory.programs_of(host)]
+        if programs and (counts.changed or plan.facts[host.name].not_ready):
+            starting[host] = programs
+            reporter.step(host.name, "your programs")
+            reporter.event(host.name, "begin", _bring_up(programs))
+        else:
+            counts.ok += 1
+    return starting
+
+
+def _bring_up(programs: list[str]) -> str:
+    return f"bring up {', '.join(programs)}"
+
+
+def _not_brought_up(programs: list[str], reasons: Mapping[str, str], advice: str) -> str:
+    """Explain why some of a host's `programs` are not ready, with one line for each."""
+    lines = [advice] if advice else []
+    for program, reason in reasons.items():
+        label = f"{program}: " if len(programs) > 1 else ""
+        lines.append(label + format_not_ready(reason))
+
+    explanation = "\n  ".join(lines)
+    return f"Could not {_bring_up(programs)}: {explanation}"
 
 
 def await_workers(plan: Plan, hosts: Sequence[Host]) -> None:
@@ -116,21 +264,22 @@ def _await_host(plan: Plan, host: Host) -> None:
     """
     reporter = plan.reporter
     checks = _word_count_checks(plan, host)
-    faults = plan.facts[host.name].faults
-    faulty = {fault["target"] for fault in faults if not fault["keeps_down"]}
+    faulty = _faulty_programs(plan.facts[host.name])
     started = time.monotonic()
     deadline = ProgressDeadline(plan.inventory.cluster.ready_seconds, started)
 
     reporter.event(host.name, "begin", "starting the workers")
     while True:
         not_ready = plan.cluster.call(host, AwaitReady(checks=checks, seconds=ROUND_SECONDS))
-        awaited = {name: why for name, why in not_ready.items() if short_name(name) not in faulty}
+        awaited = {name: not_ready[name] for name in not_ready if short_name(name) not in faulty}
         if not awaited:
             break
+
         now = time.monotonic()
         deadline.observe(awaited, now)
         if deadline.has_expired(now):
             raise _timeout(not_ready, now - started, is_stalled=deadline.is_stalled(now))
+
         checks = {name: checks[name] for name in not_ready}
         reporter.waiting(host.name, f"starting {', '.join(map(short_name, checks))}")
 
@@ -139,17 +288,34 @@ def _await_host(plan: Plan, host: Host) -> None:
         reporter.note(f"Faults on {host.name} keep programs from being ready ({reasons}).")
 
 
-def _word_count_checks(plan: Plan, host: Host) -> dict[str, str]:
-    """Return the readiness checks for faultline's own programs, in `AwaitReady` format."""
-    user_programs = [program.name for program in plan.inventory.programs_of(host)]
-    names = layout.program_names(plan.inventory, host)
-    checks = {name: "" for name in names if name not in user_programs}
+def _faulty_programs(facts: Facts) -> set[str]:
+    """Return the programs that an active fault affects without keeping them stopped."""
+    return {fault["target"] for fault in facts.faults if not fault["keeps_down"]}
 
-    started_workers = [name for name in checks if name.startswith(f"{WORKERS}:")]
-    if WORKERS not in plan.restarted[host.name]:
-        existing = plan.facts[host.name].programs or {}
-        started_workers = [name for name in started_workers if name not in existing]
-    return checks | dict.fromkeys(started_workers, "worker")
+
+def _word_count_checks(plan: Plan, host: Host) -> dict[str, str]:
+    """Return the readiness check of each of faultline's own programs, for `AwaitReady`.
+
+    A worker that has just started must pass the "worker" check. The other programs only have to be
+    running, so their check is empty.
+    """
+    user_programs = [program.name for program in plan.inventory.programs_of(host)]
+    checks = {}
+    for name in layout.program_names(plan.inventory, host):
+        if name not in user_programs:
+            checks[name] = "worker" if _is_started_worker(plan, host, name) else ""
+    return checks
+
+
+def _is_started_worker(plan: Plan, host: Host, program: str) -> bool:
+    """Return True if `program` is a worker that this run has added or restarted."""
+    if not program.startswith(f"{WORKERS}:"):
+        return False
+    if WORKERS in plan.restarted[host.name]:
+        return True
+
+    existing_programs = plan.facts[host.name].programs or {}
+    return program not in existing_programs
 
 
 def _timeout(
@@ -165,5 +331,6 @@ def _timeout(
 
 def _format_reasons(not_ready: Mapping[str, NotReady]) -> str:
     return "; ".join(
-        f"{short_name(name)}: {format_not_ready(why['reason'])}" for name, why in not_ready.items()
+        f"{short_name(name)}: {format_not_ready(state['reason'])}"
+        for name, state in not_ready.items()
     )
