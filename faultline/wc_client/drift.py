@@ -152,7 +152,7 @@ def latest_copies(jobs: Mapping[str, JobFacts]) -> list[Answer]:
     """
     rows = [row for job in jobs.values() for row in job.get("copies", ())]
     newest = min((row["seconds_ago"] for row in rows), default=0)
-    return [row for row in rows if row["seconds_ago"] <= newest + GAP_SECONDS]
+    return [dict(row) for row in rows if row["seconds_ago"] <= newest + GAP_SECONDS]
 
 
 def copies_text(copies: Sequence[Answer] | Sequence[CopiedSplits]) -> str:

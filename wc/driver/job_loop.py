@@ -24,7 +24,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
 
 from faultline_common import host_speed
 from faultline_common.files import atomic_file
@@ -48,6 +47,7 @@ from wc.host import pacing
 from wc.jobs import repair_logs
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
+from wc.protocol.replies import Completion, Outcome, SplitError
 from wc.replication import record_notes
 from wc.transfer.saved_result import SavedResult, is_saved
 
@@ -87,7 +87,7 @@ class JobRun:
         self._saved = SavedResult(job.replicas, job.spec)
         self.publisher = Publisher(job, self._interval, self._report)
         self.outbox: Outbox
-        self._manifest_written = 0
+        self._manifest_mtime_ns = 0
         self._load_manifest()
 
     def run(self, stopping: Callable[[], bool]) -> None:
@@ -204,8 +204,8 @@ class JobRun:
     def _load_manifest(self) -> None:
         """Read the manifest if it has changed."""
         written = self.job.folder.manifest_path.stat().st_mtime_ns
-        if written != self._manifest_written:
-            if self._manifest_written:
+        if written != self._manifest_mtime_ns:
+            if self._manifest_mtime_ns:
                 self.outbox.close()
             manifest = self.job.folder.manifest()
             # The command that renamed the manifest may not have synced the directory yet. A power
@@ -215,7 +215,7 @@ class JobRun:
             self._report.begin(self.outbox)
             self._losses = LostSplitCounter(self.job, manifest)
             self._replaced = ReplacedFiles(self.job, manifest)
-            self._manifest_written = written
+            self._manifest_mtime_ns = written
             self._informed.clear()
 
     def _restore_manifest(self) -> None:
@@ -327,30 +327,36 @@ class JobRun:
         self._losses.forget(seqs)
         return bool(seqs)
 
-    def _outcome(self, status: JobStatus, away: set[str], dead: dict[str, Any]) -> dict[str, Any]:
-        manifest, progress = self.outbox.manifest, self._report.progress
-        dead |= self._replaced.mixed
-        latencies = sorted(self.job.store.latencies())
-        extent = self.job.store.extent()
-        end = {"counted": self.publisher.counted_at, "ended": time.time(), "away": sorted(away)}
-        if manifest.revision:
-            end["began"] = self._manifest_written / 1e9  # otherwise, the creation time is used
-        earlier = self.job.folder.earlier_outcome(manifest.revision)
-        outcome: dict[str, Any] = {
-            **progress.size,
-            **end,
-            # A republished job finishes more than once. Its duration is based on the first time.
-            "first": earlier["first"] if earlier else end,
-            **record_notes.total(self.job.spec, self.job.store, self.job.replicas),
-            "job": self.job.name,
+    def _outcome(self, status: JobStatus, away: set[str], dead: dict[str, SplitError]) -> Outcome:
+        """Describe the finished job. ``dead`` holds the errors of its failed splits."""
+        job = self.job
+        manifest = self.outbox.manifest
+        size = self._report.progress.size
+        dead = dead | self._replaced.mixed
+        latencies = sorted(job.store.latencies())
+        extent = job.store.extent()
+
+        # A republished job finishes more than once. Its duration is based on the first time.
+        completion = self._completion(away)
+        earlier = job.folder.earlier_outcome(manifest.revision)
+
+        # mypy fears that the ** items might hide keys that their types do not declare.
+        outcome: Outcome = {
+            "origin": size["origin"],
+            "splits": size["splits"],
+            "bytes": size["bytes"],
+            **completion,
+            "first": earlier["first"] if earlier else {**completion},
+            **record_notes.total(job.spec, job.store, job.replicas),  # type: ignore[typeddict-item]
+            "job": job.name,
             "revision": manifest.revision,
             "complete": not dead,
             "dead": dead,
             "mixed": self._replaced.mixed,
             "files": manifest.files,
             "stats": status.stats,
-            "losses": repair_logs.total_losses(self.job.folder.path),
-            "repairs": repair_logs.totals(self.job.folder.path),
+            "losses": repair_logs.total_losses(job.folder.path),
+            "repairs": repair_logs.totals(job.folder.path),
             "state": status.digest,
             "published": extent._asdict() if extent else None,
             "seconds": time.time() - self._started,
@@ -360,7 +366,15 @@ class JobRun:
         self._report.write()
         return outcome
 
-    def _end(self, status: JobStatus, outcome: dict[str, Any]) -> None:
+    def _completion(self, away: set[str]) -> Completion:
+        completion = Completion(
+            counted=self.publisher.counted_at, ended=time.time(), away=sorted(away)
+        )
+        if self.outbox.manifest.revision:  # revision 0 began when the job was created
+            completion["began"] = self._manifest_mtime_ns / 1e9
+        return completion
+
+    def _end(self, status: JobStatus, outcome: Outcome) -> None:
         if self.job.config.saves_results:
             outcome["saved"] = self._save_if_small(status)
         self._report.recorder.record()  # take a final sample before the job appears finished

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import logging
 from contextlib import suppress
-from typing import Any
 
 from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.queueing.outbox import Outbox
 from wc.driver.recorder import Recorder
 from wc.errors import Unavailable
-from wc.protocol.replies import HostProgress, Phase
+from wc.protocol.replies import HostProgress, Phase, Sample
 from wc.replication.progress_reader import ProgressReader
 
 log = logging.getLogger(__name__)
@@ -56,7 +55,7 @@ class ProgressReport:
         troubles |= self._unconfirmed
         progress |= {"troubles": troubles, "sample": self.recorder.latest}
         try:
-            self._job.folder.write_progress(dict(progress))
+            self._job.folder.write_progress(progress)
         except OSError as error:  # a full disk must not stop the job
             log.warning("%s: %s", self._job.folder.name, error)
 
@@ -82,10 +81,17 @@ class ProgressReport:
             log.warning("%s: waiting for %s: %s", job, ", ".join(sorted(new)), reason)
         self._unconfirmed = unconfirmed
 
-    def _figures(self) -> dict[str, Any]:
+    def _figures(self) -> Sample:
         """Return the job's current metrics for the recorder."""
-        figures, committed = self._outbox.figures(), self.progress.inputs
-        injected = self._outbox.manifest.inputs_until(self._high)
-        in_flight = {"injected": injected, "in_flight": max(0, injected - committed)}
-        row = {**in_flight, **figures, "committed": committed, "bytes": self.progress.counted}
-        return row | {"injected": max(row["injected"], committed)}  # a new injector starts at 0
+        outbox_figures = self._outbox.figures()
+        committed = self.progress.inputs
+        enqueued = self._outbox.manifest.inputs_until(self._high)
+        figures: Sample = {
+            "injected": enqueued,
+            "in_flight": max(0, enqueued - committed),
+            **outbox_figures,  # a stream's outbox has better values for the two keys above
+            "committed": committed,
+            "bytes": self.progress.counted,
+        }
+        figures["injected"] = max(figures["injected"], committed)  # a new injector starts at 0
+        return figures

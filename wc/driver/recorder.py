@@ -15,12 +15,12 @@ from collections import Counter, defaultdict
 from collections.abc import Callable
 from itertools import islice
 from pathlib import Path
-from typing import Any
 
 from faultline_common.files import atomic_file, json_lines
 from wc.driver.job_context import JobContext
 from wc.errors import Unavailable
 from wc.host import work_log, worker_files
+from wc.protocol.replies import ReplicaProgress, Sample
 
 log = logging.getLogger(__name__)
 
@@ -31,44 +31,34 @@ SECONDS = 1.0
 MAX_FILE_BYTES = 64 << 20
 #: The job statistics to record.
 STATS = ("takeovers", "speculations", "duplicates", "failures")
-
-Row = dict[str, Any]
+#: How many characters of Redis's run ID to record.
+ID_LENGTH = 8
 
 
 class Recorder(threading.Thread):
     """A thread that samples a job's metrics until ``end`` is called.
 
-    ``figures`` supplies the driver's metrics: bytes, in_flight, waited (in seconds), trouble, and
-    the running totals due, injected, committed and shed. The totals count inputs for a stream and
-    splits for other jobs. The recorder adds:
-
-    - at, host: the Unix time and the host name.
-    - oldest: the age of the oldest in-flight split, in seconds.
-    - workers: {name: PID}.
-    - work: {worker: [bytes, seconds spent counting]} since the job started.
-    - memory: {driver, workers}, in bytes.
-    - redis: {id, memory}, or null if Redis is unreachable.
-    - stats: see STATS.
-    - latency: stream latencies since the previous sample (wc.backends.backend_types.Latencies).
-    - replica: the last known {digest, applied: {origin: count}} for the local replica.
+    ``figures`` supplies the part of each `Sample` that only the job loop knows. The recorder adds
+    the state of the host's processes and of its Redis.
     """
 
-    def __init__(self, job: JobContext, figures: Callable[[], Row]) -> None:
+    def __init__(self, job: JobContext, figures: Callable[[], Sample]) -> None:
         super().__init__(name=f"record-{job.name}", daemon=True)
         self._job = job
         self._figures = figures
-        self._replica: Row = {}
+        self._replica: ReplicaProgress = {}
         self._ended = threading.Event()
         self._lock = threading.Lock()
         #: The most recent sample.
-        self.latest: Row = {}
+        self.latest: Sample = {}
 
     def run(self) -> None:
         due = time.monotonic()
         while not self._ended.wait(max(0.0, due - time.monotonic())):
             self.record()
             # Skip missed samples. Catching up would only add to the load that delayed them.
-            due += SECONDS * (1 + max(0.0, time.monotonic() - due) // SECONDS)
+            missed = max(0.0, time.monotonic() - due) // SECONDS
+            due += SECONDS * (1 + missed)
 
     def end(self) -> None:
         self._ended.set()
@@ -76,41 +66,55 @@ class Recorder(threading.Thread):
     def record(self) -> None:
         """Take a sample and append it to the file."""
         with self._lock:
-            row = {"at": time.time(), "host": self._job.host, **self._figures()}
-            workers = worker_files.live_workers(self._job.config.jobs)
-            row["workers"] = workers
-            work = work_log.of_job(self._job.config.jobs, self._job.name)
-            row["work"] = {name: [w.bytes, round(w.seconds, 4)] for name, w in work.items()}
-            row["memory"] = {
-                "driver": worker_files.resident_bytes(os.getpid()),
-                "workers": sum(map(worker_files.resident_bytes, workers.values())),
-            }
+            sample: Sample = {"at": time.time(), "host": self._job.host, **self._figures()}
+            sample |= self._measure_processes()
             try:
-                row |= self._ask_redis()
+                sample |= self._ask_redis()
             except Unavailable:
-                row["redis"] = None
-            row["replica"] = self._replica
-            self.latest = row
-            path = self._job.folder.path / NAME
-            try:
-                json_lines.append(path, [row], durable=False)
-                if path.stat().st_size >= MAX_FILE_BYTES:
-                    halve(path)
-            except OSError as error:  # a full disk must not stop the job
-                log.warning("%s: %s", self._job.name, error)
+                sample["redis"] = None
+            sample["replica"] = self._replica
 
-    def _ask_redis(self) -> Row:
-        name, info = self._job.host, self._job.own.server()
-        queue = self._job.own.queue(self._job.name)
-        status = self._job.store.status(self._job.origins)
+            self.latest = sample
+            self._append(sample)
+
+    def _measure_processes(self) -> Sample:
+        """Return the workers' PIDs, the work that they have done, and the memory in use."""
+        jobs = self._job.config.jobs
+        pids = worker_files.live_workers(jobs)
+        totals = work_log.of_job(jobs, self._job.name)
+        return {
+            "workers": pids,
+            "work": {name: (work.bytes, round(work.seconds, 4)) for name, work in totals.items()},
+            "memory": {
+                "driver": worker_files.resident_bytes(os.getpid()),
+                "workers": sum(worker_files.resident_bytes(pid) for pid in pids.values()),
+            },
+        }
+
+    def _ask_redis(self) -> Sample:
+        """Return the measurements of the local Redis, and remember the state of its replica."""
+        job = self._job
+        server = job.own.server()
+        queue = job.own.queue(job.name)
+        status = job.store.status(job.origins)
+
         applied = {name: origin.applied for name, origin in status.origins.items()}
         self._replica = {"digest": status.digest, "applied": applied}
         return {
-            "redis": {"id": info.run_id[:8], "memory": info.used_memory},
-            "oldest": queue.oldest(name),
+            "redis": {"id": server.run_id[:ID_LENGTH], "memory": server.used_memory},
+            "oldest": queue.oldest(job.host),
             "stats": {name: status.stats.get(name, 0) for name in STATS},
             "latency": queue.take_latencies(),
         }
+
+    def _append(self, sample: Sample) -> None:
+        path = self._job.folder.path / NAME
+        try:
+            json_lines.append(path, [sample], durable=False)
+            if path.stat().st_size >= MAX_FILE_BYTES:
+                halve(path)
+        except OSError as error:  # a full disk must not stop the job
+            log.warning("%s: %s", self._job.name, error)
 
 
 def halve(path: Path) -> None:
@@ -119,11 +123,17 @@ def halve(path: Path) -> None:
     The later sample is kept and the latency histograms are combined. The file still covers the
     whole stream, with older data at a lower resolution.
     """
-    recorded = json_lines.read(path)
-    with atomic_file.replacing(path) as kept:
-        while rows := list(islice(recorded, 2)):
-            latency: dict[str, Counter[str]] = defaultdict(Counter)
-            for row in rows:
-                for stage, histogram in row.get("latency", {}).items():
-                    latency[stage].update(histogram)
-            kept.write(json.dumps(rows[-1] | {"latency": latency}).encode() + b"\n")
+    samples = json_lines.read(path)
+    with atomic_file.replacing(path) as halved:
+        while pair := list(islice(samples, 2)):
+            merged = pair[-1] | {"latency": _combined_latencies(pair)}
+            halved.write(json.dumps(merged).encode() + b"\n")
+
+
+def _combined_latencies(samples: list[Sample]) -> dict[str, Counter[int]]:
+    """Add up the samples' latency histograms for each stage."""
+    combined: dict[str, Counter[int]] = defaultdict(Counter)
+    for sample in samples:
+        for stage, histogram in sample.get("latency", {}).items():
+            combined[stage].update(histogram)
+    return combined

@@ -19,6 +19,7 @@ from wc.crdt.status import OriginStatus
 from wc.driver.job_context import JobContext
 from wc.inputs.split_reader import inode_changed_ns
 from wc.jobs.manifests.manifest import InputFile, Manifest
+from wc.protocol.replies import SplitError
 
 log = logging.getLogger(__name__)
 
@@ -39,7 +40,7 @@ class ReplacedFiles:
         self._splits = dict(manifest.cut_files())
         self._changed = {file: inode_changed_ns(file) for file in self._splits}
         self._recounts: Counter[InputFile] = Counter()
-        self.mixed: dict[str, dict[str, str]] = {}
+        self.mixed: dict[str, SplitError] = {}
         self._manifest = manifest
         #: The splits that have not needed counting since the ctimes were read.
         self._already_counted = bitmap.bits_up_to(manifest.total if self._splits else 0)

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import NotRequired, TypedDict
 
 from faultline_common.files import atomic_file
 from faultline_common.files.file_locks import locked
@@ -27,7 +27,8 @@ from wc.jobs import old_formats, tombstones, wakeup_pipe
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.spec import JobSpec, SpecError
-from wc.jobs.submission import first_manifest
+from wc.jobs.submission import Share, first_manifest
+from wc.protocol.replies import FirstCompletion, HostProgress, Outcome, SplitError
 
 #: Wait files older than this are ignored. A worker refreshes its file while it is waiting.
 WAIT_SECONDS = 15.0
@@ -36,8 +37,25 @@ FULL_BYTES = 64 << 10
 #: Prefix of the files in which workers record why they are waiting.
 _WAIT = "wait."
 #: The names of files in a job directory.
-_ACTIVE, _PENDING, _LOCK, _ENDING = "spec.json", "spec.pending", "lock", "ending"
-_OUTCOME, _EARLIER, _LISTED = "outcome.json", "outcome.earlier.json", "listed"
+_ACTIVE = "spec.json"
+_PENDING = "spec.pending"
+_LOCK = "lock"
+_ENDING = "ending"
+_OUTCOME = "outcome.json"
+_EARLIER = "outcome.earlier.json"
+_LISTED = "listed"
+
+
+class EarlierOutcome(TypedDict):
+    """The parts of an `Outcome` that still matter after the job has been reopened.
+
+    If the job directory was restored from a replica, ``first`` is empty and the rest is missing.
+    """
+
+    revision: int
+    first: FirstCompletion
+    complete: NotRequired[bool]
+    dead: NotRequired[dict[str, SplitError]]
 
 
 @dataclass(frozen=True)
@@ -78,11 +96,12 @@ class JobFolder:
 
         Hosts only receive each other's manifests when they share their input files.
         """
-        spec, path = self.spec(), self.path / "peers.json"
-        peers = json.loads(path.read_text()) if path.exists() else {}
-        if spec is None or origin not in peers:
+        spec = self.spec()
+        path = self.path / "peers.json"
+        shares: dict[str, Share] = json.loads(path.read_text()) if path.exists() else {}
+        if spec is None or origin not in shares:
             return None
-        return first_manifest(peers[origin], spec, origin)
+        return first_manifest(shares[origin], spec, origin)
 
     def listed(self) -> float:
         """Return when planning started to list the files, as a Unix time, or 0 if it is unknown."""
@@ -91,14 +110,14 @@ class JobFolder:
         except (FileNotFoundError, ValueError):
             return 0
 
-    def outcome(self) -> dict[str, Any] | None:
+    def outcome(self) -> Outcome | None:
         """Return the job's outcome on this host, or None if the current revision is unfinished."""
         try:
-            outcome: dict[str, Any] = json.loads((self.path / _OUTCOME).read_text())
+            outcome: Outcome = json.loads((self.path / _OUTCOME).read_text())
         except FileNotFoundError:
             return None
-        same = outcome["revision"] == manifest_file.revision(self.manifest_path)
-        return outcome if same else None
+        is_current = outcome["revision"] == manifest_file.revision(self.manifest_path)
+        return outcome if is_current else None
 
     def has_ever_ended(self) -> bool:
         """Return True if the job has ever finished on this host, even if it was later resumed."""
@@ -221,11 +240,11 @@ class JobFolder:
         except FileNotFoundError:
             return 0.0
 
-    def write_progress(self, progress: dict[str, Any]) -> None:
+    def write_progress(self, progress: HostProgress) -> None:
         """Write the progress file, without syncing it to disk."""
         atomic_file.write(self.path / "progress.json", json.dumps(progress), durable=False)
 
-    def read_progress(self) -> tuple[dict[str, Any], float]:
+    def read_progress(self) -> tuple[HostProgress, float]:
         """Return the latest progress and its Unix timestamp, or ({}, 0.0) if there is none."""
         path = self.path / "progress.json"
         try:
@@ -262,7 +281,7 @@ class JobFolder:
                     reasons[path.name.removeprefix(_WAIT)] = path.read_text()
         return reasons
 
-    def write_outcome(self, outcome: dict[str, Any]) -> None:
+    def write_outcome(self, outcome: Outcome) -> None:
         """Durably record the job's outcome."""
         atomic_file.write(self.path / _OUTCOME, json.dumps(outcome))
 
@@ -272,16 +291,18 @@ class JobFolder:
             (self.path / _OUTCOME).replace(self.path / _EARLIER)
         wakeup_pipe.notify(self.path.parent)
 
-    def earlier_outcome(self, revision: int) -> dict[str, Any] | None:
-        """Return the outcome that this revision had before the job was reopened, if any.
-
-        If the job directory was restored from a replica, "dead" is missing and "first" is empty.
-        """
+    def earlier_outcome(self, revision: int) -> EarlierOutcome | None:
+        """Return the outcome that this revision had before the job was reopened, if any."""
         try:
-            earlier: dict[str, Any] = json.loads((self.path / _EARLIER).read_text())
+            stored = json.loads((self.path / _EARLIER).read_text())
         except FileNotFoundError:
             return None
-        return old_formats.upgrade_outcome(earlier) if earlier["revision"] == revision else None
+        if stored["revision"] != revision:
+            return None
+
+        stored.setdefault("first", old_formats.only_completion(stored))
+        earlier: EarlierOutcome = stored
+        return earlier
 
     def write_restored(self, revision: int) -> None:
         """Write a placeholder outcome for a job that was restored from a replica.

@@ -17,6 +17,8 @@ from __future__ import annotations
 from dataclasses import fields
 from typing import Any
 
+from wc.protocol.replies import Completion, FirstCompletion
+
 #: The optional fields of a specification that every version stores.
 ORIGINAL_FIELDS = ("speculate", "write_quorum", "publish")
 #: The fields of `Tasks` that version 1 does not have.
@@ -44,10 +46,13 @@ def without_newer_task_fields(values: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in values.items() if name not in omitted}
 
 
-def upgrade_outcome(outcome: dict[str, Any]) -> dict[str, Any]:
-    """Add "first" to an outcome that records only the job's latest completion."""
-    latest = {key: outcome[key] for key in ("counted", "ended", "away") if key in outcome}
-    return {"first": latest, **outcome}
+def only_completion(outcome: Completion) -> FirstCompletion:
+    """Return the value of "first" for an old outcome, which records only the latest completion."""
+    completion: FirstCompletion = {}
+    for key in ("counted", "ended", "away"):
+        if key in outcome:
+            completion[key] = outcome[key]
+    return completion
 
 
 def upgrade_manifest_header(header: dict[str, Any]) -> dict[str, Any]:

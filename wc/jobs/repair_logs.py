@@ -13,9 +13,9 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from faultline_common.files import atomic_file, json_lines
+from wc.protocol.replies import RecentCopy, RepairTotal
 
 #: A row is [seconds since the epoch, process, "copied" or "adopted", replica or origin, splits].
 NAME = "repairs.jsonl"
@@ -25,6 +25,8 @@ NAME = "repairs.jsonl"
 COPIES = "copies.jsonl"
 #: Copies that are at most this many seconds apart belong to the same repair.
 GAP_SECONDS = 5.0
+#: How much of the end of the log to search for the latest repair.
+LATEST_BYTES = 64 << 10
 
 #: How many splits were copied, by (source, replica).
 Copies = Mapping[tuple[str, str], int]
@@ -58,31 +60,36 @@ def _note(path: Path, *row: str | int) -> None:
         json_lines.append(path, [(time.time(), *row)], durable=False)
 
 
-def totals(folder: Path) -> list[dict[str, Any]]:
+def totals(folder: Path) -> list[RepairTotal]:
     """Sum the number of splits in the repair log, grouped by process, action and replica."""
-    splits: Counter[tuple[str, ...]] = Counter()
-    for _, *kind, number in json_lines.read(folder / NAME):
-        splits[tuple(kind)] += number
-    keys = ("process", "action", "replica", "splits")
-    return [dict(zip(keys, (*kind, number), strict=True)) for kind, number in splits.items()]
+    sums: Counter[tuple[str, ...]] = Counter()
+    for _time, process, action, replica, splits in json_lines.read(folder / NAME):
+        sums[process, action, replica] += splits
+
+    return [
+        RepairTotal(process=process, action=action, replica=replica, splits=splits)
+        for (process, action, replica), splits in sums.items()
+    ]
 
 
-def latest_copies(folder: Path) -> list[dict[str, Any]]:
+def latest_copies(folder: Path) -> list[RecentCopy]:
     """Return what the latest repair copied, grouped by process, source and replica.
 
     Each entry also says how many seconds ago that repair ended, because hosts' clocks may differ.
     """
-    splits: Counter[tuple[str, ...]] = Counter()
+    rows = json_lines.read(folder / COPIES, last_bytes=LATEST_BYTES)
+    sums: Counter[tuple[str, ...]] = Counter()
     ended = 0.0
-    for at, *kind, number in json_lines.read(folder / COPIES, last_bytes=1 << 16):
-        if at - ended > GAP_SECONDS:
-            splits.clear()
-        splits[tuple(kind)] += number
-        ended = at
+    for copied_at, process, source, replica, splits in rows:
+        if copied_at - ended > GAP_SECONDS:  # a new repair begins here
+            sums.clear()
+        sums[process, source, replica] += splits
+        ended = copied_at
+
     age = round(max(0.0, time.time() - ended), 1)
     return [
-        {"process": process, "source": source, "replica": replica, "splits": n, "seconds_ago": age}
-        for (process, source, replica), n in splits.items()
+        RecentCopy(process=process, source=source, replica=replica, splits=splits, seconds_ago=age)
+        for (process, source, replica), splits in sums.items()
     ]
 
 

@@ -2,12 +2,7 @@
 
 The request is a JSON object with three parts, in this order: the host's share of the files, the job
 specification ("spec") and the other hosts' shares ("peers"). A list of millions of files takes
-seconds to parse, so the host stores "peers" without parsing it. A share has these keys:
-
-- "files": a list of [path, size, mtime in ns, compression, whole].
-- "share": the maximum number of small files per split.
-- "shared_bytes": the maximum size of such a split (default: SHARED_BYTES).
-- "listed": when planning started to list the files, as a Unix time (optional).
+seconds to parse, so the host stores "peers" without parsing it.
 
 Every host builds the same manifest from a given share. The controller encodes the request in
 faultline/jobs/submit_job.py.
@@ -17,54 +12,82 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any
+from typing import Any, NamedTuple, NotRequired, TypedDict
 
 from wc.jobs.manifests.manifest import SHARED_BYTES, Entry, InputFile, Manifest, group_small_files
 from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
 
-Share = dict[str, Any]
 #: Matches a JSON key and the punctuation around it.
-KEY = re.compile(r'\s*[{,]\s*"(\w+)"\s*:\s*')
+KEY = re.compile(r'\s*[{,]\s*"(?P<name>\w+)"\s*:\s*')
 
 
-def read(request: str) -> tuple[JobSpec, dict[str, Any], str]:
-    """Parse a request into the job specification, this host's files and other hosts' files.
+class Share(TypedDict):
+    """The files that are assigned to one host.
 
-    The other hosts' files are returned as unparsed JSON. Raises ValueError or SpecError if the
-    request is invalid.
+    - ``files``: a list of [path, size, mtime in ns, compression, whole]. In a stream, a row that
+      stands for a batch of records also has the batch's offset and length.
+    - ``share``: the maximum number of small files per split (default: 1).
+    - ``shared_bytes``: the maximum size of such a split (default: SHARED_BYTES).
+    - ``listed``: when planning started to list the files, as a Unix time.
     """
-    members: dict[str, Any] = {}
-    end, peers = 0, "{}"
-    while key := KEY.match(request, end):
-        if key[1] == "peers":
+
+    files: list[list[Any]]
+    share: NotRequired[int]
+    shared_bytes: NotRequired[int]
+    listed: NotRequired[float]
+
+
+class ParsedRequest(NamedTuple):
+    """A request to prepare a job. ``peers`` holds the other hosts' shares as unparsed JSON."""
+
+    spec: JobSpec
+    share: Share
+    peers: str
+
+
+def read(request: str) -> ParsedRequest:
+    """Parse a request to prepare a job. Raises ValueError or SpecError if it is invalid."""
+    # Parse one member at a time, so that we can stop at "peers", which is the last one.
+    members: Any = {}
+    peers = "{}"
+    position = 0
+    while key := KEY.match(request, position):
+        if key["name"] == "peers":
             peers = request[key.end() : request.rindex("}")]
             break
-        members[key[1]], end = json.JSONDecoder().raw_decode(request, key.end())
-    if not members.keys() >= {"spec", "files"}:
+        value, position = json.JSONDecoder().raw_decode(request, key.end())
+        members[key["name"]] = value
+
+    if "spec" not in members or "files" not in members:
         raise ValueError("Standard input must be a JSON object with keys named spec and files.")
-    return JobSpec.from_json(json.dumps(members.pop("spec"))), members, peers
+    spec = JobSpec.from_json(json.dumps(members.pop("spec")))
+    return ParsedRequest(spec, share=members, peers=peers)
 
 
 def entries_of(share: Share, split_bytes: int) -> list[Entry]:
     """Convert the files assigned to a host into manifest entries."""
     files = (InputFile(*row) for row in share["files"])
     shared_bytes = int(share.get("shared_bytes", SHARED_BYTES))
-    return group_small_files(files, int(share.get("share", 1)), split_bytes, shared_bytes)
+    max_files = int(share.get("share", 1))
+    return group_small_files(files, max_files, split_bytes, shared_bytes)
 
 
 def first_manifest(share: Share, spec: JobSpec, origin: str) -> Manifest:
     """Build a host's initial manifest from the files assigned to it."""
     if spec.stream is None:
         return Manifest(spec.split_bytes, entries_of(share, spec.split_bytes))
-    inputs = [_input(row) for row in share["files"]]
+
+    inputs = _stream_inputs(share)
     index = spec.origins.index(origin)
     return StreamManifest(spec.stream.schedule, inputs, index, len(spec.origins))
 
 
-def _input(row: list[Any]) -> FileSplit:
-    """Create a split for a whole file or for a batch of its records."""
-    path, size, mtime_ns, compression, _, *batch = row
-    offset, length = batch or (0, size)
-    return FileSplit(path, offset, length, size, mtime_ns, compression)
+def _stream_inputs(share: Share) -> list[FileSplit]:
+    """Return a split for each whole file or batch of records in a stream."""
+    inputs = []
+    for path, size, mtime_ns, compression, _whole, *batch in share["files"]:
+        offset, length = batch if batch else (0, size)
+        inputs.append(FileSplit(path, offset, length, size, mtime_ns, compression))
+    return inputs

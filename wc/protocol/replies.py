@@ -6,7 +6,7 @@ the keys that older hosts leave out. The job specification is defined in wc/jobs
 
 from __future__ import annotations
 
-from typing import Any, Literal, NotRequired, TypedDict
+from typing import Any, Literal, NotRequired, Required, TypedDict
 
 #: The phases of a job on one host, in order. A job goes from "enqueueing" to "publishing". It is
 #: "waiting" until there is progress to report, and "unreachable" while Redis is not responding.
@@ -24,6 +24,173 @@ Phase = Literal[
 COUNTING_PHASES: tuple[Phase, ...] = ("enqueueing", "counting")
 
 
+class SplitError(TypedDict, total=False):
+    """Why a split failed. Only ``error`` is always present.
+
+    ``path``, ``offset`` and ``length`` locate the input. ``worker`` reported the error at the Unix
+    time ``at``.
+    """
+
+    error: Required[str]
+    path: str
+    offset: int
+    length: int
+    worker: str
+    at: float
+
+
+class RepairTotal(TypedDict):
+    """How many splits a process has copied to a replica, or that it adopted a host's splits.
+
+    ``action`` is "copied" or "adopted". For an adoption, ``replica`` is the unreachable host.
+    """
+
+    process: str
+    action: str
+    replica: str
+    splits: int
+
+
+class RecentCopy(TypedDict):
+    """How many splits a process copied from one replica to another, in a host's latest repair."""
+
+    process: str
+    source: str
+    replica: str
+    splits: int
+    seconds_ago: float
+
+
+class Completion(TypedDict):
+    """When a job finished on a host. The times are Unix timestamps.
+
+    - ``counted``: when the totals became available, before they were published.
+    - ``away``: the unreachable hosts that the job did not wait for.
+    - ``began``: when the revision started. Revision 0 starts when the job is created.
+    """
+
+    counted: float
+    ended: float
+    away: list[str]
+    began: NotRequired[float]
+
+
+class FirstCompletion(TypedDict, total=False):
+    """The first `Completion` of a revision. It is empty if the host has lost its disk since."""
+
+    counted: float
+    ended: float
+    away: list[str]
+    began: float
+
+
+class CombinedNotes(TypedDict, total=False):
+    """The JSON form of RecordNotes in wc/jobs/findings.py, which leaves out empty values."""
+
+    records: int
+    missing: int
+    quotes: dict[str, tuple[int, str]]
+
+
+class OutcomeNotes(TypedDict):
+    """The part of an outcome that comes from wc/replication/record_notes.py."""
+
+    notes: NotRequired[CombinedNotes]
+
+
+class Outcome(Completion, OutcomeNotes):
+    """What a driver records when a job finishes on its host (wc/driver/job_loop.py).
+
+    - ``splits``, ``files``, ``bytes``: the size of this host's input.
+    - ``first``: when the revision first finished. A job finishes again if it is republished.
+    - ``complete``: whether all of the input was counted.
+    - ``dead``: the failed splits by ID, including those in ``mixed``.
+    - ``mixed``: the files that were replaced while they were being counted.
+    - ``state``: the digest of the published counts.
+    - ``published``: how many words are published (Extent in wc/backends/backend_types.py).
+    - ``seconds``: how long the driver worked on the job.
+    - ``shed``, ``unsent``: how many of a stream's inputs were dropped, and how many were never due.
+    - ``saved``: whether the result was on disk when the job finished, if the host saves results.
+    """
+
+    origin: str
+    splits: int
+    bytes: int
+    first: FirstCompletion
+    job: str
+    revision: int
+    complete: bool
+    dead: dict[str, SplitError]
+    mixed: NotRequired[dict[str, SplitError]]
+    files: NotRequired[int]
+    stats: dict[str, int]
+    losses: dict[str, int]
+    repairs: NotRequired[list[RepairTotal]]
+    state: str
+    published: dict[str, int] | None
+    seconds: float
+    latency_median: float | None
+    latency_max: float | None
+    shed: NotRequired[int]
+    unsent: NotRequired[int]
+    saved: NotRequired[bool]
+
+
+class RedisUsage(TypedDict):
+    """A Redis server's memory use in bytes, and an ID that changes when the server restarts."""
+
+    id: str
+    memory: int
+
+
+class ReplicaProgress(TypedDict, total=False):
+    """A job's digest on a replica, and the number of splits that it has from each host."""
+
+    digest: str
+    applied: dict[str, int]
+
+
+class Sample(TypedDict, total=False):
+    """One of the measurements that a driver takes every second (wc/driver/recorder.py).
+
+    - ``at``: the Unix time.
+    - ``due``, ``injected``, ``shed``: running totals of the inputs that were due, sent and dropped.
+      In a job that is not a stream, each split is one input.
+    - ``in_flight``: the number of inputs that have been sent but not counted.
+    - ``waited``: for how many seconds sending has been blocked, in total.
+    - ``trouble``: why sending is blocked now, or "".
+    - ``committed``, ``bytes``: the numbers of inputs and bytes counted so far.
+    - ``workers``: each worker's PID.
+    - ``work``: the bytes that each worker has counted for the job, and the seconds that took.
+    - ``memory``: the memory that the "driver" and the "workers" use, in bytes.
+    - ``redis``: None if Redis is unreachable, in which case the next three keys are left out.
+    - ``oldest``: the age of the oldest split in flight, in seconds.
+    - ``stats``: some of the job's statistics, such as "takeovers".
+    - ``latency``: a stream's latencies since the previous sample, as {stage: {microseconds:
+      number of inputs}}. JSON turns the microseconds into strings.
+    - ``replica``: the last known state of the local replica.
+    """
+
+    at: float
+    host: str
+    due: int
+    injected: int
+    shed: int
+    in_flight: int
+    waited: float
+    trouble: str
+    committed: int
+    bytes: int
+    workers: dict[str, int]
+    work: dict[str, tuple[int, float]]
+    memory: dict[str, int]
+    redis: RedisUsage | None
+    oldest: float
+    stats: dict[str, int]
+    latency: dict[str, dict[int, int]]
+    replica: ReplicaProgress
+
+
 class HostProgress(TypedDict, total=False):
     """The progress of one host's share of a job, excluding retracted files.
 
@@ -36,7 +203,7 @@ class HostProgress(TypedDict, total=False):
     - ``troubles``: why the driver or workers are waiting.
     - ``sample``: the driver's latest measurement (wc/driver/recorder.py).
     - ``error``: why the host or its Redis is unreachable.
-    - ``outcome``: what the driver recorded when the job finished (wc/driver/job_loop.py).
+    - ``outcome``: what the driver recorded when the job finished.
     """
 
     origin: str
@@ -48,9 +215,9 @@ class HostProgress(TypedDict, total=False):
     counted: int
     inputs: int
     troubles: dict[str, str]
-    sample: dict[str, Any] | None
+    sample: Sample | None
     error: str
-    outcome: dict[str, Any]
+    outcome: Outcome
 
 
 class OriginFacts(TypedDict):
@@ -100,12 +267,6 @@ class SolutionFacts(TypedDict):
     top: list[tuple[str, int]]
 
 
-class SplitError(TypedDict):
-    """Why a split failed. Depending on the cause, there are further keys, such as its ``path``."""
-
-    error: str
-
-
 class JobFacts(TypedDict):
     """The state of a job, according to one host's replica and driver.
 
@@ -132,7 +293,7 @@ class JobFacts(TypedDict):
     digest: str
     published: bool
     dead: dict[str, SplitError]
-    outcome: dict[str, Any] | None
+    outcome: Outcome | None
     has_ever_ended: bool
     manual_repair: bool
     shared: bool
@@ -141,8 +302,8 @@ class JobFacts(TypedDict):
     extent: dict[str, int] | None
     troubles: dict[str, str]
     saved: bool | None
-    repairs: NotRequired[list[dict[str, Any]]]
-    copies: NotRequired[list[dict[str, Any]]]
+    repairs: NotRequired[list[RepairTotal]]
+    copies: NotRequired[list[RecentCopy]]
     dots: NotRequired[dict[str, str]]
     earlier_dots: NotRequired[dict[str, str]]
     counts: NotRequired[dict[str, int | None]]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from contextlib import suppress
-from typing import Any
 
 from wc.backends import error_counts
 from wc.backends.redis.job_registry import BATCH_JOBS
@@ -24,7 +23,15 @@ from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import ErrorFacts, HostState, JobFacts, ListedJob, RedisFacts, blank_state
+from wc.protocol.replies import (
+    ErrorFacts,
+    HostState,
+    JobFacts,
+    ListedJob,
+    Outcome,
+    RedisFacts,
+    blank_state,
+)
 from wc.queries.job_watch import FRESH_SECONDS
 from wc.replication import checkpoints
 from wc.replication.progress_reader import ProgressReader
@@ -149,7 +156,7 @@ def _job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobSta
         "extent": extent,
         "dead": dead
         | left_out.as_dead(folder.path, config.host)
-        | (outcome or {}).get("mixed", {}),
+        | (outcome.get("mixed", {}) if outcome else {}),
         "saved": is_saved(config.jobs, spec, status),
         "outcome": outcome,
         "has_ever_ended": folder.has_ever_ended(),
@@ -186,7 +193,7 @@ def _former_inputs(config: Config, store: ResultStore, spec: JobSpec) -> dict[st
     return inputs
 
 
-def _input(folder: JobFolder, outcome: dict[str, Any] | None) -> tuple[int, int]:
+def _input(folder: JobFolder, outcome: Outcome | None) -> tuple[int, int]:
     """Return the number and total size of this host's input files, or zeros without a manifest."""
     if outcome and "files" in outcome:  # a manifest of a million files takes seconds to read
         return outcome["files"], outcome["bytes"]

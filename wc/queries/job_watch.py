@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from typing import cast
 
 from faultline_common import host_speed
 from wc.host import pacing
@@ -41,7 +40,7 @@ def watch(config: Config, job: str) -> Iterator[HostProgress]:
             return
         # Read the outcome first, so that the progress is at least as recent.
         outcome = folder.outcome()
-        progress, written = cast(tuple[HostProgress, float], folder.read_progress())
+        progress, written = folder.read_progress()
         if not progress or (not outcome and time.time() - written >= fresh):
             if outcome or time.time() - max(written, started) >= fresh:
                 poll = poll or _replica_poller(config, folder)

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
 
 import msgspec
 
@@ -24,6 +23,7 @@ from wc.crdt import bitmap
 from wc.errors import Unavailable
 from wc.jobs.findings import RecordNotes
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import OutcomeNotes
 
 _DECODER = msgspec.json.Decoder(RecordNotes)
 
@@ -33,7 +33,7 @@ def keep(store: ResultStore, origin: str, notes: Mapping[int, RecordNotes]) -> N
     store.keep_notes({f"{origin}/{seq}": msgspec.json.encode(one) for seq, one in notes.items()})
 
 
-def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> dict[str, Any]:
+def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> OutcomeNotes:
     """Return the combined notes of the splits that ``store`` counts, for a job's outcome.
 
     The result has the key "notes", unless the job reads plain text or the totals are unknown.

@@ -15,7 +15,6 @@ import threading
 import time
 from contextlib import suppress
 from math import inf
-from typing import Any
 
 from faultline_common import host_speed
 from faultline_common.wording import plural
@@ -25,6 +24,7 @@ from wc.driver.job_context import JobContext
 from wc.errors import Unavailable
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import Stream
+from wc.protocol.replies import Sample
 from wc.stream.arrivals import POLL_SECONDS, Arrivals
 
 log = logging.getLogger(__name__)
@@ -109,7 +109,7 @@ class Injector(threading.Thread):
         if self.is_alive():
             self.join()
 
-    def figures(self) -> dict[str, Any]:
+    def figures(self) -> Sample:
         """Return the injector's metrics for the recorder (wc/driver/recorder.py)."""
         until = self._manifest.inputs_until
         with suppress(Unavailable):

@@ -9,10 +9,10 @@ from __future__ import annotations
 import logging
 import re
 from pathlib import Path
-from typing import Any
 
 from faultline_common.files import json_lines
 from faultline_common.files.redaction import printable
+from wc.protocol.replies import SplitError
 
 log = logging.getLogger(__name__)
 
@@ -41,15 +41,16 @@ def read(job: Path) -> dict[str, str]:
     return {path: reason for path, reason in reasons.items() if reason}
 
 
-def as_dead(job: Path, host: str) -> dict[str, Any]:
+def as_dead(job: Path, host: str) -> dict[str, SplitError]:
     """Return the skipped files in the same format as failed splits, for use in job summaries.
 
     The keys have the form HOST/DIRECTORY/FILE.
     """
-    return {
-        f"{host}/{printable('/'.join(path.split('/')[-2:]))}": {"error": reason, "path": path}
-        for path, reason in read(job).items()
-    }
+    errors = {}
+    for path, reason in read(job).items():
+        directory_and_file = "/".join(path.split("/")[-2:])
+        errors[f"{host}/{printable(directory_and_file)}"] = SplitError(error=reason, path=path)
+    return errors
 
 
 def clear(job: Path) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from typing import Any
 
 from wc.crdt import bitmap
 from wc.crdt.status import JobStatus
@@ -12,6 +11,7 @@ from wc.driver.queueing.outbox import Outbox
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import Stream
+from wc.protocol.replies import Sample
 from wc.stream.arrivals import Arrivals
 from wc.stream.injector import Injector
 from wc.stream.windows import Windows
@@ -83,7 +83,7 @@ class StreamOutbox(Outbox):
             status = self._job.store.status(self._job.origins)
             self._windows.close_until(status, self._arrivals.complete_until)
 
-    def figures(self) -> dict[str, Any]:
+    def figures(self) -> Sample:
         return self.injector.figures()
 
     def retracted(self) -> int:

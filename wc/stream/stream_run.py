@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from wc.crdt.compaction import compact
 from wc.crdt.status import JobStatus
 from wc.driver.job_context import JobContext
@@ -12,6 +10,7 @@ from wc.driver.mid_job_compaction import RETRY_SECONDS, MidJobCompaction
 from wc.driver.queueing.outbox import Outbox
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.stream_manifest import StreamManifest
+from wc.protocol.replies import Outcome, SplitError
 from wc.stream import left_out
 from wc.stream.stream_outbox import StreamOutbox
 from wc.stream.windows import open_windows
@@ -80,17 +79,22 @@ class StreamRun(JobRun):
             return False
         return not self._is_ending
 
-    def _outcome(self, status: JobStatus, away: set[str], dead: dict[str, Any]) -> dict[str, Any]:
-        manifest, progress = self.outbox.manifest, self._report.progress
-        if not isinstance(manifest, StreamManifest):
+    def _outcome(self, status: JobStatus, away: set[str], dead: dict[str, SplitError]) -> Outcome:
+        """Describe the finished stream, including the inputs that it skipped or dropped."""
+        manifest = self.outbox.manifest
+        if not isinstance(manifest, StreamManifest):  # it was revised after it ended (ended.py)
             left_out.clear(self.job.folder.path)
             return super()._outcome(status, away, dead)
-        dead |= left_out.as_dead(self.job.folder.path, self.job.host)
-        outcome, shed = super()._outcome(status, away, dead), self.outbox.figures()["shed"]
-        return outcome | {
-            "complete": outcome["complete"] and not shed,
-            "files": progress.inputs,  # without the dropped splits
-            "bytes": progress.counted,
-            "shed": shed,
-            "unsent": manifest.unsent,
-        }
+
+        skipped = left_out.as_dead(self.job.folder.path, self.job.host)
+        outcome = super()._outcome(status, away, dead | skipped)
+        shed = self.outbox.figures()["shed"]
+        if shed:
+            outcome["complete"] = False
+
+        # The manifest includes the dropped splits, so report what was counted instead.
+        outcome["files"] = self._report.progress.inputs
+        outcome["bytes"] = self._report.progress.counted
+        outcome["shed"] = shed
+        outcome["unsent"] = manifest.unsent
+        return outcome

@@ -92,8 +92,9 @@ def _read_replica(config: Config, replica: Replica, held: Holdings) -> None:
                 held["unmergeable"].append(name)
             if version := version_of(spec, status):
                 held["served"][name] = version
-                outcome = JobFolder(config.jobs / name).outcome() or {}
-                has_ended = config.host not in spec.origins or outcome.get("state") == status.digest
+                outcome = JobFolder(config.jobs / name).outcome()
+                ended_with = outcome.get("state") if outcome else None
+                has_ended = config.host not in spec.origins or ended_with == status.digest
                 is_done = has_ended and status.published == status.digest
                 if config.host in config.origins and not is_done:
                     held["unpublished"].append(name)

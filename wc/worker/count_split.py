@@ -11,7 +11,6 @@ import logging
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
 
 from faultline_common.files.redaction import without_secret
 from faultline_common.wording import plural, sentence
@@ -21,6 +20,7 @@ from wc.inputs import split_counts
 from wc.inputs.split_counts import Pieces
 from wc.jobs.manifests.splits import SharedSplit
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import SplitError
 
 log = logging.getLogger(__name__)
 
@@ -41,7 +41,7 @@ FINAL = (*split_counts.FINAL, TooManyWords, TaskFailed)
 class Failure:
     """Why a split could not be counted."""
 
-    error: dict[str, Any]
+    error: SplitError
     final: bool  # retrying will not help
     host_specific: bool  # the split might succeed on another host
 
@@ -82,7 +82,7 @@ def count_split(
                 f"{sentence(reason)} This file also prevents {others} in the same split from being "
                 "counted. Fix it, or remove it with `fab retract`."
             )
-        details = {
+        details: SplitError = {
             "error": reason,
             "path": without_secret(path),
             "offset": 0 if isinstance(split, SharedSplit) else split.offset,

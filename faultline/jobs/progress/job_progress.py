@@ -135,7 +135,7 @@ class Progress:
 
     @property
     def outcomes(self) -> dict[str, Answer]:
-        return {name: o["outcome"] for name, o in self.origins.items() if "outcome" in o}
+        return {name: dict(o["outcome"]) for name, o in self.origins.items() if "outcome" in o}
 
     @property
     def complete(self) -> bool:

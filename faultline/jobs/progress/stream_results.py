@@ -56,7 +56,7 @@ class StreamView:
         for host, origin in progress.origins.items():
             sample, samples = origin.get("sample"), self._samples.setdefault(host, [])
             if sample and (not samples or samples[-1]["at"] < sample["at"]):
-                samples.append(sample)
+                samples.append(dict(sample))
                 del samples[:-2]
                 has_new_samples = True
         return has_new_samples

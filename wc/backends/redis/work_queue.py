@@ -15,6 +15,7 @@ import redis
 from wc.backends.backend_types import Claim, DueSplit, Latencies
 from wc.backends.redis.keys import JobKeys
 from wc.jobs.manifests.splits import Split, split_from_json
+from wc.protocol.replies import SplitError
 
 #: A split is a straggler once it has taken STRAGGLER_FACTOR times as long as expected, and at least
 #: STRAGGLER_SECONDS. Speculative copies of the same split start at least COPY_SECONDS apart.
@@ -159,7 +160,7 @@ class WorkQueue:
     def fail(
         self,
         claim: Claim,
-        error: dict[str, Any],
+        error: SplitError,
         *,
         final: bool,
         max_deliveries: int,

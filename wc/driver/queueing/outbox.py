@@ -13,7 +13,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterable, Iterator
 from functools import cache
-from typing import Any
 
 from faultline_common.wording import plural
 from wc import hold_points
@@ -23,6 +22,7 @@ from wc.driver.job_context import JobContext
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
+from wc.protocol.replies import Sample
 
 log = logging.getLogger(__name__)
 
@@ -123,7 +123,7 @@ class Outbox:
         revision, total, retracted = self.manifest.revision, self.manifest.total, self.retracted()
         self._job.counter.ask_all(lambda store: store.seal(self.origin, revision, total, retracted))
 
-    def figures(self) -> dict[str, Any]:
+    def figures(self) -> Sample:
         """Return the outbox's metrics for the recorder (wc/driver/recorder.py)."""
         return {
             "due": self.manifest.total,
