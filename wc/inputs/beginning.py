@@ -10,6 +10,7 @@ import re
 import tarfile
 import zlib
 from contextlib import suppress
+from typing import NamedTuple
 
 from wc.inputs import csv_check, encodings, json_check
 from wc.inputs.csv_reader import holds_json
@@ -56,6 +57,8 @@ def _decompress_with(module: str, function: str = "decompress", arguments: str =
 
 
 _ZLIB = _compressed("Deflate", _decompress_with("zlib"))
+#: The first two bytes of a zlib stream, for each level of compression.
+_ZLIB_HEADERS = (b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda")
 #: The messages for compressed files without a signature, by their extension.
 _EXTENSIONS = {
     "deflate": _compressed("Deflate", _decompress_with("zlib", arguments=", -15")),
@@ -108,85 +111,153 @@ _FORMATS = [(re.compile(start, re.DOTALL), text) for start, text in _SIGNATURES.
 _ASCII_FORMATS = (b"PK\x03\x04", b"PK\x05\x06", b"%PDF-", b"{\\rtf", b"BZh", b"Obj\x01")
 
 
+class Examination(NamedTuple):
+    """What the start of a file shows.
+
+    - ``compression``: the file's format.
+    - ``whole``: True if the file cannot be divided into splits.
+    - ``problem``: "" if the file is valid. Otherwise, it forms a sentence with the path in front.
+    """
+
+    compression: Compression
+    whole: bool
+    problem: str
+
+
 def examine(
     path: str, head: bytes, reading: Reading, findings: Findings | None = None
-) -> tuple[Compression, bool, str]:
-    """Check the start of a file and return (format, whether it must be read whole, error message).
-
-    ``head`` holds the file's first few kilobytes. The message is empty if the file is valid, and
-    otherwise forms a sentence with the path in front. Because every input file is checked, there is
-    a fast path for plain ASCII.
-
-    Raises OSError if the file cannot be read.
-    """
+) -> Examination:
+    """Check a file, given ``head``, its first few kilobytes. Raises OSError if it is unreadable."""
     tokenizer = tokenizers.tokenizer(reading.tokenizer)
-    kind: Compression = "none"
     if _POINTER.fullmatch(head):
-        if reading.has_records:  # The pointer does not have the column.
-            return kind, True, LFS_POINTER
+        if reading.has_records:  # A Git LFS pointer does not have the column.
+            return Examination("none", whole=True, problem=LFS_POINTER)
         if findings:
             findings.lfs_pointers.add(path)
-    content, codec, reason = head, "", ""
+
     try:
-        if reading.encoding or not _is_ascii_text(head) or path.endswith(".snappy"):
-            if (kind := compression(head)) in DECOMPRESSORS:
-                content = _decompressed_head(path, head, kind)
-            codec, _ = codec_of(content, reading.encoding)
-            reason = _other_format(kind, content) or _not_text(path, content, reading)
-            if findings and codec in WIDE:
-                findings.utf16 = True
-        can_split = not codec or codec in WIDE or extends_ascii(codec)
-        if tokenizer.splittable and not reading.by_field:
-            if findings:
-                csv_check.look_for_table(path, content, codec, findings)
-        elif holds_json(content.decode(codec or "utf-8", "replace"), reading):
-            reason = reason or json_check.refusal(path, content, reading, findings)
-        else:
-            can_split = can_split and reading.csv_rules >= 4 and codec not in WIDE
-            reason = reason or csv_check.refusal(path, kind, content, reading, findings)
+        start = _decode_start(path, head, reading, findings)
+        if reading.by_field or not tokenizer.splittable:
+            return _examine_records(path, start, reading, findings)
     except Damaged as error:
-        return kind, True, f"cannot be decompressed. {error}"
-    return kind, kind in DECOMPRESSORS or not can_split, reason
+        problem = f"cannot be decompressed. {error}"
+        return Examination(compression(head), whole=True, problem=problem)
+
+    if findings:
+        csv_check.look_for_table(path, start.content, start.codec, findings)
+    return Examination(start.compression, start.must_be_whole, start.problem)
 
 
-def _is_ascii_text(content: bytes) -> bool:
-    return content.isascii() and 0 not in content and not content.startswith(_ASCII_FORMATS)
+class _Start(NamedTuple):
+    """The decompressed start of a file, with the reason why it is not readable text, if any."""
+
+    content: bytes
+    compression: Compression = "none"
+    codec: str = ""
+    problem: str = ""
+
+    @property
+    def must_be_whole(self) -> bool:
+        """Whether the compression or encoding prevents reading from the middle of the file."""
+        if self.compression in DECOMPRESSORS:
+            return True
+        if not self.codec or self.codec in WIDE:
+            return False
+        return not extends_ascii(self.codec)
+
+
+def _decode_start(path: str, head: bytes, reading: Reading, findings: Findings | None) -> _Start:
+    """Detect a file's compression and encoding, and check that it is text. May raise Damaged."""
+    # Every input file is checked, so there is a fast path for plain ASCII.
+    if not reading.encoding and _is_plain_ascii(path, head):
+        return _Start(head)
+
+    kind = compression(head)
+    content = _decompressed_head(path, head, kind) if kind in DECOMPRESSORS else head
+    codec, _ = codec_of(content, reading.encoding)
+    problem = _other_format(kind, content) or _not_text(path, content, reading)
+
+    if findings and codec in WIDE:
+        findings.utf16 = True
+    return _Start(content, kind, codec, problem)
+
+
+def _examine_records(
+    path: str, start: _Start, reading: Reading, findings: Findings | None
+) -> Examination:
+    """Check the first records of a file that is read as JSON Lines or CSV."""
+    whole = start.must_be_whole
+    problem = start.problem
+    text = start.content.decode(start.codec or "utf-8", "replace")
+
+    if holds_json(text, reading):
+        if not problem:
+            problem = json_check.refusal(path, start.content, reading, findings)
+    else:
+        # Dividing CSV takes version 4 of the rules, and an encoding in which a quote is one byte.
+        if reading.csv_rules < 4 or start.codec in WIDE:
+            whole = True
+        if not problem:
+            problem = csv_check.refusal(path, start.compression, start.content, reading, findings)
+    return Examination(start.compression, whole, problem)
+
+
+def _is_plain_ascii(path: str, head: bytes) -> bool:
+    """Return True if a file starts with ASCII text, and is not in a format that looks like it."""
+    if not head.isascii() or 0 in head:
+        return False
+    return not head.startswith(_ASCII_FORMATS) and not path.endswith(".snappy")
 
 
 def _other_format(kind: Compression, content: bytes) -> str:
-    for start, text in _FORMATS:
-        if start.match(content):
-            return f"{text} Run `{kind} -d` on it first." if kind in DECOMPRESSORS else text
-    if kind in DECOMPRESSORS and (inner := compression(content)) in DECOMPRESSORS:
+    """Explain that decompressed ``content`` is in a known format other than text, or return ""."""
+    is_compressed = kind in DECOMPRESSORS
+    for signature, message in _FORMATS:
+        if signature.match(content):
+            return f"{message} Run `{kind} -d` on it first." if is_compressed else message
+
+    if is_compressed and (inner := compression(content)) in DECOMPRESSORS:
         return f"is compressed twice. Run `{kind} -d` on it and count the resulting {inner} file."
-    if 0 in content and _is_tar(content):
+    if b"\0" in content and _is_tar(content):
         return "is a tar archive. Extract it and count the files inside."
-    return _ZLIB if _is_zlib(content) else ""
+    if _is_zlib(content):
+        return _ZLIB
+    return ""
 
 
 def _not_text(path: str, content: bytes, reading: Reading) -> str:
     """Explain why a file without a known signature cannot be decoded, or return ""."""
-    reason = encodings.refusal(path, content, reading)
-    codec, mark = codec_of(content, reading.encoding)
-    by_name = _EXTENSIONS.get(path.rpartition(".")[2])
-    if not (reason or by_name) or mark or codec in WIDE or is_wide(content):
-        return reason
+    encoding_problem = encodings.refusal(path, content, reading)
+    _, _, extension = path.rpartition(".")
+    if not encoding_problem and extension not in _EXTENSIONS:
+        return ""
+
+    # Control characters are a sign of binary data, except that UTF-16 and UTF-32 are full of them.
+    codec, mark_bytes = codec_of(content, reading.encoding)
+    is_unicode = mark_bytes > 0 or codec in WIDE
+    if is_unicode or is_wide(content):
+        return encoding_problem
+
     controls = len(_CONTROL.findall(content))
-    if by_name and controls:
-        return by_name
-    if controls > 1 + len(content) // 50:  # In random bytes, 7% are such characters.
+    if controls and extension in _EXTENSIONS:
+        return _EXTENSIONS[extension]
+    if controls > 1 + len(content) // 50:  # Allow 2%. In random bytes, 7% are such characters.
         return "is not a text file. If it is compressed, decompress it first."
-    return reason
+    return encoding_problem
 
 
 def _is_zlib(content: bytes) -> bool:
     """Recognize zlib by decompressing it, because text can also start with its two-byte header."""
-    if not re.match(rb"x[\x01^\x9c\xda]", content):
+    if not content.startswith(_ZLIB_HEADERS):
         return False
+
+    stream = zlib.decompressobj()
     try:
-        (stream := zlib.decompressobj()).decompress(content)
+        stream.decompress(content)
     except zlib.error:
         return False
+
+    # Short text can pass for the start of a stream, so require a whole stream or binary data.
     return stream.eof or bool(_CONTROL.search(content))
 
 

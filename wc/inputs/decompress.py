@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Any, BinaryIO
 
 from faultline_common.wording import sentence
-from wc.inputs.window_guard import NotEnoughMemory, WindowGuard
+from wc.inputs.window_guard import Decompressor, NotEnoughMemory, WindowGuard
 from wc.jobs.manifests.splits import Compression
 
 if sys.version_info >= (3, 14):
@@ -44,10 +44,15 @@ class _Gzip:
     """Gives zlib the interface that the decompressors of bz2, lzma and zstd have in common."""
 
     def __init__(self) -> None:
-        self._zlib = zlib.decompressobj(16 + zlib.MAX_WBITS)
+        self._zlib = zlib.decompressobj(16 + zlib.MAX_WBITS)  # adding 16 selects the gzip format
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._zlib, name)
+    @property
+    def eof(self) -> bool:
+        return self._zlib.eof
+
+    @property
+    def unused_data(self) -> bytes:
+        return self._zlib.unused_data
 
     @property
     def needs_input(self) -> bool:
@@ -57,7 +62,7 @@ class _Gzip:
         return self._zlib.decompress(self._zlib.unconsumed_tail + data, max_length)
 
 
-DECOMPRESSORS: dict[Compression, Callable[[], _Gzip | bz2.BZ2Decompressor | WindowGuard]] = {
+DECOMPRESSORS: dict[Compression, Callable[[], Decompressor]] = {
     "gzip": _Gzip,
     "bzip2": bz2.BZ2Decompressor,
     "xz": lambda: WindowGuard(lzma.LZMADecompressor(lzma.FORMAT_XZ)),
@@ -73,52 +78,69 @@ class _Content(io.RawIOBase):
     """
 
     def __init__(self, file: BinaryIO, kind: Compression) -> None:
-        self._file, self._kind = file, kind
+        self._file = file
+        self._kind = kind
         self._stream = DECOMPRESSORS[kind]()
-        self._start = 0
-        """The file offset at which the current stream starts."""
-        self._read = 0  # bytes read from the file so far
-        self._next = b""  # read, but not yet passed to the decompressor
+        self._stream_start = 0  # the file offset at which the current stream starts
+        self._bytes_read = 0
+        self._unprocessed = b""  # read, but not yet passed to the decompressor
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:
-        while not self._stream.eof or self._begin_stream():
-            data = b""
-            if ended := self._stream.needs_input:
-                data, self._next = self._next or self._more(), b""
-                ended = not data
-            try:
-                piece = self._stream.decompress(data, len(buffer))
-            except NotEnoughMemory:
-                raise
-            except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
-                raise self._damaged(str(error)) from error
-            if piece:
+        """Put some decompressed data in ``buffer``, and return its length, or 0 at the end."""
+        while True:
+            if self._stream.eof and not self._begin_next_stream():
+                return 0
+
+            needs_input = self._stream.needs_input
+            data = self._next_input() if needs_input else b""
+            if piece := self._decompress(data, len(buffer)):
                 buffer[: len(piece)] = piece
                 return len(piece)
-            if ended and not self._stream.eof:
-                raise self._damaged("unexpected end of file")
-        return 0
 
-    def _more(self) -> bytes:
-        data = self._file.read(READ_BYTES)
-        self._read += len(data)
+            ran_out_of_input = needs_input and not data
+            if ran_out_of_input and not self._stream.eof:
+                raise self._damaged("unexpected end of file")
+
+    def _decompress(self, data: bytes, max_length: int) -> bytes:
+        try:
+            return self._stream.decompress(data, max_length)
+        except NotEnoughMemory:
+            raise
+        except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
+            raise self._damaged(str(error)) from error
+
+    def _next_input(self) -> bytes:
+        if not self._unprocessed:
+            return self._read_file()
+
+        data = self._unprocessed
+        self._unprocessed = b""
         return data
 
-    def _begin_stream(self) -> bool:
+    def _read_file(self) -> bytes:
+        data = self._file.read(READ_BYTES)
+        self._bytes_read += len(data)
+        return data
+
+    def _begin_next_stream(self) -> bool:
         """Skip any padding and start the next stream. Return False at the end of the file."""
-        rest = self._stream.unused_data
-        while not (begin := rest.lstrip(PADDING)):
-            if not (rest := self._more()):
+        data = self._stream.unused_data.lstrip(PADDING)
+        while not data:
+            block = self._read_file()
+            if not block:
                 return False
-        self._stream, self._next = DECOMPRESSORS[self._kind](), begin
-        self._start = self._read - len(begin)
+            data = block.lstrip(PADDING)
+
+        self._stream = DECOMPRESSORS[self._kind]()
+        self._stream_start = self._bytes_read - len(data)
+        self._unprocessed = data
         return True
 
     def _damaged(self, reason: str) -> Damaged:
-        place = f" starting at byte {self._start}" if self._start else ""
+        place = f" starting at byte {self._stream_start}" if self._stream_start else ""
         return Damaged(
             f"The {self._kind} data{place} is corrupt or truncated: {sentence(reason)} "
             "Recreate the compressed file from the original text."

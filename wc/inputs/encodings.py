@@ -82,15 +82,18 @@ def codec_of(first: bytes, encoding: str = "") -> tuple[str, int]:
 
     ``first`` is the start of the decompressed file. A mark takes precedence over ``encoding``.
     """
-    mark = _ANY_MARK.match(first)
-    return (_MARKS[mark[0]], mark.end()) if mark else (encoding, 0)
+    if mark := _ANY_MARK.match(first):
+        return _MARKS[mark.group()], mark.end()
+    return encoding, 0
 
 
 class Decoder:
     """Decodes consecutive chunks of a file, beginning at byte ``start``."""
 
     def __init__(self, path: str, codec: str, errors: str = "strict", start: int = 0) -> None:
-        self._path, self._codec, self._position = path, codec, start
+        self._path = path
+        self._codec = codec
+        self._position = start
         self._decoder = codecs.getincrementaldecoder(codec)(errors)
         self._may_be_utf8 = codec not in WIDE
 
@@ -100,9 +103,10 @@ class Decoder:
         Raises WrongEncoding if the chunk is invalid, or if the file turns out to be UTF-8.
         """
         if self._may_be_utf8 and not piece.isascii():
-            self._may_be_utf8 = False
+            self._may_be_utf8 = False  # checking the first such chunk is enough
             if _is_evidently_utf8(self._path, piece):
                 raise WrongEncoding(f"{printable(self._path)} {_really_utf8(self._codec)}")
+
         self._position += len(piece)
         try:
             return self._decoder.decode(piece, final)
@@ -135,16 +139,21 @@ def line_range(read_at: ReadAt, size: int, start: int, end: int, codec: str) -> 
     The ranges of consecutive splits cover the file exactly, and never divide a word or character.
     """
     newline = "\n".encode(codec)
-    first = _line_start(read_at, start, end, newline)
-    return (end, end) if first >= end else (first, _line_start(read_at, end, size, newline))
+    first_line = _line_start(read_at, start, end, newline)
+    if first_line >= end:
+        return end, end  # no line starts in this range
+    return first_line, _line_start(read_at, end, size, newline)
 
 
 def _line_start(read_at: ReadAt, offset: int, limit: int, newline: bytes) -> int:
     """Return the start of the first line at or after ``offset``, or ``limit`` if that is lower."""
     if offset in (0, limit):
         return offset
-    width = len(newline)
-    for position in range((offset - 1) // width * width, limit, BLOCK_BYTES):
+
+    # Begin with the code unit before the offset, since it may be the end of the previous line.
+    unit_bytes = len(newline)
+    search_start = (offset - 1) // unit_bytes * unit_bytes
+    for position in range(search_start, limit, BLOCK_BYTES):
         if length := line_end(read_at(position, BLOCK_BYTES), newline):
             return min(position + length, limit)
     return limit
@@ -152,10 +161,10 @@ def _line_start(read_at: ReadAt, offset: int, limit: int, newline: bytes) -> int
 
 def line_end(block: bytes, newline: bytes, start: int = 0) -> int:
     """Return the offset just after the next encoded newline, or 0 if there is none."""
-    while (found := block.find(newline, start)) >= 0:
-        if found % len(newline) == 0:  # otherwise, the bytes belong to two other characters
-            return found + len(newline)
-        start = found + 1
+    while (offset := block.find(newline, start)) >= 0:
+        if offset % len(newline) == 0:  # otherwise, the bytes belong to two other characters
+            return offset + len(newline)
+        start = offset + 1
     return 0
 
 
@@ -191,17 +200,26 @@ def refusal(path: str, content: bytes, reading: Reading) -> str:
 
     ``content`` holds the first HEAD_BYTES of the decompressed file.
     """
-    codec, mark = codec_of(content, reading.encoding)
-    at = _first_invalid(content, codec)
-    if at is None and not codec and 0 not in content:  # a fast path for ordinary UTF-8
+    codec, mark_bytes = codec_of(content, reading.encoding)
+    invalid_offset = _first_invalid(content, codec)
+    is_valid_utf8 = not codec and invalid_offset is None
+    if is_valid_utf8 and 0 not in content:  # a fast path for ordinary files
         return ""
+
     text = content.decode(codec or "utf-8", "replace")
-    if not mark and (reason := _mismatch(path, content, text, codec)):
+    if not mark_bytes and (reason := _mismatch(path, content, text, codec)):
         return reason
-    if reading.errors == "strict" and at is not None:
-        return _invalid(codec, at) if codec else _not_utf8(at, content)
-    if codec not in WIDE and 0 in content and _first_invalid(content, "") is not None:
+    if reading.errors == "strict" and invalid_offset is not None:
+        return _invalid(codec, invalid_offset) if codec else _not_utf8(invalid_offset, content)
+    return _explain_null_bytes(content, text, codec)
+
+
+def _explain_null_bytes(content: bytes, text: str, codec: str) -> str:
+    """Explain that a file's null bytes show it to be binary, or return "" if they do not."""
+    has_stray_nulls = codec not in WIDE and b"\0" in content
+    if has_stray_nulls and _first_invalid(content, "utf-8") is not None:
         return "is not a text file. It contains null bytes and is not valid UTF-8."
+
     if text.count("\0") > len(text) // 2:
         return (
             "is not a text file. It starts with mostly null bytes, so it may be a database or "
@@ -211,66 +229,105 @@ def refusal(path: str, content: bytes, reading: Reading) -> str:
 
 
 def _mismatch(path: str, content: bytes, text: str, codec: str) -> str:
-    """Detect a file that ``codec`` would turn into nonsense, even if it raises no error."""
+    """Explain why ``codec`` would turn a file into nonsense without any error, or return "".
+
+    ``content`` is the start of the file, and ``text`` is the result of decoding it with ``codec``.
+    """
     has_spaces = " " in text or "\n" in text
-    if codec in WIDE and has_spaces and "\0" not in text:
+    looks_like_text = has_spaces and "\0" not in text
+    if codec in WIDE and looks_like_text:
         return ""
-    if is_wide(content) and (likely := likely_encoding(content) or WIDE[0]) != codec:
-        return f"looks like {likely} without a byte order mark. {_suggestion(likely)}"
-    lost_spaces = not has_spaces and (b" " in content or b"\n" in content) and content.isascii()
-    if codec and (lost_spaces or _is_evidently_utf8(path, content)):
+
+    if is_wide(content):
+        likely = likely_encoding(content) or "utf-16-le"
+        if likely != codec:
+            return f"looks like {likely} without a byte order mark. {_suggestion(likely)}"
+
+    if not codec:
+        return ""
+    # Decoding ASCII as UTF-16 merges each space with its neighbor into some other character.
+    lost_spaces = not has_spaces and _is_ascii_with_spaces(content)
+    if lost_spaces or _is_evidently_utf8(path, content):
         return _really_utf8(codec)
     return ""
 
 
+def _is_ascii_with_spaces(content: bytes) -> bool:
+    return content.isascii() and (b" " in content or b"\n" in content)
+
+
 def _first_invalid(content: bytes, codec: str) -> int | None:
-    is_whole = len(content) < HEAD_BYTES
+    """Return the offset of the first invalid byte in the start of a file, if there is one."""
+    is_whole = len(content) < HEAD_BYTES  # otherwise, the last character may be cut off
+    decoder = codecs.getincrementaldecoder(codec or "utf-8")()
     try:
-        codecs.getincrementaldecoder(codec or "utf-8")().decode(content, is_whole)
+        decoder.decode(content, final=is_whole)
     except UnicodeDecodeError as error:
         return error.start
     return None
 
 
-def _not_utf8(offset: int, content: bytes, begin: int = 0) -> str:
+def _not_utf8(offset: int, excerpt: bytes, excerpt_start: int = 0) -> str:
     """Describe where a file contains invalid UTF-8 and how to fix it.
 
-    ``content`` is an excerpt that starts at byte ``begin`` and includes the invalid byte at
-    ``offset``. If ``begin`` is 0, the message also gives the line number.
+    ``excerpt`` begins at byte ``excerpt_start`` of the file, and includes the invalid byte at
+    ``offset``. If it begins at byte 0, the message also gives the line number.
     """
-    at = offset - begin
-    before = content[:at]
-    place = f"byte {offset}" + ("" if begin else f", line {before.count(NEWLINE) + 1}")
-    text = content.decode(errors="replace")
-    not_ascii = len(text) - len(text.encode("ascii", "ignore"))
-    if not_ascii >= 2 * text.count("\ufffd") or content.startswith(MARK):
+    index = offset - excerpt_start
+    place = f"byte {offset}"
+    if excerpt_start == 0:
+        place += f", line {excerpt.count(NEWLINE, 0, index) + 1}"
+
+    if _is_mostly_utf8(excerpt):
         return (
             f"is not valid UTF-8 at {place}, but the surrounding text is valid. Fix the file, or "
             "use --encoding-errors replace."
         )
-    line = before.rfind(NEWLINE) + 1
-    if encoding := likely_encoding(content[line:][:NEAR_BYTES]):
-        begun = before[line:].split()[-1] if before[line:][-1:].strip() else b""
-        rest = content[at:][:WORD_BYTES].split()[:1]
-        reads = b"".join([begun, *rest])[:WORD_BYTES].decode(encoding, "ignore")
+
+    line_start = excerpt.rfind(NEWLINE, 0, index) + 1
+    encoding = likely_encoding(excerpt[line_start : line_start + NEAR_BYTES])
+    if not encoding:
         return (
-            f"is not valid UTF-8 at {place}. The encoding is probably {encoding}. If so, "
-            f"the word at that position is {reads!r}. {_suggestion(encoding)}"
+            f"is not valid UTF-8 at {place}. Check that it is a text file and find out its "
+            f"encoding. {_suggestion('NAME')}"
         )
+
+    word = _word_at(excerpt, index).decode(encoding, "ignore")
     return (
-        f"is not valid UTF-8 at {place}. Check that it is a text file and find out its encoding. "
-        f"{_suggestion('NAME')}"
+        f"is not valid UTF-8 at {place}. The encoding is probably {encoding}. If so, "
+        f"the word at that position is {word!r}. {_suggestion(encoding)}"
     )
+
+
+def _is_mostly_utf8(excerpt: bytes) -> bool:
+    """Return True if there is a UTF-8 mark, or at least half the non-ASCII characters are valid."""
+    text = excerpt.decode(errors="replace")
+    non_ascii = len(text) - len(text.encode("ascii", "ignore"))
+    invalid = text.count("\ufffd")
+    return non_ascii >= 2 * invalid or excerpt.startswith(MARK)
+
+
+def _word_at(data: bytes, index: int) -> bytes:
+    """Return up to WORD_BYTES of the word that includes the byte at ``index``."""
+    before = data[:index]
+    starts_earlier = bool(before) and not before[-1:].isspace()
+    word = before.rsplit(maxsplit=1)[-1] if starts_earlier else b""
+
+    if following_words := data[index : index + WORD_BYTES].split():
+        word += following_words[0]
+    return word[:WORD_BYTES]
 
 
 def explain_invalid_utf8(path: str, offset: int) -> str:
     """Describe the invalid UTF-8 at byte ``offset``, rereading the file for context."""
     try:
         with open_content(path) as content:
-            begin = 0
+            # Read from the start, which gives the line number, unless that would take too long.
+            excerpt_start = 0
             if offset > SEARCHED_BYTES:
-                begin = content.seek(offset - NEAR_BYTES)
-            return _not_utf8(offset, content.read(offset - begin + NEAR_BYTES), begin)
+                excerpt_start = content.seek(offset - NEAR_BYTES)
+            excerpt = content.read(offset + NEAR_BYTES - excerpt_start)
+            return _not_utf8(offset, excerpt, excerpt_start)
     except (OSError, Damaged):  # for example, compressed files are not seekable
         return f"is not valid UTF-8 at byte {offset}."
 

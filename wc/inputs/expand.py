@@ -13,10 +13,11 @@ import stat
 from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from dataclasses import dataclass
 from functools import partial
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from faultline_common.files.redaction import is_link, printable, without_secret
 from faultline_common.files.user_paths import FILE, descriptor_problem, escape, is_literal, unescape
@@ -28,6 +29,9 @@ from wc.inputs.parallel_check import check_all
 from wc.jobs.findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
+
+if TYPE_CHECKING:
+    from wc.inputs.fsspec_types import FileInfo, FileSource
 
 #: Maximum number of paths to list in an error message.
 MAX_LISTED = 5
@@ -60,11 +64,10 @@ def expand(
     InputError, or ValueError for an unknown tokenizer.
     """
     if pattern.startswith(f"{FILE}/"):
-        local = expand(pattern[len(FILE) :], reading, findings, none_ok=none_ok, progress=progress)
-        return [
-            file._replace(path=FILE + file.path, mtime_ns=storage.status(FILE + file.path).version)
-            for file in local
-        ]
+        local_pattern = pattern.removeprefix(FILE)
+        files = expand(local_pattern, reading, findings, none_ok=none_ok, progress=progress)
+        return [_as_file_url(file) for file in files]
+
     if storage.is_url(pattern):
         files, problems = _expand_url(pattern, reading, findings)
     else:
@@ -75,67 +78,92 @@ def expand(
         inputs = plural(len(problems) + len(files), "input")
         raise InputError(f"{len(problems):,} of {inputs} cannot be read:\n  {lines}")
     if not files and not none_ok:
-        reason = "" if storage.is_url(pattern) else _no_match_reason(pattern)
-        notes = findings.uncommitted_notes() if findings else []
-        raise InputError(" ".join([f"No files match {pattern}.{reason}", *notes]))
+        raise InputError(_explain_no_match(pattern, findings))
     return files
+
+
+def _as_file_url(file: InputFile) -> InputFile:
+    """Describe a local file by its file:// URL, which has a version instead of an mtime."""
+    url = FILE + file.path
+    return file._replace(path=url, mtime_ns=storage.status(url).version)
 
 
 def _expand_local(
     pattern: str, reading: Reading, findings: Findings | None, progress: Callable[[int], None]
 ) -> tuple[list[InputFile], list[str]]:
-    """Like `_expand_url`, for a local glob."""
-    if not os.path.isabs(pattern):
-        raise InputError(
-            f"{pattern} must be an absolute path, because each host has its own working directory."
-        )
-    name = unescape(pattern) if is_literal(pattern) and not os.path.isfile(pattern) else pattern
-    if os.path.isdir(name):  # Path.is_dir would raise if the parent is inaccessible
-        raise InputError(f"{name} is a directory. Use a glob such as '{pattern}/*.txt' instead.")
-    paths = _list(pattern, name, lambda: progress(0))
-    paths = [match for match in paths if _is_committed(match[0], pattern, findings)]
-    batches = [paths[at : at + PROGRESS_FILES] for at in range(0, len(paths), PROGRESS_FILES)]
+    """Return the valid files that match a local glob, and an error message for each invalid one."""
+    matches = _local_matches(pattern, progress=lambda: progress(0))
+    matches = [match for match in matches if _is_committed(match[0], pattern, findings)]
+    starts = range(0, len(matches), PROGRESS_FILES)
+    batches = [matches[start : start + PROGRESS_FILES] for start in starts]
+
     files: list[InputFile] = []
     problems = []
-    with closing(check_all(partial(_inspect_batch, reading), batches, findings)) as results:
-        for valid, invalid in results:
-            files += map(InputFile._make, valid)
-            problems += invalid
+    results = check_all(partial(_inspect_batch, reading), batches, findings)
+    with closing(results):
+        for rows, batch_problems in results:
+            files += map(InputFile._make, rows)
+            problems += batch_problems
             if len(batches) > 1:
                 progress(len(files))
     return files, problems
 
 
-def _list(pattern: str, name: str, progress: Callable[[], None]) -> list[tuple[str, bool]]:
-    """Return (path, is_regular) for the file called ``name``, or else for each match, in order."""
-    if os.path.isfile(name):  # File names can contain brackets.
+def _local_matches(pattern: str, progress: Callable[[], None]) -> list[tuple[str, bool]]:
+    """Return (path, is known to be a regular file) for each match, sorted by path."""
+    if not os.path.isabs(pattern):
+        raise InputError(
+            f"{pattern} must be an absolute path, because each host has its own working directory."
+        )
+
+    # File names can contain brackets, so first see whether the pattern is simply a name.
+    name = pattern
+    if is_literal(pattern) and not os.path.isfile(pattern):
+        name = unescape(pattern)
+    if os.path.isdir(name):  # Path.is_dir would raise if the parent is inaccessible
+        raise InputError(f"{name} is a directory. Use a glob such as '{pattern}/*.txt' instead.")
+    if os.path.isfile(name):
         return [(name, False)]
-    paths, walk = [], globs.Walk(pattern, progress)
+
+    matches = _walk(pattern, progress)
+    matches.sort(key=itemgetter(0))  # sorting by path is five times faster than by whole tuple
+    return matches
+
+
+def _walk(pattern: str, progress: Callable[[], None]) -> list[tuple[str, bool]]:
+    """Return every match of a glob. Raises InputError rather than leave any of them out."""
+    walk = globs.Walk(pattern, progress)
+    matches = []
     try:
         for match in walk:
-            paths.append(match)
-            if len(paths) % PROGRESS_FILES == 0:
+            matches.append(match)
+            if len(matches) % PROGRESS_FILES == 0:
                 progress()
-            if len(paths) > MAX_FILES:
+            if len(matches) > MAX_FILES:
                 raise InputError(
                     f"{pattern} matches more than {MAX_FILES:,} files. Use a narrower glob."
                 )
-    except OSError as error:  # never skip files silently
+    except OSError as error:
         raise InputError(f"{printable(error.filename or pattern)}: {error.strerror}.") from None
+
     if walk.denied:
-        denied = ", ".join(_abridged([printable(path) for path in set(walk.denied)]))
-        raise InputError(
-            f"{pattern}: The worker user ({_user()}) cannot access {denied}. "
-            "Choose other files, or grant access with "
-            f"`setfacl -m u:{_user()}:rx {shlex.quote(printable(walk.denied[0]))}`."
-        )
-    paths.sort(key=itemgetter(0))  # sorting by path is five times faster than by whole tuple
-    return paths
+        raise InputError(f"{pattern}: {_explain_denial(walk.denied)}")
+    return matches
+
+
+def _explain_denial(folders: list[str]) -> str:
+    names = ", ".join(_abridged([printable(folder) for folder in set(folders)]))
+    return (
+        f"The worker user ({_user()}) cannot access {names}. "
+        "Choose other files, or grant access with "
+        f"`setfacl -m u:{_user()}:rx {shlex.quote(printable(folders[0]))}`."
+    )
 
 
 def _is_committed(path: str, pattern: str, findings: Findings | None) -> bool:
     """Return False for a working file of Spark or Hadoop, and note that it is skipped."""
-    if (directory := globs.working_directory(path, pattern)) and findings:
+    directory = globs.working_directory(path, pattern)
+    if directory and findings:
         findings.uncommitted.add(directory)
     return not directory
 
@@ -143,8 +171,9 @@ def _is_committed(path: str, pattern: str, findings: Findings | None) -> bool:
 def _inspect_batch(
     reading: Reading, paths: list[tuple[str, bool]], findings: Findings | None
 ) -> tuple[list[tuple[Any, ...]], list[str]]:
-    """Return the valid files, and an error message for each invalid file."""
-    files, problems = [], []
+    """Return the valid files, as plain tuples, and an error message for each invalid file."""
+    files = []
+    problems = []
     for path, is_regular in paths:
         try:
             if (file := inspect(path, reading, is_regular, findings)) is not None:
@@ -176,22 +205,27 @@ def expand_all(
         progress(len(files) + seen)
 
     for pattern in patterns:
-        is_readable = in_process and os.path.exists(pattern.removeprefix(FILE))
-        if not is_readable and (problem := descriptor_problem(pattern)):
+        # A path such as /dev/stdin would refer to a different file in any other process.
+        is_readable_here = in_process and os.path.exists(pattern.removeprefix(FILE))
+        if not is_readable_here and (problem := descriptor_problem(pattern)):
             raise InputError(problem)
+
         if len(files) % PROGRESS_FILES == 0:
             progress(len(files))
         files += expand(pattern, reading, findings, none_ok=none_ok, progress=report)
+
     if len(patterns) == 1:
-        return files
-    files = list({file.path: file for file in files}.values())
-    files.sort(key=itemgetter(0))
-    return files
+        return files  # already sorted, and without duplicates
+    files_by_path = {file.path: file for file in files}
+    return sorted(files_by_path.values(), key=attrgetter("path"))
 
 
 def _abridged(names: list[str]) -> list[str]:
-    more = [f"and {len(names) - MAX_LISTED} more"] if len(names) > MAX_LISTED else []
-    return [*sorted(names)[:MAX_LISTED], *more]
+    """Return the first few names in order, followed by a count of the rest."""
+    shown = sorted(names)[:MAX_LISTED]
+    if len(names) > MAX_LISTED:
+        shown.append(f"and {len(names) - MAX_LISTED} more")
+    return shown
 
 
 def inspect(
@@ -208,26 +242,31 @@ def inspect(
         if stat.S_ISDIR(mode):
             return None
         _require_regular(path, mode)
-    file = os.open(path, OPEN_FLAGS)
+
+    descriptor = os.open(path, OPEN_FLAGS)
     try:
-        status = os.fstat(file)
-        head = os.read(file, HEAD_BYTES)
+        status = os.fstat(descriptor)
+        head = os.read(descriptor, HEAD_BYTES)
     finally:
-        os.close(file)
-    _require_regular(path, status.st_mode)
+        os.close(descriptor)
+
+    _require_regular(path, status.st_mode)  # it may have been replaced in the meantime
     if len(head) != min(status.st_size, HEAD_BYTES):
-        if os.stat(path).st_size != status.st_size:
-            raise InputError(
-                f"{printable(path)} is still being written. Try again when it is complete."
-            )
-        raise InputError(
-            f"{printable(path)}: The reported size ({status.st_size} bytes) does not match the "
-            "content. This is common in /proc and /sys. Copy the file and count the copy instead."
-        )
-    kind, whole, reason = beginning.examine(path, head, reading, findings)
-    if reason:
-        raise InputError(f"{printable(path)} {reason}")
+        raise InputError(_explain_wrong_size(path, status.st_size))
+
+    kind, whole, problem = beginning.examine(path, head, reading, findings)
+    if problem:
+        raise InputError(f"{printable(path)} {problem}")
     return InputFile(path, status.st_size, status.st_mtime_ns, kind, whole)
+
+
+def _explain_wrong_size(path: str, reported_size: int) -> str:
+    if os.stat(path).st_size != reported_size:
+        return f"{printable(path)} is still being written. Try again when it is complete."
+    return (
+        f"{printable(path)}: The reported size ({reported_size} bytes) does not match the "
+        "content. This is common in /proc and /sys. Copy the file and count the copy instead."
+    )
 
 
 def _require_regular(path: str, mode: int) -> None:
@@ -251,24 +290,38 @@ def failure_reason(path: str, error: OSError) -> str:
     )
 
 
-def _no_match_reason(pattern: str) -> str:
-    """Return a hint about why a pattern matched nothing, or "" if there is no obvious cause.
+def _explain_no_match(pattern: str, findings: Findings | None) -> str:
+    """Say that a pattern matched nothing, and add any likely causes."""
+    sentences = [f"No files match {pattern}."]
+    if not storage.is_url(pattern):
+        hint = _hint_about_brackets(pattern) or _hint_about_access(pattern)
+        if hint:
+            sentences.append(hint)
+    if findings:
+        sentences += findings.uncommitted_notes()
+    return " ".join(sentences)
 
-    This looks for unescaped brackets and inaccessible parent directories.
-    """
+
+def _hint_about_brackets(pattern: str) -> str:
+    """Return a hint if the brackets in a pattern seem to be meant literally, or else ""."""
     parts = pattern.split("/")
     for depth in range(len(parts), 1, -1):
         path = "/".join(parts[:depth])
-        if "[" in parts[depth - 1] and os.path.exists(path):
-            escaped = "/".join([path.replace("[", "[[]"), *parts[depth:]])
+        if "[" in os.path.basename(path) and os.path.exists(path):
+            escaped = path.replace("[", "[[]") + pattern.removeprefix(path)
             return (
-                f" {path} exists, but square brackets are wildcards in a glob. "
+                f"{path} exists, but square brackets are wildcards in a glob. "
                 f"To match a literal [, write [[], as in '{escaped}'."
             )
+    return ""
+
+
+def _hint_about_access(pattern: str) -> str:
+    """Return a hint if one of a pattern's parent directories is inaccessible, or else ""."""
     for folder in reversed(Path(pattern).parents):
         if folder.is_dir() and not os.access(folder, os.X_OK | os.R_OK):
             return (
-                f" The worker user ({_user()}) cannot access {folder}. "
+                f"The worker user ({_user()}) cannot access {folder}. "
                 f"Move the files, or grant access with `setfacl -m u:{_user()}:rx {folder}`."
             )
     return ""
@@ -287,57 +340,110 @@ def _expand_url(
 
     Raises OSError if the remote store is unreachable or rejects the lookup.
     """
-    is_glob = globs.is_glob(pattern)
-    if not (is_glob or globs.has_query(pattern)):
-        pattern = unescape(pattern)
+    if globs.is_glob(pattern):
+        return _expand_remote_glob(pattern, reading, findings)
+
+    url = pattern if globs.has_query(pattern) else unescape(pattern)
+    return _expand_single_url(url, reading, findings)
+
+
+def _expand_remote_glob(
+    pattern: str, reading: Reading, findings: Findings | None
+) -> tuple[list[InputFile], list[str]]:
+    """List a store, and check the matching files concurrently. See `_expand_url`."""
     s3.require_credentials(pattern)
-    system, name = storage.filesystem(pattern) if is_glob else storage.source(pattern)
-    scheme, _, location = pattern.partition("://")
-    with storage.translate_errors(pattern, "list" if is_glob else "read"):
-        matches: dict[str, Any] = {}
-        if is_glob:
-            matches = listing.glob(system, name)
-        elif is_link(pattern):
-            matches[name] = system.info(name)
-        elif _is_unsupported_key(system, name):
-            return [], [_rejection(pattern)]
-        else:
-            with suppress(FileNotFoundError):
-                matches[name] = system.info(name)
+    system, path_pattern = storage.filesystem(pattern)
+    with storage.translate_errors(pattern, "list"):
+        matches = listing.glob(system, path_pattern)
 
-    def examine(path: str) -> InputFile | str | None:
-        """Return a file's metadata, or an error message if the file cannot be counted.
-
-        Returns None for a directory or a skipped file.
-        """
-        # fsspec's paths include a bucket, but not a server.
-        server = location.partition("/")[0] if path.startswith("/") and scheme != "memory" else ""
-        url = path if is_link(path) else f"{scheme}://{server}{path}"
+    def check(path: str) -> InputFile | str | None:
+        """Return the file, an error message, or None if the path is skipped."""
+        url = _url_of(path, pattern)
         if matches[path]["type"] != "file" or not _is_committed(url, pattern, findings):
             return None
-        if is_glob and listing.is_unsupported(system, path):
+        if listing.is_unsupported(system, path):
             return _rejection(url)
-        size, version = storage.status_of(matches[path])
-        try:
-            with storage.translate_errors(url, "read"):
-                head = system.cat_file(path, start=0, end=HEAD_BYTES) if size else b""
-            kind, whole, reason = beginning.examine(url, head, reading, findings)
-        except storage.StorageError as error:
-            return str(error)
-        except OSError as error:  # for example, there is too little memory to decompress it
-            return f"{printable(url)}: {sentence(error.strerror or error)}"
-        if reason:
-            return f"{without_secret(url)} {reason}"
-        return InputFile(url, size, version, kind, whole)
+        return _inspect_remote(_RemoteFile(url, system, path, matches[path]), reading, findings)
 
     with ThreadPoolExecutor(CONNECTIONS) as pool:
-        found = list(pool.map(examine, sorted(matches)))
-    files = [file for file in found if isinstance(file, InputFile)]
-    return files, [problem for problem in found if isinstance(problem, str)]
+        results = list(pool.map(check, sorted(matches)))
+
+    files = [result for result in results if isinstance(result, InputFile)]
+    problems = [result for result in results if isinstance(result, str)]
+    return files, problems
 
 
-def _is_unsupported_key(system: Any, path: str) -> bool:
+def _expand_single_url(
+    pattern: str, reading: Reading, findings: Findings | None
+) -> tuple[list[InputFile], list[str]]:
+    """Check the file at a URL without wildcards, if it exists. See `_expand_url`."""
+    s3.require_credentials(pattern)
+    system, path = storage.source(pattern)
+    with storage.translate_errors(pattern, "read"):
+        if not is_link(pattern) and _is_unsupported_key(pattern):
+            return [], [_rejection(pattern)]
+        try:
+            info = system.info(path)
+        except FileNotFoundError:
+            if is_link(pattern):  # a broken link is an error, rather than a lack of matches
+                raise
+            return [], []
+
+    url = _url_of(path, pattern)
+    if info["type"] != "file" or not _is_committed(url, pattern, findings):
+        return [], []
+
+    result = _inspect_remote(_RemoteFile(url, system, path, info), reading, findings)
+    if isinstance(result, str):
+        return [], [result]
+    return [result], []
+
+
+def _url_of(path: str, pattern: str) -> str:
+    """Convert one of fsspec's paths to a URL in the same store as ``pattern``."""
+    if is_link(path):
+        return path
+
+    # fsspec's paths include a bucket, but not a server.
+    scheme, _, location = pattern.partition("://")
+    if path.startswith("/") and scheme != "memory":
+        server, _, _ = location.partition("/")
+        return f"{scheme}://{server}{path}"
+    return f"{scheme}://{path}"
+
+
+@dataclass(frozen=True)
+class _RemoteFile:
+    """A file in a remote store. ``path`` is the name by which ``system`` knows it."""
+
+    url: str
+    system: FileSource
+    path: str
+    info: FileInfo
+
+
+def _inspect_remote(
+    file: _RemoteFile, reading: Reading, findings: Findings | None
+) -> InputFile | str:
+    """Return a remote file's size, version and format, or the reason why it cannot be counted."""
+    size, version = storage.status_of(file.info)
+    try:
+        with storage.translate_errors(file.url, "read"):
+            head = file.system.cat_file(file.path, start=0, end=HEAD_BYTES) if size else b""
+        kind, whole, problem = beginning.examine(file.url, head, reading, findings)
+    except storage.StorageError as error:
+        return str(error)
+    except OSError as error:  # for example, there is too little memory to decompress it
+        return f"{printable(file.url)}: {sentence(error.strerror or error)}"
+
+    if problem:
+        return f"{without_secret(file.url)} {problem}"
+    return InputFile(file.url, size, version, kind, whole)
+
+
+def _is_unsupported_key(url: str) -> bool:
     """Return True if the key exists but obstore cannot read it. It would read "/a" as "a"."""
+    system, path = storage.filesystem(url)
     with suppress(OSError):  # reading a single file does not require permission to list
         return listing.is_unsupported(system, path) and path in listing.glob(system, escape(path))
     return False

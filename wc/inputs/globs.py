@@ -17,12 +17,14 @@ from faultline_common.files.user_paths import MAGIC, is_literal, unescape
 
 #: Matches any number of non-hidden directories.
 FOLDERS = r"(?:[^./][^/]*/)*"
+#: Matches the name of any non-hidden file.
+VISIBLE_NAME = r"[^./][^/]*"
 #: These hold the output of uncommitted tasks, which may be partial or repeated, and commit logs.
 WORKING_DIRECTORIES = ("/_temporary/", "/_spark_metadata/")
 #: Errors that mean a path is not a directory or no longer exists.
 NO_FOLDER = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
-#: A directory to visit, and the indices of the pattern components to match its entries against.
+#: A directory to visit, and the indexes of the pattern's parts to match its entries against.
 Visit = tuple[str, set[int]]
 
 
@@ -34,16 +36,22 @@ def matcher(*patterns: str) -> Callable[[str], bool]:
     redacted form. Literal patterns are kept in a set, so matching stays fast even with a long list
     of file names.
     """
-    names = {without_secret(name) for pattern in patterns for name in (pattern, unescape(pattern))}
+    names = {without_secret(pattern) for pattern in patterns}
+    names |= {without_secret(unescape(pattern)) for pattern in patterns}
     regexes = [_path_regex(pattern) for pattern in patterns if is_glob(pattern)]
-    return lambda path: without_secret(path) in names or any(r.fullmatch(path) for r in regexes)
+
+    def is_match(path: str) -> bool:
+        return without_secret(path) in names or any(regex.fullmatch(path) for regex in regexes)
+
+    return is_match
 
 
 def working_directory(path: str, pattern: str) -> str:
     """Return the working directory of Spark or Hadoop that a wildcard led into, or ""."""
     for name in WORKING_DIRECTORIES:
         if name in path and name not in pattern:
-            return path.partition(name)[0] + name[:-1]
+            parent, _, _ = path.partition(name)
+            return parent + name.removesuffix("/")
     return ""
 
 
@@ -56,27 +64,44 @@ def has_query(pattern: str) -> bool:
 
 
 def _path_regex(pattern: str) -> re.Pattern[str]:
-    *folders, last = pattern.split("/")
-    regex = "".join(FOLDERS if part == "**" else _name_regex(part) + "/" for part in folders)
-    regex += FOLDERS + r"[^./][^/]*" if last == "**" else _name_regex(last)
+    """Translate a whole glob into a regular expression."""
+    *folders, name = pattern.split("/")
+    regex = ""
+    for folder in folders:
+        regex += FOLDERS if folder == "**" else f"{_name_regex(folder)}/"
+
+    if name == "**":
+        regex += FOLDERS + VISIBLE_NAME
+    else:
+        regex += _name_regex(name)
     return re.compile(regex, re.DOTALL)
 
 
 def _name_regex(part: str) -> str:
-    """Translate one component of a glob into a regular expression."""
-    regex = [r"(?!\.)"] if MAGIC.match(part) else []
-    end = 0
-    for magic in MAGIC.finditer(part):
-        regex += [re.escape(part[end : magic.start()]), _wildcard_regex(magic[0])]
-        end = magic.end()
-    return "".join([*regex, re.escape(part[end:])])
+    """Translate one part of a glob, which has no slashes, into a regular expression."""
+    regex = ""
+    if MAGIC.match(part):
+        regex = r"(?!\.)"  # a leading wildcard does not match hidden files
+
+    position = 0
+    for wildcard in MAGIC.finditer(part):
+        literal_text = part[position : wildcard.start()]
+        regex += re.escape(literal_text) + _wildcard_regex(wildcard[0])
+        position = wildcard.end()
+    return regex + re.escape(part[position:])
 
 
 def _wildcard_regex(wildcard: str) -> str:
-    if wildcard in "*?":
-        return "[^/]*" if wildcard == "*" else "[^/]"
-    inside = wildcard[1:-1].replace("\\", "\\\\").replace("[", "\\[")
-    return f"[^/{inside[1:]}]" if inside.startswith("!") else f"[{inside}]"
+    """Translate `*`, `?` or a character class such as `[a-z]` into a regular expression."""
+    if wildcard == "*":
+        return "[^/]*"
+    if wildcard == "?":
+        return "[^/]"
+
+    characters = wildcard[1:-1].replace("\\", "\\\\").replace("[", "\\[")
+    if characters.startswith("!"):
+        return f"[^/{characters[1:]}]"
+    return f"[{characters}]"
 
 
 class Walk(Iterable[tuple[str, bool]]):
@@ -86,87 +111,115 @@ class Walk(Iterable[tuple[str, bool]]):
     file. Symlinks to directories are included. If permission to read a directory is denied, the
     directory is added to ``denied``. Other errors raise OSError.
 
-    Each directory, identified by device and inode, is visited at most once per pattern component,
-    so symlinks and mounts cannot cause duplicates or infinite loops.
+    The pattern is divided into parts at its slashes. Each directory, identified by device and
+    inode, is visited at most once per part, so symlinks and mounts cannot cause duplicates or
+    infinite loops.
     """
 
     def __init__(self, pattern: str, progress: Callable[[], None] = lambda: None) -> None:
         self.denied: list[str] = []
         """Directories for which permission was denied."""
         self._progress = progress  # called once per directory
+
         self._parts = pattern.split("/")[1:]
-        self._names = [
-            None if is_literal(part) else re.compile(_name_regex(part), re.DOTALL)
-            for part in self._parts
-        ]
-        self._entered: set[tuple[int, int, int]] = set()
+        self._last_index = len(self._parts) - 1
+        self._wildcards = {
+            index: re.compile(_name_regex(part), re.DOTALL)
+            for index, part in enumerate(self._parts)
+            if not is_literal(part)
+        }
+
+        self._to_visit: deque[Visit] = deque([("", {0})])  # "" is the root directory
+        self._tried: set[tuple[int, int, int]] = set()  # device, inode and the index of a part
 
     def __iter__(self) -> Iterator[tuple[str, bool]]:
-        to_visit: deque[Visit] = deque([("", {0})])
-        while to_visit:
-            folder, parts = to_visit.popleft()
+        while self._to_visit:
+            folder, indexes = self._to_visit.popleft()
             try:
-                parts = self._enter(folder or "/", parts)
-                listed = {part for part in parts if self._names[part]}
-                for part in parts - listed:
-                    path = f"{folder}/{unescape(self._parts[part])}"
-                    if part < len(self._parts) - 1:
-                        to_visit.append((path, {part + 1}))
-                    elif _exists(path):
-                        yield path, False
-                if listed:
-                    yield from self._list(folder, listed, to_visit)
+                yield from self._visit(folder, indexes)
             except PermissionError:
                 self.denied.append(_topmost_denied(folder))
             except OSError as error:
                 if error.errno not in NO_FOLDER:
                     raise
 
-    def _enter(self, folder: str, parts: set[int]) -> set[int]:
-        """Mark a directory as visited, and return the pattern components to try there.
+    def _visit(self, folder: str, indexes: set[int]) -> Iterator[tuple[str, bool]]:
+        """Try the parts at ``indexes`` in a directory. Yield matches, and queue subdirectories."""
+        indexes = self._enter(folder or "/", indexes)
+        wildcard_indexes = {index for index in indexes if index in self._wildcards}
 
-        Components that were tried on an earlier visit are left out. Because ``**`` can match zero
-        directories, the component that follows it is also returned.
+        # A literal name can be looked up without listing the directory.
+        for index in indexes - wildcard_indexes:
+            path = f"{folder}/{unescape(self._parts[index])}"
+            if index < self._last_index:
+                self._to_visit.append((path, {index + 1}))
+            elif _exists(path):
+                yield path, False
+
+        if wildcard_indexes:
+            yield from self._list(folder, wildcard_indexes)
+
+    def _enter(self, folder: str, indexes: set[int]) -> set[int]:
+        """Mark a directory as visited, and return the indexes of the parts to try there.
+
+        Parts that were tried on an earlier visit are left out.
         """
         status = os.stat(folder)
         self._progress()
-        for part in sorted(parts):
-            following = part
-            while self._parts[following] == "**" and following < len(self._parts) - 1:
-                following += 1
-                parts.add(following)
-        new = {p for p in parts if (status.st_dev, status.st_ino, p) not in self._entered}
-        self._entered.update((status.st_dev, status.st_ino, part) for part in new)
-        return new
 
-    def _list(
-        self, folder: str, parts: set[int], to_visit: deque[Visit]
-    ) -> Iterator[tuple[str, bool]]:
-        last = len(self._parts) - 1
-        links: list[Visit] = []
-        compared = [(part, self._parts[part] == "**", self._names[part]) for part in sorted(parts)]
-        with os.scandir(folder or "/") as entries:
-            if not os.access(folder or "/", os.X_OK):
-                raise PermissionError
-            for entry in entries:
-                name = entry.name
-                is_folder, is_link = entry.is_dir(follow_symlinks=False), entry.is_symlink()
-                matched, following = False, set()
-                for part, crosses, regex in compared:
-                    if name[0] == "." if crosses else not (regex and regex.fullmatch(name)):
-                        continue
-                    if part == last:
-                        matched = True
-                    if crosses and is_folder:
-                        following.add(part)
-                    elif not crosses and part < last and (is_folder or is_link):
-                        following.add(part + 1)
-                if matched and not is_folder:
-                    yield f"{folder}/{name}", entry.is_file(follow_symlinks=False)
-                if following:
-                    # Visit symlinks last, so that a directory is found under its real name first.
-                    (links if is_link else to_visit).append((f"{folder}/{name}", following))
-        to_visit.extend(links)
+        # `**` can match zero directories, so the part after it also applies here.
+        for index in range(min(indexes), self._last_index):
+            if index in indexes and self._parts[index] == "**":
+                indexes.add(index + 1)
+
+        untried = set()
+        for index in indexes:
+            attempt = (status.st_dev, status.st_ino, index)
+            if attempt not in self._tried:
+                self._tried.add(attempt)
+                untried.add(index)
+        return untried
+
+    def _list(self, folder: str, indexes: set[int]) -> Iterator[tuple[str, bool]]:
+        """Yield the files in a directory that match, and queue the subdirectories that do."""
+        file_regex = self._wildcards[self._last_index] if self._last_index in indexes else None
+        links = []
+        for entry in _scan(folder or "/"):
+            if entry.is_dir(follow_symlinks=False):
+                self._queue(folder, entry, indexes)
+                continue
+
+            if file_regex and file_regex.fullmatch(entry.name):
+                yield f"{folder}/{entry.name}", entry.is_file(follow_symlinks=False)
+            if entry.is_symlink():
+                links.append(entry)
+
+        # Visit symlinks last, so that a directory is found under its real name first.
+        for link in links:
+            self._queue(folder, link, indexes)
+
+    def _queue(self, folder: str, entry: os.DirEntry[str], indexes: set[int]) -> None:
+        """Plan a visit to a subdirectory or symlink if it matches a part at one of ``indexes``."""
+        next_indexes = set()
+        for index in sorted(indexes):
+            if not self._wildcards[index].fullmatch(entry.name):
+                continue
+            if self._parts[index] == "**":
+                if not entry.is_symlink():
+                    next_indexes.add(index)  # `**` can go on to match further directories
+            elif index < self._last_index:
+                next_indexes.add(index + 1)
+
+        if next_indexes:
+            self._to_visit.append((f"{folder}/{entry.name}", next_indexes))
+
+
+def _scan(folder: str) -> Iterator[os.DirEntry[str]]:
+    """Like os.scandir, but also raise PermissionError if the entries could not be opened."""
+    with os.scandir(folder) as entries:
+        if not os.access(folder, os.X_OK):
+            raise PermissionError
+        yield from entries
 
 
 def _exists(path: str) -> bool:
@@ -186,5 +239,8 @@ def _topmost_denied(folder: str) -> str:
     Returns ``folder`` itself if all of its parents are accessible.
     """
     parts = folder.split("/")
-    above = ("/".join(parts[:depth]) for depth in range(2, len(parts)))
-    return next((path for path in above if not os.access(path, os.X_OK)), folder or "/")
+    for depth in range(2, len(parts)):
+        parent = "/".join(parts[:depth])
+        if not os.access(parent, os.X_OK):
+            return parent
+    return folder or "/"

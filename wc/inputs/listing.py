@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from itertools import takewhile
-from typing import Any
+from posixpath import basename
+from typing import TYPE_CHECKING
 
 from faultline_common.files.user_paths import is_literal, unescape
 from wc.inputs import globs, s3
-from wc.inputs.storage import OBJECT_STORES, REJECTED_KEY, filesystem, translate_errors
+from wc.inputs.storage import REJECTED_KEY, filesystem, is_object_store, translate_errors
+
+if TYPE_CHECKING:
+    from wc.inputs.fsspec_types import FileInfo, FileSystem
 
 #: An empty, "." or ".." segment of a path.
 ODD_SEGMENT = re.compile(r"/\.{0,2}(?=/)|/\.{1,2}\Z")
 CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f]")
 
 
-def is_unsupported(system: Any, path: str) -> bool:
+def is_unsupported(system: FileSystem, path: str) -> bool:
     """Return True if obstore would reject this key, or mistake it for another."""
     is_odd = ODD_SEGMENT.search(path) or CONTROL_CHARACTER.search(path)
-    return bool(is_odd) and str(system.protocol) in OBJECT_STORES
+    return bool(is_odd) and is_object_store(system)
 
 
 def names(url: str) -> set[str]:
@@ -26,67 +31,104 @@ def names(url: str) -> set[str]:
     return {name for name, _ in list_directory(url)}
 
 
-def list_directory(url: str) -> list[tuple[str, dict[str, Any]]]:
+def list_directory(url: str) -> list[tuple[str, FileInfo]]:
     """Like `names`, but return each name with fsspec's ``info`` dictionary."""
     s3.require_credentials(url)
     system, path = filesystem(url)
     path = re.sub("^([^/]+)//", r"\1/", path)  # obstore reads and writes "bucket//a" as "bucket/a"
     with translate_errors(url, "list"):
-        return [(info["name"].rpartition("/")[2], info) for info in _entries(system, f"{path}/")]
+        return [(basename(info["name"]), info) for info in _entries(system, f"{path}/")]
 
 
-def _entries(system: Any, directory: str) -> list[dict[str, Any]]:
+def _entries(system: FileSystem, directory: str) -> list[FileInfo]:
     """Return fsspec's ``info`` dictionary for each entry in a directory, whose path ends in "/".
 
-    A missing directory is empty. Any other failure raises the client's exception.
+    A missing directory is empty. Any other failure raises the client's exception. On S3, we list
+    the directory ourselves if obstore cannot handle its name or one of its keys.
     """
-    is_s3, name = system.protocol in ("s3", "s3a"), directory.rstrip("/")
+    is_s3 = system.protocol in ("s3", "s3a")
     if is_s3 and is_unsupported(system, directory):
         return list(s3.list_directory(directory))
+
     try:
-        found = system.ls(name or directory, detail=True)
+        entries = system.ls(directory.rstrip("/") or directory, detail=True)
     except FileNotFoundError:
         return []
     except Exception as error:
-        # Control characters can also make the XML invalid.
-        if is_s3 and (REJECTED_KEY.search(str(error)) or "invalid list response" in str(error)):
+        if is_s3 and _is_about_odd_key(error):
             return list(s3.list_directory(directory))
         raise
-    if is_s3 and any(info["name"] == directory for info in found):  # a key starts with "/"
+
+    # A key such as "directory//a" shows up as an entry with the directory's own name.
+    if is_s3 and any(info["name"] == directory for info in entries):
         return list(s3.list_directory(directory))
-    found = [{**info, "name": info["name"].rstrip("/")} for info in found]
-    return [info for info in found if info["name"] != name]  # omit the directory's own marker
+    return _tidied(entries, directory)
 
 
-def glob(system: Any, pattern: str) -> dict[str, Any]:
+def _is_about_odd_key(error: Exception) -> bool:
+    # Control characters in a key can also make the XML invalid.
+    return bool(REJECTED_KEY.search(str(error))) or "invalid list response" in str(error)
+
+
+def _tidied(entries: list[FileInfo], directory: str) -> list[FileInfo]:
+    """Remove trailing slashes from the names, and omit the marker for the directory itself."""
+    marker = directory.rstrip("/")
+    tidied: list[FileInfo] = []
+    for info in entries:
+        name = info["name"].rstrip("/")
+        if name != marker:
+            tidied.append({**info, "name": name})
+    return tidied
+
+
+def glob(system: FileSystem, pattern: str) -> dict[str, FileInfo]:
     """Return fsspec's ``info`` dictionary for each matching file, keyed by path.
 
     fsspec's own functions are not used because they match hidden files, and silently skip
     directories that they cannot list.
     """
+    is_match = globs.matcher(pattern)
+    matches = {}
+    for info in _candidates(system, pattern):
+        path = info["name"]
+        if is_match(path) or is_match(ODD_SEGMENT.sub("", path)):  # "a/**" includes "a//b"
+            matches[path] = info
+
+    # File names can contain brackets, so a file that is named like the pattern takes precedence.
+    if pattern in matches:
+        return {pattern: matches[pattern]}
+    return matches
+
+
+def _candidates(system: FileSystem, pattern: str) -> Iterator[FileInfo]:
+    """Yield the files in every directory that could contain matches for the pattern."""
     parts = pattern.split("/")
-    pending = [unescape("".join(f"{part}/" for part in takewhile(is_literal, parts[:-1])))]
-    matches, found = globs.matcher(pattern), {}
+    literal_parents = takewhile(is_literal, parts[:-1])
+    root = unescape("".join(f"{part}/" for part in literal_parents))
+
+    pending = [root]
     while pending:
         directory = pending.pop()
         try:
-            listed = _entries(system, directory)
+            entries = _entries(system, directory)
         except OSError as error:
             raise OSError(f"Cannot list {directory.rstrip('/')}: {error}") from error
-        for info in listed:
-            path = info["name"]
-            if info["type"] == "directory":
-                if _may_contain_matches(path, parts):
-                    pending.append(f"{path}/")
-            elif matches(path) or matches(ODD_SEGMENT.sub("", path)):  # "a/**" includes "a//b"
-                found[path] = info
-    # File names can contain brackets.
-    return {pattern: found[pattern]} if pattern in found else found
+
+        for info in entries:
+            if info["type"] != "directory":
+                yield info
+            elif _may_contain_matches(info["name"], parts):
+                pending.append(f"{info['name']}/")
 
 
-def _may_contain_matches(directory: str, parts: list[str]) -> bool:
+def _may_contain_matches(directory: str, pattern_parts: list[str]) -> bool:
+    """Return True if a directory is worth listing, given that its parent was."""
     *parents, name = directory.split("/")
     depth = len(parents)
-    if "**" in parts[: depth + 1]:
+    if "**" in pattern_parts[: depth + 1]:
         return True
-    return depth < len(parts) - 1 and globs.matcher(parts[depth])(name)
+    if depth >= len(pattern_parts) - 1:  # the last part only matches files
+        return False
+
+    is_match = globs.matcher(pattern_parts[depth])
+    return is_match(name)

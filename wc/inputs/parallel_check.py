@@ -20,9 +20,10 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from copy import deepcopy
+from dataclasses import dataclass
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 import msgspec
 
@@ -32,9 +33,11 @@ Batch = TypeVar("Batch")
 Result = TypeVar("Result")
 Check = Callable[[Batch, Findings | None], Result]
 
-#: The minimum amount of work that justifies starting a helper, and how long to check files
-#: before estimating the remaining work. The first few files take much longer than the rest.
-HELPER_SECONDS, SAMPLE_SECONDS = 1.0, 0.1
+#: The minimum amount of work that justifies starting a helper.
+HELPER_SECONDS = 1.0
+#: How long to check files before estimating the remaining work. The first few files take much
+#: longer than the rest.
+SAMPLE_SECONDS = 0.1
 #: The findings that describe individual files, and do not affect how other files are checked.
 PER_FILE = ("skipped", "unclear", "unchecked", "repeated_columns", "lfs_pointers")
 #: Imports this copy of our code, in preference to any version that is installed.
@@ -52,58 +55,96 @@ def check_all(
     Close the generator to stop any helpers.
     """
     began = time.monotonic()
-    for done, batch in enumerate(batches, start=1):
+    for checked, batch in enumerate(batches, start=1):
         yield check(batch, findings)
-        if (elapsed := time.monotonic() - began) < SAMPLE_SECONDS:
+
+        elapsed = time.monotonic() - began
+        if elapsed < SAMPLE_SECONDS:
             continue
-        left = len(batches) - done
-        seconds = elapsed / done * left
-        helpers = min(len(os.sched_getaffinity(0)), left, int(seconds / HELPER_SECONDS))
+
+        helpers = _useful_helpers(len(batches) - checked, seconds_per_batch=elapsed / checked)
         if helpers > 1:
-            yield from _with_helpers(check, batches[done:], findings, helpers)
+            yield from _with_helpers(check, batches[checked:], findings, helpers)
             return
+
+
+def _useful_helpers(remaining_batches: int, seconds_per_batch: float) -> int:
+    cores = len(os.sched_getaffinity(0))
+    remaining_seconds = seconds_per_batch * remaining_batches
+    return min(cores, remaining_batches, int(remaining_seconds / HELPER_SECONDS))
+
+
+@dataclass(frozen=True)
+class _Reply(Generic[Result]):
+    """A helper's result for a batch, with its copy of the findings before and after the batch."""
+
+    result: Result
+    before: Findings | None
+    after: Findings | None
+
+    def is_valid_for(self, job_wide: Findings | None) -> bool:
+        """Return True if the helper started from these findings, and did not change them."""
+        return self.before == job_wide == _job_wide(self.after)
 
 
 def _with_helpers(
     check: Check[Batch, Result], batches: Sequence[Batch], findings: Findings | None, helpers: int
 ) -> Iterator[Result]:
-    idle: SimpleQueue[Any] = SimpleQueue()
-    current = _job_wide(findings)
+    """Yield the result for each batch from a helper process, or from this one if that fails."""
+    job_wide = _job_wide(findings)
+    with ThreadPoolExecutor(helpers) as threads, ExitStack() as stack:
+        pool = _HelperPool(helpers, stack)
+        stack.callback(threads.shutdown, wait=False, cancel_futures=True)
+        if pool.is_empty:
+            yield from (check(batch, findings) for batch in batches)
+            return
 
-    def ask(batch: Batch) -> tuple[Findings | None, Findings | None, Result] | None:
-        """Return the findings before and after a batch and its result, unless the helper dies."""
-        helper, before = idle.get(), current
+        # The lambda sees any later updates to `job_wide`.
+        replies = threads.map(lambda batch: pool.ask(check, batch, job_wide), batches)
+        for batch, reply in zip(batches, replies, strict=True):
+            if reply and reply.is_valid_for(job_wide):
+                result = reply.result
+                if findings:
+                    findings.merge({name: getattr(reply.after, name) for name in PER_FILE})
+            else:
+                result = check(batch, findings)
+                job_wide = _job_wide(findings)
+            yield result
+
+
+class _HelperPool:
+    """Up to ``size`` helper processes, which are killed when ``stack`` is closed."""
+
+    def __init__(self, size: int, stack: ExitStack) -> None:
+        self._idle: SimpleQueue[Any] = SimpleQueue()
+        with suppress(OSError):  # for example, the user has too many processes
+            for _ in range(size):
+                self._idle.put(_start_helper(stack))
+        self.is_empty = self._idle.empty()
+
+    def ask(
+        self, check: Check[Batch, Result], batch: Batch, findings: Findings | None
+    ) -> _Reply[Result] | None:
+        """Have an idle helper check a batch. Returns None if the helper dies."""
+        helper = self._idle.get()
         try:
-            pickle.dump((check, batch, before), helper.stdin)
+            pickle.dump((check, batch, findings), helper.stdin)
             helper.stdin.flush()
             result, after = pickle.load(helper.stdout)  # noqa: S301 - from our own helper
         except (OSError, EOFError, ValueError, pickle.UnpicklingError):
             return None
         finally:
-            idle.put(helper)
-        return before, after, result
-
-    with ThreadPoolExecutor(helpers) as threads, ExitStack() as stack:
-        with suppress(OSError):  # for example, the user has too many processes
-            for _ in range(helpers):
-                idle.put(_start_helper(stack))
-        stack.callback(threads.shutdown, wait=False, cancel_futures=True)
-        replies = [None] * len(batches) if idle.empty() else threads.map(ask, batches)
-        for batch, reply in zip(batches, replies, strict=True):
-            if reply and reply[0] == current == _job_wide(reply[1]):
-                _, after, result = reply
-                if findings:
-                    findings.merge({name: getattr(after, name) for name in PER_FILE})
-            else:
-                result = check(batch, findings)
-                current = _job_wide(findings)
-            yield result
+            self._idle.put(helper)
+        return _Reply(result, before=findings, after=after)
 
 
 def _job_wide(findings: Findings | None) -> Findings | None:
     """Return a copy of the findings without those about individual files."""
-    empty = {name: getattr(Findings(), name) for name in PER_FILE}
-    return findings and deepcopy(msgspec.structs.replace(findings, **empty))
+    if findings is None:
+        return None
+
+    empty_values = {name: getattr(Findings(), name) for name in PER_FILE}
+    return deepcopy(msgspec.structs.replace(findings, **empty_values))
 
 
 def _start_helper(stack: ExitStack) -> subprocess.Popen[bytes]:

@@ -13,12 +13,20 @@ from contextlib import suppress
 from datetime import timedelta
 from functools import cache
 from importlib import import_module
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, unquote_plus, urlencode
 
 from wc.inputs.storage import S3, is_anonymous, translate_errors
 
+if TYPE_CHECKING:
+    from xml.etree.ElementTree import Element
+
+    from wc.inputs.fsspec_types import FileInfo
+
 TIMEOUT_SECONDS = 30
+#: How often to retry a request, and the HTTP statuses that are worth retrying.
+RETRIES = 5
+TRANSIENT_STATUSES = (429, 500, 502, 503, 504)
 
 
 def require_credentials(url: str) -> None:
@@ -26,9 +34,20 @@ def require_credentials(url: str) -> None:
 
     Outside AWS, an ordinary request would keep retrying the metadata service for much longer.
     """
-    if url.startswith(S3) and "AWS_ACCESS_KEY_ID" not in os.environ and not is_anonymous():
-        with translate_errors(url):
-            _fetch_credentials(url.split("/")[2])
+    if not url.startswith(S3):
+        return
+    if "AWS_ACCESS_KEY_ID" in os.environ or is_anonymous():
+        return
+
+    bucket, _ = _bucket_and_key(url)
+    with translate_errors(url):
+        _fetch_credentials(bucket)
+
+
+def _bucket_and_key(url: str) -> tuple[str, str]:
+    _, _, path = url.partition("://")
+    bucket, _, key = path.partition("/")
+    return bucket, key
 
 
 @cache
@@ -36,25 +55,42 @@ def _fetch_credentials(bucket: str) -> None:
     _signed_url(bucket, retry_config={"max_retries": 2})
 
 
-def list_directory(directory: str) -> Iterator[dict[str, Any]]:
+def list_directory(directory: str) -> Iterator[FileInfo]:
     """Yield an fsspec ``info`` dictionary for each entry in "bucket/prefix/"."""
     bucket, _, prefix = directory.partition("/")
     query = {"list-type": "2", "delimiter": "/", "prefix": prefix, "encoding-type": "url"}
     while True:
-        page = _request("GET", bucket, "", query)
-        decode = unquote_plus if page.findtext("{*}EncodingType") == "url" else str
-        for item in page.iterfind("{*}CommonPrefixes/{*}Prefix"):
-            yield {"name": f"{bucket}/{decode(item.text or '')[:-1]}", "type": "directory"}
-        for item in page.iterfind("{*}Contents"):
-            if (key := decode(item.findtext("{*}Key", ""))) != prefix:  # a directory marker
-                size, tag = int(item.findtext("{*}Size", "")), item.findtext("{*}ETag")
-                yield {"name": f"{bucket}/{key}", "type": "file", "size": size, "e_tag": tag}
-        if token := page.findtext("{*}NextContinuationToken"):
-            query["continuation-token"] = token
-        elif page.findtext("{*}IsTruncated") == "true" or "ListBucketResult" not in page.tag:
-            raise OSError("The listing is incomplete. Check that the store supports ListObjectsV2.")
-        else:
-            return
+        page = _get_xml(bucket, query)
+        yield from _entries_on(page, bucket, prefix)
+
+        token = page.findtext("{*}NextContinuationToken")
+        if not token:
+            break
+        query["continuation-token"] = token
+
+    if page.findtext("{*}IsTruncated") == "true" or "ListBucketResult" not in page.tag:
+        raise OSError("The listing is incomplete. Check that the store supports ListObjectsV2.")
+
+
+def _entries_on(page: Element, bucket: str, prefix: str) -> Iterator[FileInfo]:
+    """Yield the directories and files on one page of a ListObjectsV2 response."""
+    # Some stores ignore our request to URL-encode the keys.
+    decode = unquote_plus if page.findtext("{*}EncodingType") == "url" else str
+
+    for directory in page.iterfind("{*}CommonPrefixes/{*}Prefix"):
+        name = decode(directory.text or "")[:-1]  # without the final slash
+        yield {"name": f"{bucket}/{name}", "type": "directory"}
+
+    for file in page.iterfind("{*}Contents"):
+        key = decode(file.findtext("{*}Key", ""))
+        if key == prefix:  # the marker for the directory itself
+            continue
+        yield {
+            "name": f"{bucket}/{key}",
+            "type": "file",
+            "size": int(file.findtext("{*}Size", "")),
+            "e_tag": file.findtext("{*}ETag"),
+        }
 
 
 def abort_uploads(prefix: str) -> None:
@@ -64,28 +100,32 @@ def abort_uploads(prefix: str) -> None:
     """
     if not prefix.startswith(S3):
         return
-    bucket, _, start = prefix.partition("://")[2].partition("/")
+
+    bucket, key_prefix = _bucket_and_key(prefix)
     with suppress(OSError), translate_errors(prefix):
-        for upload in _uploads(bucket, start.lstrip("/")):
-            key, query = upload.findtext("{*}Key"), {"uploadId": upload.findtext("{*}UploadId")}
+        for upload in _uploads(bucket, key_prefix.lstrip("/")):
+            key = upload.findtext("{*}Key")
+            upload_id = upload.findtext("{*}UploadId")
             with suppress(OSError):
-                _request("DELETE", bucket, key, query)
+                _request("DELETE", bucket, key, {"uploadId": upload_id})
 
 
 def _uploads(bucket: str, prefix: str) -> Iterator[Any]:
     """Yield the XML element of each unfinished upload."""
     query = {"uploads": "", "prefix": prefix}
     while True:
-        page = _request("GET", bucket, "", query)
+        page = _get_xml(bucket, query)
         yield from page.iterfind("{*}Upload")
-        following = query | {
+        if page.findtext("{*}IsTruncated") != "true":
+            return
+
+        next_query = query | {
             "key-marker": page.findtext("{*}NextKeyMarker", ""),
             "upload-id-marker": page.findtext("{*}NextUploadIdMarker", ""),
         }
-        # A store that ignores the markers would repeat the same page forever.
-        if page.findtext("{*}IsTruncated") != "true" or following == query:
+        if next_query == query:  # a store that ignores the markers would repeat this page forever
             return
-        query = following
+        query = next_query
 
 
 def _signed_url(bucket: str, method: str = "GET", **options: Any) -> str:
@@ -94,28 +134,54 @@ def _signed_url(bucket: str, method: str = "GET", **options: Any) -> str:
 
 
 def _request_url(method: str, bucket: str, key: str, query: str) -> str:
-    # Signing is the only way to learn the bucket's address from obstore.
-    address = _signed_url(bucket, access_key_id="-", secret_access_key="-").partition("?")[0]  # noqa: S106
+    """Return the URL for a request with a query string, signed unless access is anonymous."""
+    address = _bucket_address(bucket)
     if is_anonymous():
         return f"{address}{key}?{query}"
-    # obstore cannot add a query, but it signs "ENDPOINT/BUCKET/" whatever the bucket's name is.
+
     endpoint = address.removesuffix(f"/{bucket}/")
-    name = "" if endpoint == address else bucket  # the bucket may be part of the host name
-    path = "/".join(filter(None, (name, key)))
-    options = {"endpoint": endpoint.rstrip("/"), "virtual_hosted_style_request": False}
-    url = _signed_url(f"{path}?{query}#", method, **options)
-    return url.partition("#")[0]
+    bucket_is_in_host_name = endpoint == address
+    segments = [key] if bucket_is_in_host_name else [bucket, key]
+    path = "/".join(segment for segment in segments if segment)
 
-
-def _request(method: str, bucket: str, key: str, query: dict[str, str]) -> Any:
-    """Send a request. For GET, return the root element of the XML document in the response."""
-    url = _request_url(method, bucket, quote(key), urlencode(query, quote_via=quote))
-    # These are slow to import, and rarely needed.
-    requests, ssl, xml = map(import_module, ("requests", "ssl", "xml.etree.ElementTree"))
-    retry = requests.adapters.Retry(
-        5, backoff_factor=0.2, status_forcelist=(429, 500, 502, 503, 504), raise_on_status=False
+    # obstore cannot add a query, but it signs "ENDPOINT/BUCKET/" whatever the bucket's name is. So
+    # we pass the path and query as that name, and end it with "#" to cut off the final slash.
+    signed = _signed_url(
+        f"{path}?{query}#",
+        method,
+        endpoint=endpoint.rstrip("/"),
+        virtual_hosted_style_request=False,
     )
-    proxies = dict.fromkeys(("http", "https"), os.environ.get("AWS_PROXY_URL"))
+    url, _, _ = signed.partition("#")
+    return url
+
+
+def _bucket_address(bucket: str) -> str:
+    # Signing is the only way to learn the address from obstore, and any credentials will do.
+    signed = _signed_url(bucket, access_key_id="-", secret_access_key="-")  # noqa: S106
+    address, _, _ = signed.partition("?")
+    return address
+
+
+def _get_xml(bucket: str, query: dict[str, str]) -> Element:
+    """Send a GET request for a bucket, and return the root element of the response."""
+    content = _request("GET", bucket, "", query)
+    root: Element = import_module("xml.etree.ElementTree").fromstring(content)
+    return root
+
+
+def _request(method: str, bucket: str, key: str, query: dict[str, str]) -> bytes:
+    """Send a request, and return the body of the response. Raises OSError if it fails."""
+    url = _request_url(method, bucket, quote(key), urlencode(query, quote_via=quote))
+
+    # These are slow to import, and rarely needed.
+    requests = import_module("requests")
+    ssl = import_module("ssl")
+
+    retry = requests.adapters.Retry(
+        RETRIES, backoff_factor=0.2, status_forcelist=TRANSIENT_STATUSES, raise_on_status=False
+    )
+    proxy = os.environ.get("AWS_PROXY_URL")
     with requests.Session() as session:
         session.mount(url, requests.adapters.HTTPAdapter(max_retries=retry))
         try:
@@ -123,13 +189,14 @@ def _request(method: str, bucket: str, key: str, query: dict[str, str]) -> Any:
                 method,
                 url,
                 timeout=TIMEOUT_SECONDS,
-                proxies=proxies if proxies["http"] else None,
+                proxies={"http": proxy, "https": proxy} if proxy else None,
                 verify=ssl.get_default_verify_paths().cafile or True,  # the same CAs as obstore
             )
         except requests.RequestException as error:  # its message includes the signature
             raise OSError(
                 f"The listing failed ({type(error).__name__}). Check that the store is reachable."
             ) from None
+
     if not response.ok:  # use obstore's wording, which translate_errors understands
         raise OSError(f"status code: {response.status_code} {response.reason}: {response.text}")
-    return xml.fromstring(response.content) if method == "GET" else None
+    return bytes(response.content)

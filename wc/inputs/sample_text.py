@@ -33,12 +33,21 @@ def write(folder: Path, files: int) -> None:
         atomic_file.make_folder(folder)
         with locked(folder / "lock"):
             for number in range(files):
-                if not (path := folder / f"{number}.txt").exists():
-                    text = "\n".join([*list(topics.values())[number % STEP :: STEP], ""]).encode()
-                    text = text.replace(b"|", b"")  # table borders should not count as words
-                    atomic_file.write(path, text * max(1, FILE_BYTES // len(text)))
+                path = folder / f"{number}.txt"
+                if not path.exists():
+                    atomic_file.write(path, _content(list(topics.values()), number))
     except (ImportError, OSError) as error:
         raise InputError(
             f"Cannot create the sample text: {sentence(error)} "
             "Use --input '/path/*.txt' to count your own files."
         ) from None
+
+
+def _content(chapters: list[str], file_number: int) -> bytes:
+    """Choose the chapters for one file, and repeat them to fill about FILE_BYTES."""
+    chosen = chapters[file_number % STEP :: STEP]
+    text = "".join(f"{chapter}\n" for chapter in chosen).encode()
+    text = text.replace(b"|", b"")  # table borders should not count as words
+
+    repeats = max(1, FILE_BYTES // len(text))
+    return text * repeats

@@ -62,7 +62,8 @@ def count(split: Split, reading: Reading) -> tuple[bytes, RecordNotes]:
     except FINAL as error:
         if isinstance(error, InputChanged):
             error.remedy = "Run the command again."  # An engine's job cannot be updated.
-        raise BadInput(describe(error, pieces)[1]) from error
+        _, message = describe(error, pieces)
+        raise BadInput(message) from error
     finally:
         pieces.close()
 
@@ -91,18 +92,32 @@ def describe(error: Exception, pieces: Pieces) -> tuple[str, str]:
     if isinstance(error, BadEncoding):
         path, offset = pieces.place(error.offset)
         return path, f"{printable(path)} {explain_invalid_utf8(path, offset)}"
-    text, path = str(error), pieces.path
-    name = printable(path)
-    if isinstance(error, WordTooLong) and isinstance(pieces, SplitReader):
-        # Find an offset inside the word that was just read. Replacing invalid bytes can triple a
-        # word's length, so it takes up at least LONGEST_WORD / 4 bytes in the file.
-        _, offset = pieces.place(pieces.read - LONGEST_WORD // 4)
-        return path, (
-            f"{name} contains a word longer than {LONGEST_WORD >> 20} MiB at byte {offset}. Check "
-            "that it is a text file."
+    return pieces.path, _explain(error, pieces)
+
+
+def _explain(error: Exception, pieces: Pieces) -> str:
+    """Describe an error in the file that is being read. The message always names that file."""
+    name = printable(pieces.path)
+    if isinstance(pieces, SplitReader) and isinstance(error, WordTooLong):
+        return (
+            f"{name} contains a word longer than {LONGEST_WORD >> 20} MiB at byte "
+            f"{_offset_in_long_word(pieces)}. Check that it is a text file."
         )
-    if isinstance(error, WordTooLong) and isinstance(pieces, FieldReader):
-        return path, f"{name}: {text} Check that the field holds text."
-    if isinstance(error, BadRecord) and isinstance(pieces, FieldReader):
-        return path, f"{name}: {pieces.explain(error)}"
-    return path, text if name in text else f"{name}: {type(error).__name__}: {text}"
+
+    if isinstance(pieces, FieldReader):
+        if isinstance(error, WordTooLong):
+            return f"{name}: {error} Check that the field holds text."
+        if isinstance(error, BadRecord):
+            return f"{name}: {pieces.explain(error)}"
+
+    if name in str(error):
+        return str(error)
+    return f"{name}: {type(error).__name__}: {error}"
+
+
+def _offset_in_long_word(reader: SplitReader) -> int:
+    """Return a file offset inside the overlong word that has just been read."""
+    # Replacing invalid bytes can triple a word's length, so the word takes up at least
+    # LONGEST_WORD / 4 bytes in the file.
+    _, offset = reader.place(reader.read - LONGEST_WORD // 4)
+    return offset

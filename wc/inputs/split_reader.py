@@ -57,7 +57,8 @@ class SplitReader(Iterator[bytes]):
     """
 
     def __init__(self, split: FileSplit, reading: Reading) -> None:
-        self._split, self._reading = split, reading
+        self._split = split
+        self._reading = reading
         self.start = 0
         """The file offset at which the stream starts, set when the first chunk is read. For
         compressed files, it refers to the decompressed data.
@@ -78,44 +79,59 @@ class SplitReader(Iterator[bytes]):
         self._pieces.close()
 
     def _read(self) -> Generator[bytes, None, None]:
-        split, packed = self._split, self._split.compression in DECOMPRESSORS
-        if (packed or self._reading.has_records) and split.length != split.size:
+        split = self._split
+        is_compressed = split.compression in DECOMPRESSORS
+        must_be_whole = is_compressed or self._reading.has_records
+        if must_be_whole and split.length != split.size:
             raise ValueError(
                 f"{printable(split.path)} must be read whole (bytes 0 to {split.size}), but the "
                 f"split covers bytes {split.offset} to {split.offset + split.length}."
             )
-        if packed:
+
+        if is_compressed:
             with open_split(split) as content:
-                first = content.read(PIECE_BYTES)
-                codec, mark = encodings.codec_of(first, self._reading.encoding)
-                self.start = mark if codec else 0  # the tokenizer handles a UTF-8 mark here
-                rest = iter(partial(content.read, PIECE_BYTES), b"")
-                yield from self._as_utf8(chain([first[self.start :]], rest), codec)
+                yield from self._read_decompressed(content)
         else:
             with reading_at(split) as read_at:
-                yield from self._ranged(read_at)
+                yield from self._read_range(read_at)
 
-    def _ranged(self, read_at: ReadAt) -> Iterator[bytes]:
-        size, start = self._split.size, self._split.offset
+    def _read_decompressed(self, content: BufferedReader) -> Iterator[bytes]:
+        first_piece = content.read(PIECE_BYTES)
+        codec, mark_bytes = encodings.codec_of(first_piece, self._reading.encoding)
+        self.start = mark_bytes if codec else 0  # the tokenizer handles a UTF-8 mark here
+
+        later_pieces = iter(partial(content.read, PIECE_BYTES), b"")
+        return self._as_utf8(chain([first_piece[self.start :]], later_pieces), codec)
+
+    def _read_range(self, read_at: ReadAt) -> Iterator[bytes]:
+        """Yield the words that start in the split, by moving both of its ends to a boundary."""
+        size = self._split.size
+        start = self._split.offset
         end = start + self._split.length
-        codec, mark = self._codec(read_at)
-        if codec:
+        codec, mark_bytes = self._codec(read_at)
+
+        if codec:  # in encodings other than UTF-8, the boundaries are the starts of lines
             start, end = encodings.line_range(read_at, size, start, end, codec)
             stops = iter([end])
         else:
-            for start in find_boundary(read_at, size, self._split.offset):
-                if start >= end:
+            # The search reports its progress, and its last position is the boundary.
+            for position in find_boundary(read_at, size, self._split.offset):
+                if position >= end:
                     return  # no word starts in this split
+                start = position
             stops = find_boundary(read_at, size, end)
-        self.start = max(start, mark)
+
+        self.start = max(start, mark_bytes)
         yield from self._as_utf8(self._until(read_at, stops), codec)
 
     def _codec(self, read_at: ReadAt) -> tuple[str, int]:
         """Return the file's codec ("" for UTF-8) and the length of its byte order mark."""
+        # Planning records "none" only for a file without a mark, which saves a read here.
         first = b"" if self._split.compression == "none" else read_at(0, encodings.MARK_BYTES)
         return encodings.codec_of(first, self._reading.encoding)
 
     def _until(self, read_at: ReadAt, stops: Iterable[int]) -> Iterator[bytes]:
+        """Yield the bytes from ``self.start`` up to each of the increasing offsets in ``stops``."""
         position = self.start
         for stop in stops:
             while position < stop:
@@ -146,7 +162,8 @@ class SharedSplitReader(Iterator[bytes]):
         self.path = split.files[0].path
         """The most recently read file."""
         self._files = split.files
-        self._encoding, self._errors = encoding, errors
+        self._encoding = encoding
+        self._errors = errors
         self._starts: list[int] = []  # the stream offset of each file read so far
         self._pieces = self._read()
 
@@ -162,26 +179,32 @@ class SharedSplitReader(Iterator[bytes]):
         return self._files[index].path, offset - self._starts[index]
 
     def _read(self) -> Generator[bytes, None, None]:
-        contents: list[bytes] = []
-        yielded = read = 0  # offsets in the stream
+        """Yield the contents of the files, joined into chunks of at least PIECE_BYTES."""
+        chunk: list[bytes] = []
+        chunk_start = 0
+        position = 0
         for file in self._files:
             self.path = file.path
-            self._starts.append(read)
+            self._starts.append(position)
+
             content = _content(file)
             if self._encoding:
                 converted = encodings.to_utf8(file.path, [content], self._encoding, self._errors)
                 content = b"".join(converted)
-            contents += (content, b"\n")
-            read += len(content) + 1
-            if read - yielded >= PIECE_BYTES:
-                yield b"".join(contents)
-                contents.clear()
-                yielded = read
-        if contents:
-            yield b"".join(contents)
+            chunk += (content, b"\n")
+            position += len(content) + 1
+
+            if position - chunk_start >= PIECE_BYTES:
+                yield b"".join(chunk)
+                chunk.clear()
+                chunk_start = position
+
+        if chunk:
+            yield b"".join(chunk)
 
 
 def _content(file: SharedFile) -> bytes:
+    """Read a whole small file. Raises InputChanged if it no longer matches the manifest."""
     # Avoid open(), whose three extra system calls account for a third of the time on small files.
     descriptor = os.open(file.path, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -204,16 +227,16 @@ def reading_at(split: FileSplit, *, read_ahead: bool = True) -> Iterator[ReadAt]
 
     Without ``read_ahead``, only the requested bytes of a remote file are downloaded.
     """
-
-    def read_at(offset: int, length: int) -> bytes:
-        file.seek(offset)
-        data = file.read(length)
-        if len(data) < min(length, split.size - offset):
-            raise _changed(split.path, f"{split.size} bytes", f"only {offset + len(data)}")
-        return data
-
     with storage.open_file(split.path) as opened:
-        file = opened if read_ahead else getattr(opened, "raw", opened)
+        file = opened if read_ahead else getattr(opened, "raw", opened)  # local files have no `raw`
+
+        def read_at(offset: int, length: int) -> bytes:
+            file.seek(offset)
+            data = file.read(length)
+            if len(data) < min(length, split.size - offset):
+                raise _changed(split.path, f"{split.size} bytes", f"only {offset + len(data)}")
+            return data
+
         require_unchanged(split, file)
         yield read_at
         require_unchanged(split, file)
@@ -267,12 +290,16 @@ def inode_changed_ns(file: InputFile | FileSplit) -> int:
 
     Returns 0 for URLs, missing files and files whose size or mtime has changed.
     """
+    if storage.is_url(file.path):
+        return 0
     try:
-        status = None if storage.is_url(file.path) else os.stat(file.path)
+        status = os.stat(file.path)
     except OSError:
         return 0
-    same = status and (status.st_size, status.st_mtime_ns) == (file.size, file.mtime_ns)
-    return status.st_ctime_ns if status and same else 0
+
+    if (status.st_size, status.st_mtime_ns) != (file.size, file.mtime_ns):
+        return 0
+    return status.st_ctime_ns
 
 
 def maybe_replaced(files: Iterable[InputFile], since_ns: int) -> list[str]:

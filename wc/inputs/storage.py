@@ -13,21 +13,30 @@ from __future__ import annotations
 import atexit
 import hashlib
 import io
+import math
 import os
 import re
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
+from http import HTTPStatus
 from importlib import import_module
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, cast
 
 from faultline_common.files.redaction import is_link, printable, without_secret
 from faultline_common.wording import sentence
 
+if TYPE_CHECKING:
+    from obstore.store import HTTPStore
+
+    from wc.inputs.fsspec_types import FileInfo, FileSource, FileSystem
+
 #: Metadata fields that identify a file's version, in order of preference. They vary by store.
 VERSIONS = ("e_tag", "ETag", "etag", "mtime", "last_modified", "modificationTime", "created")
+#: A remote file's version is hashed to this many bytes, so that it fits in a signed 64-bit integer.
+VERSION_BYTES = 7
 #: Bytes per request to a store.
 BUFFER_BYTES = 4 << 20
 
@@ -36,17 +45,20 @@ PROBE = "_WRITE_TEST"
 WRONG_CHECKSUM = {"Content-MD5": "AAAAAAAAAAAAAAAAAAAAAA=="}
 #: Any usable link can send this many bytes before the request would count as stalled.
 SMALL_BYTES = 16 << 10
-#: obstore uploads a larger file in chunks of this size. S3 and Google accept at most MAX_CHUNKS.
-CHUNK_BYTES, MAX_CHUNKS = 5 << 20, 10_000
+#: obstore uploads a larger file in chunks of this size.
+CHUNK_BYTES = 5 << 20
+#: S3 and Google accept at most this many chunks for one file.
+MAX_CHUNKS = 10_000
 #: The largest file that can be uploaded to an object store. Its chunks are 524 MiB each.
 MAX_OBJECT_BYTES = 5 << 40
 #: Larger chunks are sent concurrently only as long as they fit in this much memory.
 UPLOAD_MEMORY_BYTES = 64 << 20
 
 #: obstore limits a whole request to 30 s by default, which is too short for a few megabytes on a
-#: slow link. A request may take REQUEST_TIMEOUT instead, unless its response stalls.
-#: That is enough for uploads at 150 kbit/s.
-REQUEST_TIMEOUT, STALL_TIMEOUT = "1h", "30s"
+#: slow link. This limit is enough for uploads at 150 kbit/s.
+REQUEST_TIMEOUT = "1h"
+#: A request fails sooner if its response makes no progress for this long.
+STALL_TIMEOUT = "30s"
 #: Settings that obstore stops reading from the environment once it is given any client option.
 CONNECTION_SETTINGS = (
     "allow_http", "allow_invalid_certificates", "connect_timeout", "default_content_type",
@@ -66,6 +78,8 @@ OBJECT_STORES = {
 UNCHAINED = {*OBJECT_STORES, "http", "https", "webhdfs", "file", "memory"}
 
 S3 = ("s3://", "s3a://")
+#: Matches obstore's errors about a request that got no response. Captures the server and the cause.
+FAILED_REQUEST = re.compile(r"Error performing \w+ (\w+://[^/\s]+).* HTTP error: (.*)")
 #: Matches obstore's errors about a key that it cannot represent.
 REJECTED_KEY = re.compile("object with invalid path|Could not parse path")
 KEY_RULE = "Keys that contain `//`, a `.` or `..` segment or a control character are not supported."
@@ -138,31 +152,44 @@ def status(path: str, file: BinaryIO | int | None = None) -> FileStatus:
 
     Raises OSError if the file is missing or inaccessible.
     """
-    if not is_url(path):
-        if file is not None and not isinstance(file, int):
-            file = file.fileno()
-        local = os.stat(path if file is None else file)
-        return FileStatus(local.st_size, local.st_mtime_ns)
-    system, name = source(path)
-    with translate_errors(path):
-        getattr(system, "dircache", {}).clear()
+    if is_url(path):
+        return _remote_status(path)
+
+    if file is None:
+        local = os.stat(path)
+    elif isinstance(file, int):
+        local = os.stat(file)
+    else:
+        local = os.stat(file.fileno())
+    return FileStatus(local.st_size, local.st_mtime_ns)
+
+
+def _remote_status(url: str) -> FileStatus:
+    system, name = source(url)
+    with translate_errors(url):
+        getattr(system, "dircache", {}).clear()  # fsspec could answer from an earlier listing
         return status_of(system.info(name))
 
 
-def status_of(info: dict[str, Any]) -> FileStatus:
+def status_of(info: FileInfo) -> FileStatus:
     """Build a FileStatus from an fsspec ``info`` dictionary."""
-    version = str(next((info[key] for key in VERSIONS if info.get(key)), ""))
-    if re.fullmatch("0x[0-9A-F]+", version):  # Azure's ETag has no quotes in a listing
-        version = f'"{version}"'
-    digest = hashlib.sha256(version.encode()).digest()
-    return FileStatus(int(info["size"] or 0), int.from_bytes(digest[:7], "big"))
+    identifiers = (info.get(key) for key in VERSIONS if info.get(key))
+    identifier = str(next(identifiers, ""))
+    if re.fullmatch("0x[0-9A-F]+", identifier):  # Azure's ETag has no quotes in a listing
+        identifier = f'"{identifier}"'
+
+    digest = hashlib.sha256(identifier.encode()).digest()
+    version = int.from_bytes(digest[:VERSION_BYTES], "big")
+    return FileStatus(int(info["size"] or 0), version)
 
 
 class _Object(io.RawIOBase):
     """A seekable remote file, backed by range requests."""
 
     def __init__(self, url: str, size: int) -> None:
-        self._url, self._size, self._position = url, size, 0
+        self._url = url
+        self._size = size
+        self._position = 0
         self._system, self._name = source(url)
 
     def readable(self) -> bool:
@@ -188,19 +215,26 @@ class _Object(io.RawIOBase):
 
     def readall(self) -> bytes:
         # The inherited method would send a request for every 8 KiB.
-        return b"".join(iter(lambda: self.read(BUFFER_BYTES), b""))
+        return b"".join(iter(partial(self.read, BUFFER_BYTES), b""))
+
+
+def is_object_store(system: FileSystem) -> bool:
+    """Return True for S3 and similar stores, which have keys instead of real directories."""
+    return str(system.protocol) in OBJECT_STORES
 
 
 def upload(content: Path | bytes, url: str) -> None:
     """Write a local file or bytes to a URL. Raises StorageError on failure."""
     size = content.stat().st_size if isinstance(content, Path) else len(content)
     system, path = filesystem(url, large_uploads=size > SMALL_BYTES)
+    directory, _, _ = path.rpartition("/")
+
     with translate_errors(url, "write to"):
-        system.makedirs(path.rpartition("/")[0], exist_ok=True)
-        if size > CHUNK_BYTES * MAX_CHUNKS and str(system.protocol) in OBJECT_STORES:
-            # Unlike a blocking call to obstore, this can be interrupted.
-            sync = import_module("fsspec.asyn").sync
-            sync(system.loop, _upload_large, content, size, system.protocol, path)
+        system.makedirs(directory, exist_ok=True)
+        if size > CHUNK_BYTES * MAX_CHUNKS and is_object_store(system):
+            # Run it on fsspec's event loop, because a blocking call to obstore ignores Ctrl-C.
+            run_on_loop = import_module("fsspec.asyn").sync
+            run_on_loop(system.loop, _upload_large, content, size, system.protocol, path)
         elif isinstance(content, Path):
             system.put_file(str(content), path)
         else:
@@ -214,10 +248,12 @@ async def _upload_large(content: Path | bytes, size: int, scheme: str, path: str
             f"The file has {size:,} bytes, but the limit for an object store is "
             f"{MAX_OBJECT_BYTES >> 40} TiB. Increase --reduces, or write to a file system."
         )
+
     bucket, _, key = path.partition("/")
     options = client_options(scheme, large_uploads=True)
     store = import_module("obstore.store").from_url(f"{scheme}://{bucket}", client_options=options)
-    chunk_bytes = -(-size // MAX_CHUNKS)
+
+    chunk_bytes = math.ceil(size / MAX_CHUNKS)
     concurrency = max(1, UPLOAD_MEMORY_BYTES // chunk_bytes)
     await store.put_async(key, content, chunk_size=chunk_bytes, max_concurrency=concurrency)
 
@@ -225,31 +261,34 @@ async def _upload_large(content: Path | bytes, size: int, scheme: str, path: str
 def require_writable(directory: str) -> None:
     """Raise StorageError if files cannot be created in the directory at this URL."""
     system, path = filesystem(directory)
-    probe, is_store = f"{path}/{PROBE}", str(system.protocol) in OBJECT_STORES
+    probe = f"{path}/{PROBE}"
+
     with translate_errors(directory, "write to"):
-        if is_store and _passes_dry_run(system, probe):
+        if is_object_store(system) and _passes_dry_run(system, probe):
             return
-        is_new = not (is_store or system.exists(path))
+        creates_directory = not is_object_store(system) and not system.exists(path)
         system.makedirs(path, exist_ok=True)
         system.pipe_file(probe, b"")
+
     with suppress(Exception):  # a job does not need permission to delete
         system.rm_file(probe)
-        if is_new:
+        if creates_directory:
             system.rmdir(path)
 
 
-def _passes_dry_run(system: Any, path: str) -> bool:
+def _passes_dry_run(system: FileSystem, path: str) -> bool:
     """Return True if the store rejects an upload only because its checksum is wrong.
 
     Stores check permissions first, so this tests write access without creating an object that we
     may be unable to delete. False is inconclusive, because some stores ignore the checksum.
     """
     bucket, _, key = path.partition("/")
-    options = {**client_options(system.protocol), "default_headers": WRONG_CHECKSUM}
+    options = {**client_options(str(system.protocol)), "default_headers": WRONG_CHECKSUM}
     try:
-        import_module("obstore.store").from_url(
+        store = import_module("obstore.store").from_url(
             f"{system.protocol}://{bucket}", client_options=options, retry_config={"max_retries": 2}
-        ).put(key, b"test")
+        )
+        store.put(key, b"test")
     except Exception as error:
         return bool(re.search("<Code>(BadDigest|Md5Mismatch)<", str(error)))
     return False
@@ -263,27 +302,30 @@ def _register() -> None:
     those threads is running Python code, the process aborts.
     """
     import_module("obstore.fsspec").register()
+
     loop = import_module("fsspec.asyn").get_loop()
-    callback_lock, schedule = threading.RLock(), loop.call_soon_threadsafe
+    schedule = loop.call_soon_threadsafe
+    callback_lock = threading.RLock()
 
     def schedule_locked(*arguments: Any, **options: Any) -> object:
         with callback_lock:
             return schedule(*arguments, **options)
 
     loop.call_soon_threadsafe = schedule_locked
+    # Taking the lock waits for a running callback, and never releasing it blocks any later ones.
     atexit.register(callback_lock.acquire)
 
 
-def client_options(scheme: str, *, large_uploads: bool = False) -> dict[str, Any]:
+def client_options(scheme: str, *, large_uploads: bool = False) -> dict[str, str]:
     """Return obstore's connection settings. Variables such as AWS_TIMEOUT take precedence.
 
     obstore cannot tell a stall from the time spent sending a request, so a client for
     ``large_uploads`` does not detect stalls. Neither does obstore before version 0.10.
     """
     options = {"timeout": REQUEST_TIMEOUT}
-    version = tuple(map(int, import_module("obstore").__version__.split(".")[:2]))
-    if not large_uploads and version >= (0, 10):
+    if not large_uploads and _obstore_version() >= (0, 10):
         options["read_timeout"] = STALL_TIMEOUT
+
     if prefix := OBJECT_STORES.get(scheme):
         for name in CONNECTION_SETTINGS:
             if value := os.environ.get(f"{prefix}_{name.upper()}"):
@@ -291,28 +333,39 @@ def client_options(scheme: str, *, large_uploads: bool = False) -> dict[str, Any
     return options
 
 
-def _web_options() -> dict[str, Any]:
+def _obstore_version() -> tuple[int, int]:
+    major, minor, *_ = import_module("obstore").__version__.split(".")
+    return int(major), int(minor)
+
+
+def _web_options() -> dict[str, Mapping[str, str | int]]:
     # obstore rejects http:// by default, but here the user asked for it.
-    options = {**client_options("http"), "allow_http": True}
+    options: dict[str, str | int] = {**client_options("http"), "allow_http": True}
     return {"client_options": options, "retry_config": {"max_retries": 3}}
 
 
-def filesystem(url: str, *, large_uploads: bool = False) -> tuple[Any, str]:
+def filesystem(url: str, *, large_uploads: bool = False) -> tuple[FileSystem, str]:
     """Convert a URL to (fsspec file system, path). Raises StorageError on failure."""
+    scheme, _, _ = url.partition("://")
     with translate_errors(url):
         _register()
         options = _web_options() if is_link(url) else {}
-        if (scheme := url.partition("://")[0]) in OBJECT_STORES:
+        if scheme in OBJECT_STORES:
             options = {"client_options": client_options(scheme, large_uploads=large_uploads)}
+
         if scheme in UNCHAINED:
-            kind = import_module("fsspec").get_filesystem_class(scheme)
-            return kind(**kind._get_kwargs_from_urls(url), **options), kind._strip_protocol(url)
-        return cast(tuple[Any, str], import_module("fsspec.core").url_to_fs(url, **options))
+            # Do the work of `url_to_fs`, which would split the URL at any "::" in a file name.
+            system_class = import_module("fsspec").get_filesystem_class(scheme)
+            system = system_class(**system_class._get_kwargs_from_urls(url), **options)
+            path = system_class._strip_protocol(url)
+        else:
+            system, path = import_module("fsspec.core").url_to_fs(url, **options)
+        return system, path
 
 
-def source(url: str) -> tuple[Any, str]:
-    """Like `filesystem`, but for a single file. Only `info` and `cat_file` are supported."""
-    return (_Web, url) if is_link(url) else filesystem(url)
+def source(url: str) -> tuple[FileSource, str]:
+    """Like `filesystem`, but for reading a single file."""
+    return (_Web(), url) if is_link(url) else filesystem(url)
 
 
 class _Web:
@@ -323,18 +376,24 @@ class _Web:
 
     @staticmethod
     @lru_cache(4)  # each client holds a connection open
-    def _client(url: str) -> Any:
-        return import_module("obstore.store").HTTPStore.from_url(url, **_web_options())
+    def _client(url: str) -> HTTPStore:
+        client: HTTPStore = import_module("obstore.store").HTTPStore.from_url(url, **_web_options())
+        return client
 
-    @classmethod
-    def info(cls, url: str) -> dict[str, Any]:
+    def info(self, url: str) -> FileInfo:
+        client = self._client(url)
         # A URL signed for GET cannot be used with HEAD, so send a GET and ignore the body.
-        meta = cls._client(url).get("").meta if "?" in url else cls._client(url).head("")
-        return {**meta, "name": url, "type": "file"}
+        metadata = client.get("").meta if "?" in url else client.head("")
+        return {
+            "name": url,
+            "type": "file",
+            "size": metadata["size"],
+            "e_tag": metadata["e_tag"],
+            "last_modified": metadata["last_modified"],
+        }
 
-    @classmethod
-    def cat_file(cls, url: str, start: int, end: int) -> bytes:
-        return bytes(cls._client(url).get_range("", start=start, end=end))
+    def cat_file(self, url: str, start: int, end: int) -> bytes:
+        return bytes(self._client(url).get_range("", start=start, end=end))
 
 
 def is_anonymous() -> bool:
@@ -361,37 +420,68 @@ def translate_errors(url: str, action: str = "access") -> Iterator[None]:
 
 
 def _explain(error: BaseException, url: str, action: str) -> str:
-    text = " ".join(str(error).split("Debug source")[0].split()) or type(error).__name__
+    """Return a short message for a storage client's exception."""
+    text = _one_line(error)
     for pattern, message in KNOWN_FAILURES.items():
         if re.search(pattern, text):
             return message
     if isinstance(error, FileNotFoundError):
         return "No such file."
-    if status := re.search(r"status code: (\d+)[\w ]*", text):
-        # Omit the rest of the response body, which may echo the signature.
-        code = re.search(r"<Code>(\w+)</Code>", text)
-        response = status[0].partition(": ")[2] + (f" ({code[1]})" if code else "")
-        return f"The server responded with {response}. {_remedy(int(status[1]), text, url, action)}"
+    if explanation := _explain_response(text, url, action):
+        return explanation
+
     if without_secret(url) != url:
-        text = re.sub(r"\?\S+", "", text)
+        text = re.sub(r"\?\S+", "", text)  # the secret is in the query string
     if REJECTED_KEY.search(text):
-        return f"{sentence(printable(text.partition(': ')[2]))} {KEY_RULE} Use another name."
-    if failed := re.search(r"Error performing \w+ (\w+://[^/\s]+).* HTTP error: (.*)", text):
-        return f"The request to {failed[1]} failed ({failed[2]}). Check that it is reachable."
+        _, _, details = text.partition(": ")
+        return f"{sentence(printable(details))} {KEY_RULE} Use another name."
+    if failure := FAILED_REQUEST.search(text):
+        server, cause = failure.groups()
+        return f"The request to {server} failed ({cause}). Check that it is reachable."
     return text
 
 
+def _one_line(error: BaseException) -> str:
+    """Return an exception's message on one line, without the details that obstore appends."""
+    message, _, _ = str(error).partition("Debug source")
+    return " ".join(message.split()) or type(error).__name__
+
+
+def _explain_response(text: str, url: str, action: str) -> str:
+    """Summarize the HTTP response in a client's error message, or return "" if there is none."""
+    status_line = re.search(r"status code: (?P<number>\d+)(?P<phrase>[\w ]*)", text)
+    if not status_line:
+        return ""
+
+    response = status_line["number"] + status_line["phrase"]
+    # Show only the body's error code, because the rest may echo the signature.
+    if code := re.search(r"<Code>(\w+)</Code>", text):
+        response += f" ({code[1]})"
+
+    remedy = _remedy(int(status_line["number"]), text, url, action)
+    return f"The server responded with {response}. {remedy}"
+
+
 def _remedy(status: int, text: str, url: str, action: str) -> str:
-    if status >= 500 or status == 429:
+    """Suggest what to do about an HTTP error status. ``text`` is the client's error message."""
+    if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS:
         return "Try again later."
     if is_link(url):
         return "Check that the URL is complete and has not expired."
-    if status not in (401, 403):
-        message = re.search("<Message>(.{1,200}?)</Message>", text)
-        return sentence(message[1]) if message else "Check your credentials, region and endpoint."
-    if url.startswith(S3) and is_anonymous():
+    if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+        return _remedy_for_denial(url, action)
+
+    if message := re.search("<Message>(.{1,200}?)</Message>", text):
+        return sentence(message[1])
+    return "Check your credentials, region and endpoint."
+
+
+def _remedy_for_denial(url: str, action: str) -> str:
+    is_s3 = url.startswith(S3)
+    if is_s3 and is_anonymous():
         return f"Anonymous users cannot {action} it. Unset AWS_SKIP_SIGNATURE and use credentials."
+
     remedy = f"Check that your credentials are valid and allow you to {action} this path."
-    if url.startswith(S3) and "AWS_ACCESS_KEY_ID" not in os.environ:
+    if is_s3 and "AWS_ACCESS_KEY_ID" not in os.environ:
         return f"{remedy} {AWS_HINT}"  # the machine's role was used
     return remedy
