@@ -100,14 +100,19 @@ def _pack_composed(table: _kernel.Table, name: str) -> bytes:
 
 
 def _count_column(table: _kernel.Table, data: bytes, header: Header) -> Consumed:
-    return table.count_column(data, header.layout.dialect, header.column, len(header.names))
+    consumed = table.count_column(data, header.layout.dialect, header.column, len(header.names))
+    return Consumed(*consumed)
 
 
 def extract(data: bytes, field: Header | str) -> Extracted:
     """See wc.counts.kernel.Kernel."""
     if isinstance(field, str):
-        return _kernel.extract_field(data, field.encode(errors="surrogatepass"))
-    return _kernel.extract_column(data, field.layout.dialect, field.column, len(field.names))
+        text, missing, consumed = _kernel.extract_field(data, field.encode(errors="surrogatepass"))
+    else:
+        text, missing, consumed = _kernel.extract_column(
+            data, field.layout.dialect, field.column, len(field.names)
+        )
+    return Extracted(text, missing, Consumed(*consumed))
 
 
 def _count_spaced(table: _kernel.Table, pieces: Iterable[bytes], _: str) -> None:

@@ -25,7 +25,7 @@ valid_length = utf8_stream.valid_length
 
 def extract(_data: bytes, _field: Header | str) -> Extracted:
     """Leave every record to the caller. See wc.counts.kernel.Kernel."""
-    return b"", 0, (0, 0, 0, 0)
+    return Extracted()
 
 
 def count(

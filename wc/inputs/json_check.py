@@ -58,7 +58,7 @@ def _search(path: str, pieces: Iterable[bytes], name: str, findings: Findings) -
         nonlocal lines
         lines = data.rpartition(b"\n")[0]
         findings.json_bytes += len(lines)
-        return 0, 0, 0, 0
+        return Consumed()
 
     for values in json_field.read_field(chain(pieces, [b"\n"]), name, remember):
         is_found = values.count(None) < len(values)

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from typing import NamedTuple
 
 from wc.text.csv_header import BadRecord, Header
 from wc.text.csv_quoting import QUOTED_ESCAPE
@@ -14,14 +15,31 @@ MISSING = frozenset(
     b"<NA>,N/A,NA,NULL,NaN,None,n/a,nan,null".split(b",")
 )
 
-#: The number of bytes, records and lines that a fast path has read, and how many of those records
-#: may be rows that stray quotes have merged.
-Consumed = tuple[int, int, int, int]
+
+class Consumed(NamedTuple):
+    """How much of the data a fast path has read.
+
+    ``size`` is in bytes. ``suspects`` is the number of records that may really be several rows,
+    merged by stray quotes.
+    """
+
+    size: int = 0
+    records: int = 0
+    lines: int = 0
+    suspects: int = 0
+
+
+class Extracted(NamedTuple):
+    """The values that a fast path has read, one per line, and how many of them are missing."""
+
+    text: bytes = b""
+    missing: int = 0
+    consumed: Consumed = Consumed()
+
+
 #: Counts or collects the values of any number of valid records at the start of the data. Python
 #: reads the rest and reports any error.
 FastPath = Callable[[bytes, Header], Consumed]
-#: The values that a fast path has read, each followed by a newline, and how many were missing.
-Extracted = tuple[bytes, int, Consumed]
 #: The maximum length of a record or header in bytes, including its line ending.
 LONGEST_RECORD = 4 * LONGEST_WORD
 #: The remedy for errors that quotes can cause.
