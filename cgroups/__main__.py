@@ -23,7 +23,7 @@ from typing import NoReturn
 
 from cgroups import dispositions
 from cgroups.detect import hierarchy
-from cgroups.hierarchy import GroupError
+from cgroups.hierarchy import GroupError, Hierarchy
 
 NO_LIMIT = "max"
 #: A worker's CPU weight, as a percentage of the weight of Redis and the driver. With equal weights,
@@ -49,9 +49,12 @@ def execute(group: str, user: str | None, command: list[str]) -> NoReturn:
     The command runs even if it cannot join the cgroup, because jobs must not depend on cgroups.
     """
     # Check the command rather than the group, because a user's program may also be named worker-0.
-    if enter(group) and "wc.worker" in command:
+    is_worker = "wc.worker" in command
+    has_joined = enter(group)
+    if has_joined and is_worker:
         with suppress(OSError):
             hierarchy().set_weight(group, WORKER_WEIGHT)
+
     if user is not None:
         drop_root(user)
     dispositions.reset()
@@ -84,30 +87,10 @@ def drop_root(user: str) -> None:
     os.setuid(entry.pw_uid)
 
 
-def manage(verb: str, group: str, rest: list[str]) -> int:
+def manage(verb: str, group: str, arguments: list[str]) -> int:
+    """Run any subcommand other than `exec`, print any error, and return the exit code."""
     try:
-        tree = hierarchy()
-        match verb, rest:
-            case "set", [limit_text]:
-                tree.set_limit(group, percent(limit_text))
-            case "get", []:
-                limit = tree.limit(group)
-                print(NO_LIMIT if limit is None else f"{limit:g}")
-            case "probe", []:
-                import json  # noqa: PLC0415
-
-                from cgroups.cpu_share import probe  # noqa: PLC0415
-
-                print(json.dumps(vars(probe(tree, group))))
-            case "remove", []:
-                for path in tree.remove(group):
-                    print(path)
-            case "rehearse", []:
-                tree.self_test(group)
-            case _:
-                raise ValueError(
-                    f"Wrong number of arguments for {verb}. Run `python -m cgroups` for usage."
-                )
+        run_subcommand(hierarchy(), verb, group, arguments)
     except ValueError as error:
         sys.stderr.write(f"{error}\n")
         return 2
@@ -117,6 +100,35 @@ def manage(verb: str, group: str, rest: list[str]) -> int:
     return 0
 
 
+def run_subcommand(tree: Hierarchy, verb: str, group: str, arguments: list[str]) -> None:
+    """Apply `verb` to a group, and print the result. Raises ValueError for a usage error."""
+    match verb, arguments:
+        case "set", [limit_text]:
+            tree.set_limit(group, percent(limit_text))
+        case "get", []:
+            limit = tree.limit(group)
+            print(NO_LIMIT if limit is None else f"{limit:g}")
+        case "probe", []:
+            print_measurement(tree, group)
+        case "remove", []:
+            for path in tree.remove(group):
+                print(path)
+        case "rehearse", []:
+            tree.self_test(group)
+        case _:
+            raise ValueError(
+                f"Wrong number of arguments for {verb}. Run `python -m cgroups` for usage."
+            )
+
+
+def print_measurement(tree: Hierarchy, group: str) -> None:
+    import json  # noqa: PLC0415 - keeps worker startup fast
+
+    from cgroups.cpu_share import probe  # noqa: PLC0415
+
+    print(json.dumps(probe(tree, group)._asdict()))
+
+
 def percent(text: str) -> float | None:
     """Parse a limit as a percentage of one core, returning None for `max`.
 
@@ -124,17 +136,16 @@ def percent(text: str) -> float | None:
     """
     if text == NO_LIMIT:
         return None
+
     maximum = 100 * (os.cpu_count() or 1)
-    try:
-        value = float(text)
-    except ValueError:
-        value = 0.0
-    if not 1 <= value <= maximum:
-        raise ValueError(
-            f"The limit must be {NO_LIMIT!r} or between 1 and {maximum} (percent of one core), got"
-            f" {text!r}."
-        )
-    return value
+    with suppress(ValueError):
+        limit = float(text)
+        if 1 <= limit <= maximum:
+            return limit
+    raise ValueError(
+        f"The limit must be {NO_LIMIT!r} or between 1 and {maximum} (percent of one core), got"
+        f" {text!r}."
+    )
 
 
 if __name__ == "__main__":

@@ -99,6 +99,7 @@ def _await_start(name: str) -> bool:
 
 
 def _show(*names: str) -> list[Unit]:
+    """Ask systemd for the state of each unit. If the query fails, keep trying for a while."""
     command = ("systemctl", "show", "--property=Id,ControlGroup,ActiveState,Job", *names)
     for _ in attempts(RECONNECT_SECONDS, POLL_SECONDS):
         with suppress(GroupError):
@@ -108,17 +109,23 @@ def _show(*names: str) -> list[Unit]:
 
 def _parse(output: str) -> list[Unit]:
     """Parse the output of `systemctl show`, which has a paragraph of properties for each unit."""
-    units = []
-    for paragraph in output.strip().split("\n\n"):
-        properties = dict(line.split("=", 1) for line in paragraph.splitlines())
-        state = properties["ActiveState"]
-        is_queued = state == "inactive" and bool(properties.get("Job"))
-        is_starting = is_queued or state == "activating"
-        units.append(Unit(properties["Id"], properties.get("ControlGroup", ""), is_starting))
-    return units
+    return [_parse_unit(paragraph) for paragraph in output.strip().split("\n\n")]
+
+
+def _parse_unit(paragraph: str) -> Unit:
+    properties = dict(line.split("=", 1) for line in paragraph.splitlines())
+    state = properties["ActiveState"]
+    # A unit stays inactive while the job that starts it is waiting in systemd's queue.
+    is_queued = state == "inactive" and bool(properties.get("Job"))
+    return Unit(
+        name=properties["Id"],
+        cgroup=properties.get("ControlGroup", ""),
+        is_starting=is_queued or state == "activating",
+    )
 
 
 def _run(*command: str) -> str:
+    """Run one of systemd's programs and return its output. Raises GroupError if it fails."""
     try:
         done = subprocess.run(
             command,

@@ -7,6 +7,7 @@ imports them when it heals a CPU limit.
 from __future__ import annotations
 
 import os
+from collections.abc import Iterator
 from pathlib import Path
 
 from cgroups.hierarchy import Hierarchy
@@ -19,17 +20,29 @@ def hierarchy(mounts: Path = MOUNTS) -> Hierarchy:
 
     If no hierarchy is writable, as in many containers, fall back to throttling with signals.
     """
-    rows = [line.split() for line in os.fsdecode(mounts.read_bytes()).splitlines()]
-    for _device, folder, kind, options, *_ in rows:
-        if kind == "cgroup" and "cpu" in options.split(",") and os.access(folder, os.W_OK):
-            from cgroups.v1 import V1  # noqa: PLC0415 - keeps worker startup fast
+    # The backends are imported only when they are needed, which keeps worker startup fast.
+    mount_table = os.fsdecode(mounts.read_bytes())
 
-            return V1(Path(folder))
+    for folder, options in _mounts_of_type("cgroup", mount_table):
+        if "cpu" in options and os.access(folder, os.W_OK):
+            from cgroups.v1 import V1  # noqa: PLC0415
+
+            return V1(folder)
+
     from cgroups.v2 import V2, can_limit  # noqa: PLC0415
 
-    for _device, folder, kind, _options, *_ in rows:
-        if kind == "cgroup2" and can_limit(Path(folder)):
-            return V2(Path(folder))
+    for folder, _options in _mounts_of_type("cgroup2", mount_table):
+        if can_limit(folder):
+            return V2(folder)
+
     from cgroups.signals import Signals  # noqa: PLC0415
 
     return Signals()
+
+
+def _mounts_of_type(wanted_type: str, mount_table: str) -> Iterator[tuple[Path, list[str]]]:
+    """Yield the mount point and the options of each file system of one type."""
+    for line in mount_table.splitlines():
+        _device, folder, file_system_type, options, *_ = line.split()
+        if file_system_type == wanted_type:
+            yield Path(folder), options.split(",")

@@ -26,9 +26,11 @@ def reset_in_child() -> Callable[[], None] | None:
     This is usually None, which lets `subprocess` use the faster vfork. `reset` takes no locks, so
     it is safe in a program with threads.
     """
-    inherited = _ignored() - IGNORED_BY_PYTHON or signal.pthread_sigmask(signal.SIG_BLOCK, ())
-    return reset if inherited else None
+    ignored = _ignored() - IGNORED_BY_PYTHON  # `subprocess` restores Python's own
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())  # adds nothing, and returns the mask
+    return reset if ignored or blocked else None
 
 
 def _ignored() -> set[int]:
-    return {one for one in signal.valid_signals() if signal.getsignal(one) == signal.SIG_IGN}
+    numbers = signal.valid_signals()
+    return {number for number in numbers if signal.getsignal(number) == signal.SIG_IGN}

@@ -79,9 +79,12 @@ class Hierarchy(ABC):
                 " with '/' between levels."
             )
         cluster, *names = group.split("/")
-        # Groups share a directory with the kernel's control files, so escape names that may clash.
-        escaped = (f"_{name}" if "." in name or name in self.reserved else name for name in names)
-        return self.base(cluster).joinpath(*escaped)
+        return self.base(cluster).joinpath(*map(self._escaped, names))
+
+    def _escaped(self, name: str) -> str:
+        """Return a directory name that cannot clash with the kernel's control files beside it."""
+        may_clash = "." in name or name in self.reserved
+        return f"_{name}" if may_clash else name
 
     def enter(self, group: str, pid: int) -> None:
         """Move a process into the group. Any children that it forks later inherit the group."""
@@ -93,8 +96,11 @@ class Hierarchy(ABC):
 
     def throttled(self, group: str) -> int:
         """Return how many times the group has been throttled."""
-        rows = (line.split() for line in (self.path(group) / "cpu.stat").read_text().splitlines())
-        return next((int(row[1]) for row in rows if row[0] == "nr_throttled"), 0)
+        for line in (self.path(group) / "cpu.stat").read_text().splitlines():
+            name, value, *_ = line.split()
+            if name == "nr_throttled":
+                return int(value)
+        return 0
 
     def remove(self, group: str) -> list[Path]:
         """Remove a group recursively, and return the directories that were removed.
@@ -104,9 +110,12 @@ class Hierarchy(ABC):
         """
         top = self.path(group)
         removed = [path for path in self._below(top) if self._remove(path, LEAVE_SECONDS)]
-        base = self.base(group.partition("/")[0])
-        if base.name.startswith("faultline-") and base != top and not self._children(base):
-            removed += [base] if self._remove(base, 0) else []
+
+        cluster = group.partition("/")[0]
+        base = self.base(cluster)
+        is_removable = base.name.startswith("faultline-") and base != top
+        if is_removable and not self._children(base) and self._remove(base, seconds=0):
+            removed.append(base)
         return removed
 
     def self_test(self, cluster: str) -> None:
@@ -127,9 +136,18 @@ class Hierarchy(ABC):
             self.remove(cluster)
 
     def _below(self, path: Path) -> list[Path]:
-        return [*(below for child in self._children(path) for below in self._below(child)), path]
+        """Return `path` and all the groups below it, with children before their parents."""
+        paths = []
+        for child in self._children(path):
+            paths += self._below(child)
+        return [*paths, path]
 
     def _remove(self, path: Path, seconds: float) -> bool:
+        """Remove one group, waiting up to `seconds` for it to become empty.
+
+        Return False if it does not exist. If it is still in use, raise GroupError, or return False
+        if `seconds` is 0.
+        """
         for _ in attempts(seconds, POLL_SECONDS):
             try:
                 self._rmdir(path)
@@ -139,6 +157,7 @@ class Hierarchy(ABC):
             except OSError as error:
                 if error.errno not in (errno.EBUSY, errno.ENOTEMPTY):
                     raise GroupError(f"Cannot remove {path}: {error.strerror}") from error
+
         if seconds == 0:  # another host of the cluster has just created a group in it
             return False
         pids = " ".join(map(str, self._pids(path)))
@@ -191,5 +210,11 @@ def quota_and_period(percent: float) -> tuple[int, int]:
     never throttled. Limits of a full core or more cannot slow down a single thread, so they use the
     default period.
     """
-    period = PERIOD_US if percent >= 100 else max(TICK_US, MIN_QUOTA_US * math.ceil(100 / percent))
-    return round(percent * period / 100), period
+    if percent >= 100:
+        period = PERIOD_US
+    else:
+        period_for_smallest_quota = MIN_QUOTA_US * math.ceil(100 / percent)
+        period = max(TICK_US, period_for_smallest_quota)
+
+    quota = round(percent * period / 100)
+    return quota, period

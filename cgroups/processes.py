@@ -13,6 +13,15 @@ TICK_NS = 10**9 // os.sysconf("SC_CLK_TCK")
 #: The states of a process that has exited.
 GONE = "ZX"
 
+# The positions of fields in /proc/PID/stat, counted from the one after the name. See proc(5).
+_STATE = 0
+_PARENT = 1
+_TERMINAL = 4
+_CHILDREN_USER_TIME = 13
+_CHILDREN_SYSTEM_TIME = 14
+_THREADS = 17
+_START_TIME = 19
+
 
 class Process(NamedTuple):
     """A snapshot of a process.
@@ -38,27 +47,37 @@ class Process(NamedTuple):
 
     def send(self, number: signal.Signals) -> None:
         """Send a signal if the process is still running. This is safe against PID reuse."""
+        # Open the pidfd before checking the start time. If that still matches, the pidfd refers to
+        # this process, even if the PID is reused before the signal is sent.
+        pidfd = _open_pidfd(self.pid)
         try:
-            handle = os.pidfd_open(self.pid)
-        except (AttributeError, OSError):  # no pidfd support, or the process has exited
-            handle = None
-        try:
-            if find(self.pid, self.start).is_alive:
-                with suppress(ProcessLookupError, PermissionError):  # it exited or switched users
-                    if handle is None:
-                        os.kill(self.pid, number)
-                    else:
-                        signal.pidfd_send_signal(handle, number)
+            if not find(self.pid, self.start).is_alive:
+                return
+            with suppress(ProcessLookupError, PermissionError):  # it exited or switched users
+                if pidfd is None:
+                    os.kill(self.pid, number)
+                else:
+                    signal.pidfd_send_signal(pidfd, number)
         finally:
-            if handle is not None:
-                os.close(handle)
+            if pidfd is not None:
+                os.close(pidfd)
+
+
+def _open_pidfd(pid: int) -> int | None:
+    try:
+        return os.pidfd_open(pid)
+    except (AttributeError, OSError):  # no pidfd support, or the process has exited
+        return None
 
 
 def look(pid: int) -> Process:
     """Return the current state of a process."""
     process = parse_stat(pid, read(pid, "stat"))
-    if process.state == "Z" and process.threads > 1:
-        return process._replace(state=[process.state, *thread_states(pid)][-1])
+
+    # If only the first thread has exited, the kernel reports a zombie, so ask the last thread.
+    has_lost_first_thread = process.state == "Z" and process.threads > 1
+    if has_lost_first_thread and (states := thread_states(pid)):
+        return process._replace(state=states[-1])
     return process
 
 
@@ -85,8 +104,11 @@ def all_processes() -> list[Process]:
 
 
 def children(pid: int) -> list[Process]:
-    listed = b" ".join(read(pid, f"task/{thread}/children") for thread in _threads(pid))
-    return [child for child in map(look, map(int, listed.split())) if child.parent == pid]
+    """Return the children of all of a process's threads."""
+    listing = b" ".join(read(pid, f"task/{thread}/children") for thread in _threads(pid))
+    candidates = [look(int(child_pid)) for child_pid in listing.split()]
+    # A child may have exited, and its PID may have been reused, since it was listed.
+    return [child for child in candidates if child.parent == pid]
 
 
 def thread_states(pid: int) -> list[str]:
@@ -102,14 +124,21 @@ def has_signal(pid: int, mask: str, number: signal.Signals) -> bool:
 
     `mask` is "ShdPnd" for pending signals, or "SigCgt" for signals that have a handler.
     """
-    words = read(pid, "status").partition(f"\n{mask}:".encode())[2].split(maxsplit=1)
-    return bool(words and int(words[0], 16) >> number - 1 & 1)
+    _, _, after_label = read(pid, "status").partition(f"\n{mask}:".encode())
+    words = after_label.split(maxsplit=1)
+    if not words:  # the process has exited
+        return False
+
+    # The mask is a hexadecimal number, whose lowest bit stands for signal 1.
+    bits = int(words[0], 16)
+    return bool(bits & (1 << (number - 1)))
 
 
 def cpu_ns(pid: int) -> int:
     """Return the CPU time that a process has used, or 0 if it has exited."""
+    clock_id = (~pid << 3) | 2  # the result of clock_getcpuclockid(3), which Python lacks
     try:
-        return time.clock_gettime_ns(~pid << 3 | 2)  # the clock ID of clock_getcpuclockid(3)
+        return time.clock_gettime_ns(clock_id)
     except OSError:
         return 0
 
@@ -128,17 +157,22 @@ def _threads(pid: int) -> list[str]:
 
 
 def parse_stat(pid: int, stat: bytes) -> Process:
-    # The second field is the program's name in parentheses, and may contain anything.
-    head, _, tail = stat.decode(errors="replace").rpartition(")")
-    if not (fields := tail.split()):
+    """Parse the content of /proc/PID/stat, which is empty if the process does not exist."""
+    # The line starts with "PID (NAME)", and the name may contain anything, even parentheses.
+    pid_and_name, _, rest = stat.decode(errors="replace").rpartition(")")
+    fields = rest.split()
+    if not fields:
         return Process(pid)
+
+    _, _, name = pid_and_name.partition(" (")
+    children_ticks = int(fields[_CHILDREN_USER_TIME]) + int(fields[_CHILDREN_SYSTEM_TIME])
     return Process(
         pid,
-        start=int(fields[19]),
-        parent=int(fields[1]),
-        name=head.partition(" (")[2],
-        state=fields[0],
-        threads=int(fields[17]),
-        has_terminal=fields[4] != "0",
-        waited_ns=(int(fields[13]) + int(fields[14])) * TICK_NS,
+        start=int(fields[_START_TIME]),
+        parent=int(fields[_PARENT]),
+        name=name,
+        state=fields[_STATE],
+        threads=int(fields[_THREADS]),
+        has_terminal=fields[_TERMINAL] != "0",
+        waited_ns=children_ticks * TICK_NS,
     )

@@ -24,9 +24,12 @@ SYSTEMD = (
     "org.freedesktop.systemd1.Manager",
 )
 LOGIND = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
-PROC, LINGERING = Path("/proc"), Path("/var/lib/systemd/linger")
+PROC = Path("/proc")
+LINGERING = Path("/var/lib/systemd/linger")
 #: Matches systemd's line in /proc/PID/cgroup, with cgroup v1 or v2.
-USER_SLICE = r"(?m)^\d+:(?:name=systemd)?:/user\.slice/user-(\d+)\.slice/(session-)?"
+USER_SLICE = (
+    r"(?m)^\d+:(?:name=systemd)?:/user\.slice/user-(?P<uid>\d+)\.slice/(?P<session>session-)?"
+)
 INITIAL_PID_NAMESPACE = "pid:[4026531836]"
 ANSWER_SECONDS = 10.0
 POLL_SECONDS = 0.002
@@ -45,22 +48,43 @@ class Login(NamedTuple):
         """Return True if logging out ends the process. Raises OSError if logind does not answer."""
         if not self.is_session:
             return not self.lingers()
+
         settings = ("KillUserProcesses", "KillOnlyUsers", "KillExcludeUsers")
         reply = _busctl("get-property", *LOGIND, *settings)
-        (_, kills), (_, _, *only), (_, _, *excluded) = map(shlex.split, reply.splitlines())
-        if self.user in (excluded or ["root"]):
+        kill_line, only_line, exclude_line = reply.splitlines()
+
+        # These rules, and the default of sparing root, are from logind.conf(5).
+        excluded_users = _parse_strings(exclude_line) or ["root"]
+        if self.user in excluded_users:
             return False
-        return self.user in only if only else kills == "true"
+        if only_users := _parse_strings(only_line):
+            return self.user in only_users
+        return _parse_boolean(kill_line)
+
+
+def _parse_strings(line: str) -> list[str]:
+    """Parse an array in busctl's output, such as `as 2 "ann" "bob"`."""
+    _signature, _length, *strings = shlex.split(line)
+    return strings
+
+
+def _parse_boolean(line: str) -> bool:
+    """Parse a boolean in busctl's output, such as `b true`."""
+    _signature, value = shlex.split(line)
+    return value == "true"
 
 
 def login_of(pid: int) -> Login | None:
     """Return a process's login, or None if it has none, as in a system service or a container."""
-    if not (match := re.search(USER_SLICE, _cgroups(pid))):
+    match = re.search(USER_SLICE, _cgroups(pid))
+    if not match:
         return None
-    user = match[1]
-    with suppress(KeyError):
-        user = pwd.getpwuid(int(user)).pw_name
-    return Login(user, is_session=bool(match[2]))
+
+    try:
+        user = pwd.getpwuid(int(match["uid"])).pw_name
+    except KeyError:  # the user has no name
+        user = match["uid"]
+    return Login(user, is_session=bool(match["session"]))
 
 
 def leave_login(pid: int, *names: str) -> None:
@@ -69,14 +93,22 @@ def leave_login(pid: int, *names: str) -> None:
     If systemd refuses, the process stays where it is. `fab doctor` reports that.
     """
     with suppress(OSError):
-        if not (login := login_of(pid)) or not shares_pids_with_systemd():
+        login = login_of(pid)
+        if login is None or not shares_pids_with_systemd():
             return
+
         unit = "-".join(("faultline", *names, os.urandom(4).hex())) + ".scope"
         if os.geteuid() == 0:
-            _start("--system", unit, pid)
-        # Without lingering, a session that logind leaves alone outlives the user's manager.
-        elif login.is_session and (login.lingers() or login.kills_at_logout()):
-            _start("--user", unit, pid)
+            _start_scope("--system", unit, pid)
+        elif _is_safer_in_user_scope(login):
+            _start_scope("--user", unit, pid)
+
+
+def _is_safer_in_user_scope(login: Login) -> bool:
+    if not login.is_session:  # the process is already under the user's service manager
+        return False
+    # Without lingering, a session that logind leaves alone outlives the user's manager.
+    return login.lingers() or login.kills_at_logout()
 
 
 def shares_pids_with_systemd() -> bool:
@@ -87,10 +119,15 @@ def shares_pids_with_systemd() -> bool:
     return is_our_proc and (PROC / "1/comm").read_bytes() == b"systemd\n"
 
 
-def _start(manager: str, unit: str, pid: int) -> None:
+def _start_scope(manager: str, unit: str, pid: int) -> None:
+    """Ask the "--system" or "--user" service manager for a new scope that contains a process."""
+    method = ("StartTransientUnit", "ssa(sv)a(sa(sv))")  # the name, and the types of its arguments
+    mode = "fail"
+    # busctl expects an array's length before its elements, and a value's type before the value.
     properties = f"2 PIDs au 1 {pid} CollectMode s inactive-or-failed".split()
-    method = ("StartTransientUnit", "ssa(sv)a(sa(sv))")
-    _busctl(manager, "call", *SYSTEMD, *method, unit, "fail", *properties, "0")
+    no_auxiliary_units = "0"
+    _busctl(manager, "call", *SYSTEMD, *method, unit, mode, *properties, no_auxiliary_units)
+
     # systemd replies before it moves the process.
     wait_until(lambda: unit in _cgroups(pid), ANSWER_SECONDS, POLL_SECONDS)
 
@@ -103,6 +140,7 @@ def _cgroups(pid: int) -> str:
 
 
 def _busctl(*words: str) -> str:
+    """Run systemd's D-Bus client and return its output. Raises OSError if it fails."""
     path = os.environ.get("PATH", os.defpath)
     try:
         done = subprocess.run(

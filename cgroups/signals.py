@@ -19,6 +19,7 @@ import signal
 import time
 from contextlib import suppress
 from pathlib import Path
+from typing import NoReturn
 
 from cgroups import processes
 from cgroups.hierarchy import GroupError, Hierarchy
@@ -31,6 +32,7 @@ THROTTLED = "throttled"  # a sparse file whose size is the number of throttled p
 PERIOD_NS = 100_000_000  # how often to reread the limit and look for new processes
 SLICE_NS = 4_000_000  # how often to read the CPU clocks, matching the usual kernel tick
 MAX_STOPPED_PERIODS = 30  # the longest that a group stays stopped, however far over budget it is
+NOT_RUNNING = "TtZ"  # the states of a process that is stopped, stopped by a debugger, or a zombie
 
 
 class Signals(Hierarchy):
@@ -40,16 +42,15 @@ class Signals(Hierarchy):
     """
 
     def __init__(self, root: Path | None = None) -> None:
-        own = f"/tmp/faultline-cpu-{os.geteuid()}"  # noqa: S108 - its owner is checked
-        super().__init__(root or Path("/run/faultline-cpu" if os.access("/run", os.W_OK) else own))
-        self._require_own()
+        super().__init__(root or _default_root())
+        self._require_ownership()
 
     def create(self, group: str) -> Path:
         self.root.mkdir(mode=0o700, exist_ok=True)
-        self._require_own()
+        self._require_ownership()
         return super().create(group)
 
-    def _require_own(self) -> None:
+    def _require_ownership(self) -> None:
         with suppress(FileNotFoundError):
             if self.root.lstat().st_uid != os.geteuid():
                 raise GroupError(f"{self.root} belongs to another user. Ask them to remove it.")
@@ -62,6 +63,7 @@ class Signals(Hierarchy):
         if percent is None:
             _end_limit(path)
             return
+
         atomic_file.write(path / LIMIT, f"{percent:g}", durable=False)
         (path / THROTTLED).touch()
         _start_loop(path)
@@ -75,8 +77,9 @@ class Signals(Hierarchy):
         path = self.create(group)
         _members(path)  # prunes processes that have exited
         _start_loop(path)  # the throttling loop may have been killed
+
         process = processes.look(pid)
-        if not process.start:
+        if not process.start:  # there is no such process
             raise GroupError(f"Cannot move process {pid} to {path}: {os.strerror(errno.ESRCH)}")
         (path / _file_name(process)).touch()
 
@@ -87,15 +90,24 @@ class Signals(Hierarchy):
         return [process.pid for process in _members(path) if process.is_alive]
 
     def _rmdir(self, path: Path) -> None:
+        """Remove a group's files and its directory. Like the kernel, refuse if it has members."""
         if self._pids(path):
             raise OSError(errno.EBUSY, os.strerror(errno.EBUSY))
+
         _end_limit(path)
         for entry in os.scandir(path):
             if not entry.is_dir():
                 os.unlink(entry)
         path.rmdir()
-        with suppress(OSError):  # it still contains other groups
+
+        with suppress(OSError):  # the root may still contain other groups
             self.root.rmdir()
+
+
+def _default_root() -> Path:
+    if os.access("/run", os.W_OK):
+        return Path("/run/faultline-cpu")
+    return Path(f"/tmp/faultline-cpu-{os.geteuid()}")  # noqa: S108 - its owner is checked
 
 
 def _file_name(process: Process) -> str:
@@ -103,24 +115,33 @@ def _file_name(process: Process) -> str:
 
 
 def _members(group: Path) -> list[Process]:
-    """Add any new child processes to the group, and return all of its members."""
+    """Return a group's members, after adding new child processes and dropping stale entries."""
+    to_visit = _member_files(group)
+    seen = set(to_visit)
+    members = []
+    while to_visit:
+        file_name = to_visit.pop()
+        pid, _, _start_time = file_name.partition("-")
+        process = processes.look(int(pid))
+        if file_name != _file_name(process):  # it has exited, or its PID has been reused
+            (group / file_name).unlink(missing_ok=True)
+            continue
+        members.append(process)
+
+        child_files = {_file_name(child) for child in processes.children(process.pid)}
+        for child_file in child_files - seen:
+            (group / child_file).touch()
+            seen.add(child_file)
+            to_visit.append(child_file)
+    return members
+
+
+def _member_files(group: Path) -> list[str]:
+    """Return the names of a group's PID-START files."""
     try:
-        names = [name for name in os.listdir(group) if name[0].isdigit()]
+        return [name for name in os.listdir(group) if name[0].isdigit()]
     except FileNotFoundError:
         return []
-    found, known = [], set(names)
-    while names:
-        name = names.pop()
-        process = processes.look(int(name.partition("-")[0]))
-        if name != _file_name(process):
-            (group / name).unlink(missing_ok=True)
-            continue
-        found.append(process)
-        for child in set(map(_file_name, processes.children(process.pid))) - known:
-            (group / child).touch()
-            known.add(child)
-            names.append(child)
-    return found
 
 
 def _cpu_ns(group: list[Process]) -> int:
@@ -134,8 +155,9 @@ def _resume(process: Process) -> None:
     We can detect the other program's SIGSTOP because it stays pending while the process is stopped.
     """
     is_stopped = processes.look(process.pid).state == "T"
-    if not (is_stopped and processes.has_signal(process.pid, "ShdPnd", signal.SIGSTOP)):
-        process.send(signal.SIGCONT)
+    if is_stopped and processes.has_signal(process.pid, "ShdPnd", signal.SIGSTOP):
+        return
+    process.send(signal.SIGCONT)
 
 
 def _limit(group: Path) -> float | None:
@@ -157,11 +179,14 @@ def _start_loop(group: Path) -> None:
     """Start the throttling loop, unless it is already running or the group has no limit."""
     if _limit(group) is None:
         return
-    # If the fork fails, the next use of the group tries again.
-    with atomic_file.opened(group) as folder, suppress(BlockingIOError):
-        if try_lock(folder):
-            if (child := os.fork()) == 0:
-                _daemon(group, folder)
+
+    with atomic_file.opened(group) as folder:
+        if not try_lock(folder):  # the running loop holds the lock
+            return
+        with suppress(BlockingIOError):  # if the fork fails, the next use of the group tries again
+            child = os.fork()
+            if child == 0:
+                _become_guard(group, folder)
             os.waitpid(child, 0)
 
 
@@ -174,80 +199,151 @@ def _end_limit(group: Path) -> None:
             _resume(process)
 
 
-def _daemon(group: Path, locked_folder: int) -> None:
+def _become_guard(group: Path, locked_folder: int) -> NoReturn:
+    """Start the guard as a daemon, using a double fork. Call this in a newly forked child."""
     try:
         os.setsid()
         if os.fork() == 0:
             os.chdir("/")
-            null = os.open(os.devnull, os.O_RDWR)
-            for stream in range(3):
-                os.dup2(null, stream)
-            os.dup2(locked_folder, 3)
-            os.closerange(4, os.sysconf("SC_OPEN_MAX"))
+            _close_files_except(locked_folder)
             _guard(group)
     finally:
-        os._exit(1)
+        os._exit(1)  # neither process may return to the caller's code
+
+
+def _close_files_except(descriptor: int) -> None:
+    """Point the standard streams at /dev/null, move `descriptor` to 3, and close all the rest."""
+    null = os.open(os.devnull, os.O_RDWR)
+    for stream in range(3):
+        os.dup2(null, stream)
+    os.dup2(descriptor, 3)
+    os.closerange(4, os.sysconf("SC_OPEN_MAX"))
 
 
 def _guard(group: Path) -> None:
-    """Keep the throttling loop running until the limit is removed."""
+    """Keep the throttling loop running in a child process, until the limit is removed."""
     while True:
-        guard = os.getpid()
-        if loop := os.fork():
-            if os.waitpid(loop, 0)[1] == 0:
-                return
-            time.sleep(PERIOD_NS / 1e9)
-        elif not _slow(group, guard):
-            os._exit(0)
+        guard_pid = os.getpid()
+        loop_pid = os.fork()
+        if loop_pid == 0:
+            _Throttler(group).run(guard_pid)
+            if _limit(group) is None:
+                os._exit(0)
+            # The loop ended because the guard died, so this process takes over as the guard.
+            continue
+
+        _, status = os.waitpid(loop_pid, 0)
+        if status == 0:
+            return
+        time.sleep(PERIOD_NS / 1e9)  # the loop was killed, so pause and start another
 
 
-def _slow(group: Path, guard: int) -> bool:
-    """Throttle the group until its limit is removed or the guard process dies.
+class _Throttler:
+    """Stops and resumes a group's processes, to keep their CPU time within a budget."""
 
-    Return True if the guard process died.
-    """
-    # A previous loop may have been killed while the processes were stopped.
-    stopped = {_file_name(process): process for process in _members(group)}
-    try:
-        _periods(group, guard, stopped)
-    finally:
-        for process in stopped.values():
-            _resume(process)
-    return _limit(group) is not None
+    def __init__(self, group: Path) -> None:
+        self._group = group
+        self._members = _members(group)
+        #: The processes that we have stopped, by file name. At first, this includes every member,
+        #: because a previous loop may have been killed while they were stopped.
+        self._stopped = {_file_name(process): process for process in self._members}
+        self._updated_ns = time.monotonic_ns()
+        #: The members' total CPU time, as of `_updated_ns`.
+        self._used_ns = _cpu_ns(self._members)
+        #: How much more CPU time the members may use. It is negative while they are over budget.
+        self._budget_ns = 0.0
 
+    def run(self, guard_pid: int) -> None:
+        """Throttle the group until its limit is removed or the guard dies, and then resume it."""
+        try:
+            while True:
+                percent = _limit(self._group)
+                if percent is None or os.getppid() != guard_pid:
+                    return
 
-def _periods(group: Path, guard: int, stopped: dict[str, Process]) -> None:
-    """Run the throttling loop, keeping track of the stopped processes in `stopped`."""
-    members = list(stopped.values())
-    then, used, budget = time.monotonic_ns(), _cpu_ns(members), 0.0
-    while (percent := _limit(group)) is not None and os.getppid() == guard:
-        known, members = {process.pid for process in members}, _members(group)
+                self._refresh_members()
+                self._forget_resumed_members()
+                self._throttle_for_one_period(cores=percent / 100)
+        finally:
+            for process in self._stopped.values():
+                _resume(process)
+
+    def _refresh_members(self) -> None:
+        """Look up the current members, and correct the CPU time for those that joined or left."""
+        old_pids = {process.pid for process in self._members}
+        self._members = _members(self._group)
+
         # Ignore CPU time that a process used before it joined, unless a member forked it.
-        used += _cpu_ns([one for one in members if not known & {one.pid, one.parent}])
-        used = min(used, _cpu_ns(members))  # the total drops when a process leaves
-        for process in members:
-            if _file_name(process) in stopped and process.state not in "TtZ":
-                # Either it was resumed or our SIGSTOP is still pending. Avoid sending a second one.
-                _resume(stopped.pop(_file_name(process)))
-        share, end, was_stopped = percent / 100, time.monotonic_ns() + PERIOD_NS, False
+        newcomers = [
+            process
+            for process in self._members
+            if process.pid not in old_pids and process.parent not in old_pids
+        ]
+        self._used_ns += _cpu_ns(newcomers)
+
+        # The total drops when a process leaves.
+        self._used_ns = min(self._used_ns, _cpu_ns(self._members))
+
+    def _forget_resumed_members(self) -> None:
+        """Resume the members that we stopped but that are still running, so we can start over.
+
+        Either someone else resumed such a process, or our SIGSTOP is still pending. A second
+        SIGSTOP would then look as if it came from another program.
+        """
+        for process in self._members:
+            name = _file_name(process)
+            if name in self._stopped and process.state not in NOT_RUNNING:
+                _resume(self._stopped.pop(name))
+
+    def _throttle_for_one_period(self, cores: float) -> None:
+        """Hold the members to `cores` (0.5 is half a core), and record whether we stopped them."""
+        end = time.monotonic_ns() + PERIOD_NS
+        was_throttled = False
         while (now := time.monotonic_ns()) < end:
-            # The CPU time of a child that just exited only shows up in the next period.
-            total = max(used, _cpu_ns(members))
-            budget += (now - then) * share - (total - used)
-            budget = max(min(budget, SLICE_NS * share), -MAX_STOPPED_PERIODS * PERIOD_NS * share)
-            then, used = now, total
-            if budget < 0:
-                _stop(members, stopped)
-                was_stopped = True
-            while budget >= 0 and stopped:
-                _resume(stopped.popitem()[1])
-            time.sleep(max(SLICE_NS, min(-budget / share, end - now)) / 1e9)
-        if was_stopped:
-            os.truncate(group / THROTTLED, _throttled(group) + 1)
+            self._update_budget(now, cores)
+            if self._budget_ns < 0:
+                self._stop_all()
+                was_throttled = True
+            else:
+                self._resume_all()
+
+            # Sleep until any debt is repaid or the period ends, but for at least one slice.
+            repayment_ns = -self._budget_ns / cores
+            pause_ns = max(SLICE_NS, min(repayment_ns, end - now))
+            time.sleep(pause_ns / 1e9)
+
+        if was_throttled:
+            _count_throttled_period(self._group)
+
+    def _update_budget(self, now: int, cores: float) -> None:
+        """Add the CPU time earned since the last update, and subtract the CPU time spent."""
+        # The CPU time of a child that just exited only shows up in the next period.
+        used_ns = max(self._used_ns, _cpu_ns(self._members))
+        earned_ns = (now - self._updated_ns) * cores
+        spent_ns = used_ns - self._used_ns
+        self._budget_ns += earned_ns - spent_ns
+
+        largest_credit_ns = SLICE_NS * cores
+        largest_debt_ns = MAX_STOPPED_PERIODS * PERIOD_NS * cores
+        self._budget_ns = min(self._budget_ns, largest_credit_ns)
+        self._budget_ns = max(self._budget_ns, -largest_debt_ns)
+
+        self._updated_ns = now
+        self._used_ns = used_ns
+
+    def _stop_all(self) -> None:
+        for process in self._members:
+            name = _file_name(process)
+            if name not in self._stopped:
+                process.send(signal.SIGSTOP)
+                self._stopped[name] = process
+
+    def _resume_all(self) -> None:
+        while self._stopped:
+            _, process = self._stopped.popitem()
+            _resume(process)
 
 
-def _stop(members: list[Process], stopped: dict[str, Process]) -> None:
-    for process in members:
-        if _file_name(process) not in stopped:
-            process.send(signal.SIGSTOP)
-            stopped[_file_name(process)] = process
+def _count_throttled_period(group: Path) -> None:
+    """Add one to the group's counter, which is the size of its THROTTLED file."""
+    os.truncate(group / THROTTLED, _throttled(group) + 1)

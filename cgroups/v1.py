@@ -7,8 +7,10 @@ from pathlib import Path
 
 from cgroups.hierarchy import GroupError, Hierarchy, quota_and_period
 
-QUOTA, PERIOD = "cpu.cfs_quota_us", "cpu.cfs_period_us"
+QUOTA = "cpu.cfs_quota_us"
+PERIOD = "cpu.cfs_period_us"
 NO_QUOTA = -1
+DEFAULT_SHARES = 1024
 PARENT_REMEDY = "Choose a lower limit, or raise the parent's (for example, with Docker's --cpus)."
 
 
@@ -33,6 +35,7 @@ class V1(Hierarchy):
         if percent is not None:
             self.validate_limit(group, percent)
         path = self.create(group)
+
         # Clear the old quota first. Combined with the new period, it could exceed a container's
         # limit and be rejected.
         self._write(path / QUOTA, str(NO_QUOTA))
@@ -46,6 +49,7 @@ class V1(Hierarchy):
             self._put(path / QUOTA, str(quota))
         except OSError as error:
             message = f"Cannot set a CPU limit of {percent:g}% on {path}: {error.strerror}."
+            # EINVAL means that the limit conflicts with the limit of a parent or of a child.
             if error.errno == errno.EINVAL and not self._children(path):
                 message += (
                     " A parent cgroup that is not visible from this container probably has a lower"
@@ -54,7 +58,8 @@ class V1(Hierarchy):
             raise GroupError(message) from error
 
     def set_weight(self, group: str, percent: int) -> None:
-        self._write(self.create(group) / "cpu.shares", str(1024 * percent // 100))
+        shares = DEFAULT_SHARES * percent // 100
+        self._write(self.create(group) / "cpu.shares", str(shares))
 
 
 def _read_limit(path: Path) -> float | None:

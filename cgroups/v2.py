@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import errno
 import os
-import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from cgroups import delegation
@@ -24,6 +25,7 @@ from cgroups.hierarchy import (
     Hierarchy,
     quota_and_period,
 )
+from faultline_common.waiting import attempts
 
 LEAF = "supervisord"
 #: The groups in a unit that do not belong to a host. systemd runs `ExecStop=` in `.control`.
@@ -33,6 +35,10 @@ UNIT_GROUPS = (LEAF, ".control")
 _bases: dict[tuple[Path, str], Path] = {}
 
 
+class _Busy(Exception):
+    """The kernel refused a change for now, because a process is in the way."""
+
+
 class V2(Hierarchy):
     version = 2
 
@@ -40,30 +46,36 @@ class V2(Hierarchy):
         """Return the cgroup of the cluster's unit, or a group under the root if it has no unit."""
         key = (self.root, cluster)
         if key not in _bases or not _bases[key].is_dir():
-            unit = delegation.find(cluster) if delegation.is_required() else None
+            unit = _unit_of(cluster)
             _bases[key] = self._cgroup_of(unit) if unit else super().base(cluster)
         return _bases[key]
 
     def create(self, group: str) -> Path:
+        """Create the group if necessary, enable the cpu controller for it, and return its path."""
         cluster = group.partition("/")[0]
         self.path(group)  # rejects an invalid name before a unit is named after it
+
         # A cluster that an older version started under the root cgroup stays there, because its
         # processes and limits do.
         if delegation.is_required() and not self.base(cluster).is_dir():
             delegation.start(cluster)
 
-        path, base = self.path(group), self.base(cluster)
-        # systemd enables the controllers above our unit when it delegates the group.
-        top = self.root if base == super().base(cluster) else base
-        if path == top:
-            return path
-        chain = [
-            folder for folder in reversed(path.parents) if folder == top or top in folder.parents
-        ]
-        for above, below in zip(chain, [*chain[1:], path], strict=True):
-            self._enable_cpu_below(above)
-            self._make(below)
+        path = self.path(group)
+        parent = self._highest_group_to_configure(cluster)
+        for name in path.relative_to(parent).parts:
+            self._enable_cpu_below(parent)
+            self._make(parent / name)
+            parent /= name
         return path
+
+    def _highest_group_to_configure(self, cluster: str) -> Path:
+        """Return the cgroup of the cluster's unit, or the root cgroup if it has no unit.
+
+        systemd enables the controllers above a unit when it delegates the unit's cgroup.
+        """
+        base = self.base(cluster)
+        has_unit = base != super().base(cluster)
+        return base if has_unit else self.root
 
     def limit(self, group: str) -> float | None:
         try:
@@ -75,8 +87,13 @@ class V2(Hierarchy):
     def set_limit(self, group: str, percent: float | None) -> None:
         if percent is None and not self.path(group).is_dir():
             return  # healing a fault must not start a unit
-        quota, period = ("max", PERIOD_US) if percent is None else quota_and_period(percent)
-        self._write(self.create(group) / "cpu.max", f"{quota} {period}")
+
+        if percent is None:
+            setting = f"max {PERIOD_US}"
+        else:
+            quota, period = quota_and_period(percent)
+            setting = f"{quota} {period}"
+        self._write(self.create(group) / "cpu.max", setting)
 
     def set_weight(self, group: str, percent: int) -> None:
         self._write(self.create(group) / "cpu.weight", str(percent))
@@ -85,19 +102,25 @@ class V2(Hierarchy):
         """Remove a group recursively, and stop the cluster's transient unit if no host is left."""
         top = self.path(group)
         cluster = group.partition("/")[0]
-        unit = delegation.find(cluster) if delegation.is_required() else None
+        unit = _unit_of(cluster)
         if unit is None:
             return super().remove(group)
 
+        # Only systemd may remove the unit's own cgroup, so we remove the groups inside it instead.
         base = self._cgroup_of(unit)
-        # Only systemd may remove the unit's own cgroup.
         subtrees = self._host_groups(base) if top == base else [top]
-        paths = [path for subtree in subtrees for path in self._below(subtree)]
-        removed = [path for path in paths if self._remove(path, LEAVE_SECONDS)]
+        removed = self._remove_subtrees(subtrees)
+
         if unit.name == delegation.transient_unit(cluster) and not self._host_groups(base):
             delegation.stop(cluster)
             removed.append(base)
         return removed
+
+    def _remove_subtrees(self, subtrees: list[Path]) -> list[Path]:
+        paths = []
+        for subtree in subtrees:
+            paths += self._below(subtree)
+        return [path for path in paths if self._remove(path, LEAVE_SECONDS)]
 
     def _cgroup_of(self, unit: delegation.Unit) -> Path:
         return self.root / unit.cgroup.lstrip("/")
@@ -106,33 +129,38 @@ class V2(Hierarchy):
         return [child for child in self._children(base) if child.name not in UNIT_GROUPS]
 
     def _enable_cpu_below(self, path: Path) -> None:
-        """Enable the cpu controller for the children of `path`.
-
-        Any processes in the group are moved to a leaf first. Otherwise the kernel would accept
-        "+cpu" but make the group threaded, and its children could no longer contain processes.
-        """
-        control, procs = path / "cgroup.subtree_control", path / "cgroup.procs"
-        deadline = time.monotonic() + LEAVE_SECONDS
-        while True:
-            populated = path != self.root and bool(procs.read_text().split())
-            enabled = "cpu" in control.read_text().split()
-            if enabled and not populated:
-                return
-            # To repair a threaded group, write "-cpu", move its processes, and write "+cpu".
-            step = "-cpu" if enabled else "+cpu"
+        """Enable the cpu controller for the children of `path`, retrying while it is busy."""
+        for _ in attempts(LEAVE_SECONDS, POLL_SECONDS):
             try:
-                if enabled or not populated:
-                    self._put(control, step)
-                if populated:
+                self._empty_and_enable(path)
+                return
+            except _Busy as error:
+                message = str(error)
+        raise GroupError(message)
+
+    def _empty_and_enable(self, path: Path) -> None:
+        """Move a group's processes to a leaf, and then enable the cpu controller for its children.
+
+        In the other order, the kernel would accept "+cpu" but make the group threaded, and its
+        children could no longer contain processes.
+        """
+        control = path / "cgroup.subtree_control"
+        while True:
+            has_processes = path != self.root and bool((path / "cgroup.procs").read_text().split())
+            is_enabled = "cpu" in control.read_text().split()
+
+            if has_processes and is_enabled:  # the group is already threaded, so undo that first
+                with _explaining_errors(control, "-cpu"):
+                    self._put(control, "-cpu")
                     self._move_to_leaf(path)
-            except GroupError:
-                raise
-            except OSError as error:
-                if error.errno != errno.EBUSY or time.monotonic() > deadline:
-                    raise GroupError(
-                        f"Cannot write {step!r} to {control}: {error.strerror}"
-                    ) from error
-                time.sleep(POLL_SECONDS)
+            elif has_processes:
+                with _explaining_errors(control, "+cpu"):
+                    self._move_to_leaf(path)
+            elif not is_enabled:
+                with _explaining_errors(control, "+cpu"):
+                    self._put(control, "+cpu")
+            else:
+                return
 
     def _move_to_leaf(self, path: Path) -> None:
         """Move the processes that are directly in `path` into a leaf group."""
@@ -148,6 +176,25 @@ class V2(Hierarchy):
                 ) from error
 
 
+def _unit_of(cluster: str) -> delegation.Unit | None:
+    """Return the systemd unit that holds the cluster's groups, if there is one."""
+    return delegation.find(cluster) if delegation.is_required() else None
+
+
+@contextmanager
+def _explaining_errors(control: Path, change: str) -> Iterator[None]:
+    """Report an OSError as a failure to write `change`. Raises _Busy if a retry may succeed."""
+    try:
+        yield
+    except GroupError:  # an OSError that already has a good message
+        raise
+    except OSError as error:
+        message = f"Cannot write {change!r} to {control}: {error.strerror}"
+        if error.errno == errno.EBUSY:
+            raise _Busy(message) from error
+        raise GroupError(message) from error
+
+
 def can_limit(root: Path) -> bool:
     """Return True if CPU limits can be set in the v2 hierarchy mounted at `root`.
 
@@ -157,7 +204,9 @@ def can_limit(root: Path) -> bool:
     """
     try:
         controllers = (root / "cgroup.controllers").read_text().split()
-        has_processes = (root / "cgroup.type").exists() and (root / "cgroup.procs").read_text()
+        is_real_root = not (root / "cgroup.type").exists()  # every other group has this file
+        if not is_real_root and (root / "cgroup.procs").read_text():
+            return False
     except OSError:
         return False
-    return "cpu" in controllers and os.access(root, os.W_OK) and not has_processes
+    return "cpu" in controllers and os.access(root, os.W_OK)
