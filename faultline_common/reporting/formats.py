@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import shlex
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 #: How many digits of a digest to show. This is enough to tell two digests apart.
@@ -71,7 +71,7 @@ def format_list(items: Iterable[str], conjunction: str = "and") -> str:
     return f"{', '.join(rest)} {conjunction} {last}" if rest else last
 
 
-def format_checkpoint(checkpoint: dict[str, Any]) -> str:
+def format_checkpoint(checkpoint: Mapping[str, Any]) -> str:
     """Format a checkpoint's duration and size."""
     took, fork = checkpoint["milliseconds"], checkpoint["fork_milliseconds"]
     return f"{took:,.0f} ms + fork {fork:.1f} ms, {format_size(checkpoint['bytes'])}"
