@@ -26,7 +26,8 @@ from provision.software.cache import PACKAGES
 R = TypeVar("R")
 
 #: Exit codes that our shell wrapper uses for a missing Python environment and a missing agent.
-NO_PYTHON, NO_AGENT = 127, 126
+NO_PYTHON = 127
+NO_AGENT = 126
 NOT_PROVISIONED = "The host is not provisioned. Run `fab provision`."
 #: Reads module sources from the first line of stdin, imports them from memory and runs the agent.
 BOOTSTRAP = """
@@ -43,6 +44,14 @@ sys.meta_path.insert(0, Importer())
 from provision.agent.__main__ import main
 main(sys.argv[1])
 """
+#: An older word count imports these modules from `cgroups`. The copy of `cgroups` that we send
+#: hides the host's, so it must provide them too.
+OLD_COMMON_MODULES = {
+    "cgroups.common.atomic_file": "faultline_common.files.atomic_file",
+    "cgroups.common.file_locks": "faultline_common.files.file_locks",
+    "cgroups.common.waiting": "faultline_common.waiting",
+    "cgroups.common.wording": "faultline_common.wording",
+}
 
 #: An optional fast path for running the installed agent. It returns None if it does not apply.
 shortcut: Callable[[Connector, str, Request[Any]], ShellResult | None] | None = None
@@ -52,7 +61,8 @@ class AgentError(ConnectorError):
     """The host is reachable, but the request failed. `cause` is a machine-readable reason."""
 
     def __init__(self, host: str, cause: ErrorKind, reason: str) -> None:
-        self.cause, self.reason = cause, NOT_PROVISIONED if cause == "not_provisioned" else reason
+        self.cause = cause
+        self.reason = NOT_PROVISIONED if cause == "not_provisioned" else reason
         super().__init__(f"{host}: {self.reason}")
 
 
@@ -72,28 +82,52 @@ def call(
 
     Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
     """
-
-    def run(command: str, stdin: str) -> ShellResult:
-        seconds = request.timeout()
-        try:
-            return connector.run(
-                command, stdin=stdin, check=False, timeout=seconds, outside=outside
-            )
-        except CommandTimedOut:
-            raise CommandTimedOut(connector.host.name, type(request).__name__, seconds) from None
-
-    result: R
     if is_damaged:
-        result = _result(connector, run(*with_own_copy(python, folder, request)))
-        return result
-    done = shortcut(connector, folder, request) if shortcut and not outside else None
+        command, stdin = with_own_copy(python, folder, request)
+        return _send(connector, request, command, stdin, outside)
+
     try:
-        result = _result(connector, done or run(_installed(folder), _json(request)))
+        return _call_installed(connector, folder, request, outside)
     except AgentError as error:
-        is_broken = python and error.cause != "failed"
-        if request.needs_installed_agent or not (is_broken or error.cause == "outdated"):
+        if not _own_copy_may_help(request, error, has_fallback_python=bool(python)):
             raise
-        result = _result(connector, run(*with_own_copy(python or _python(folder), folder, request)))
+        command, stdin = with_own_copy(python or _python(folder), folder, request)
+        return _send(connector, request, command, stdin, outside)
+
+
+def _call_installed(connector: Connector, folder: str, request: Request[R], outside: bool) -> R:
+    """Run a request with the host's installed agent, or through the shortcut if it applies."""
+    if shortcut is not None and not outside:
+        done = shortcut(connector, folder, request)
+        if done is not None:
+            result: R = _parse_reply(connector, done)
+            return result
+
+    return _send(connector, request, _installed_command(folder), _json(request), outside)
+
+
+def _own_copy_may_help(request: Request[R], error: AgentError, has_fallback_python: bool) -> bool:
+    """Return True if our copy of the agent may succeed where the installed agent did not."""
+    if request.needs_installed_agent:
+        return False
+    if error.cause == "outdated":
+        return True
+    if error.cause == "failed":  # the agent works, and it was the request that failed
+        return False
+    # The host's environment is missing or broken, so our copy needs another interpreter.
+    return has_fallback_python
+
+
+def _send(connector: Connector, request: Request[R], command: str, stdin: str, outside: bool) -> R:
+    """Run a shell command that starts an agent for `request`, and return the agent's result."""
+    seconds = request.timeout()
+    try:
+        done = connector.run(command, stdin=stdin, check=False, timeout=seconds, outside=outside)
+    except CommandTimedOut:
+        # The request's name means more to the user than the shell command does.
+        raise CommandTimedOut(connector.host.name, type(request).__name__, seconds) from None
+
+    result: R = _parse_reply(connector, done)
     return result
 
 
@@ -106,17 +140,18 @@ def follow(connector: Connector, folder: str, request: Request[R]) -> Iterator[R
     def results(command: str, stdin: str) -> Iterator[R]:
         try:
             for line in connector.stream(command, stdin):
-                if line.startswith("{"):
-                    yield _result(connector, ShellResult(command, 0, line, ""))
+                if line.startswith("{"):  # the stream also contains the agent's standard error
+                    yield _parse_reply(connector, ShellResult(command, 0, line, ""))
         except CommandFailed as error:
-            _result(connector, error.result)
+            _parse_reply(connector, error.result)  # raises the AgentError that explains the failure
 
     try:
-        yield from results(_installed(folder), _json(request))
+        yield from results(_installed_command(folder), _json(request))
     except AgentError as error:
         if error.cause != "outdated":
             raise
-        yield from results(*with_own_copy(_python(folder), folder, request))
+        command, stdin = with_own_copy(_python(folder), folder, request)
+        yield from results(command, stdin)
 
 
 @contextmanager
@@ -129,7 +164,7 @@ def ignore_unprovisioned() -> Iterator[None]:
             raise
 
 
-def shell_command(folder: str, request: Request[Any]) -> str:
+def shell_command(folder: str, request: Request[R]) -> str:
     """Build a shell command that sends a request to the agent installed on a host.
 
     The command exits with a nonzero code if the request fails.
@@ -137,12 +172,14 @@ def shell_command(folder: str, request: Request[Any]) -> str:
     return f"printf %s {shlex.quote(_json(request))} | {_agent(folder)}"
 
 
-def with_own_copy(python: str, folder: str, request: Request[Any]) -> tuple[str, str]:
+def with_own_copy(python: str, folder: str, request: Request[R]) -> tuple[str, str]:
     """Return the shell command and stdin for running a request without an installed agent.
 
     The controller's own copy of the agent code is sent along with the request.
     """
-    return f"{python} -I -c {shlex.quote(BOOTSTRAP)} {folder}", f"{_sources()}\n{_json(request)}"
+    command = f"{python} -I -c {shlex.quote(BOOTSTRAP)} {folder}"
+    stdin = f"{_packed_sources()}\n{_json(request)}"
+    return command, stdin
 
 
 def installed_at(folder: str) -> str:
@@ -158,44 +195,58 @@ def _agent(folder: str) -> str:
     return f"{_python(folder)} -I -m provision.agent {folder}"
 
 
-def _installed(folder: str) -> str:
+def _installed_command(folder: str) -> str:
+    """Return a shell command that starts the installed agent, or says which part is missing."""
     return (
-        f"[ -x {_python(folder)} ] || exit {NO_PYTHON}; [ -d {installed_at(folder)} ] || exit"
-        f" {NO_AGENT}; exec {_agent(folder)}"
+        f"[ -x {_python(folder)} ] || exit {NO_PYTHON};"
+        f" [ -d {installed_at(folder)} ] || exit {NO_AGENT};"
+        f" exec {_agent(folder)}"
     )
 
 
-def _json(request: Request[Any]) -> str:
+def _json(request: Request[R]) -> str:
     return json.dumps(encode(request))
 
 
 @cache
-def _sources() -> str:
+def _packed_sources() -> str:
+    """Return the agent's source code as one line of text, which BOOTSTRAP unpacks."""
     import base64  # noqa: PLC0415 - few calls need these
     import zlib  # noqa: PLC0415
 
-    sources = {"provision": "", "cgroups.common": ""}
+    compressed = zlib.compress(json.dumps(_sources()).encode())
+    return base64.b64encode(compressed).decode()
+
+
+def _sources() -> dict[str, str]:
+    """Return the source code of every module that the agent needs, by module name."""
+    sources = {"provision": "", "cgroups.common": ""}  # empty parent packages
     for package in ("provision/agent", "cgroups", "faultline_common"):
         for path in (PACKAGES / package).rglob("*.py"):
             name = ".".join(path.relative_to(PACKAGES).with_suffix("").parts)
             sources[name.removesuffix(".__init__")] = path.read_text("utf-8")
-    # This copy of `cgroups` hides the host's, from which an older word count imports these modules.
-    for name in ("files.atomic_file", "files.file_locks", "waiting", "wording"):
-        sources[f"cgroups.common.{name.rpartition('.')[2]}"] = sources[f"faultline_common.{name}"]
-    return base64.b64encode(zlib.compress(json.dumps(sources).encode())).decode()
+
+    for old_name, current_name in OLD_COMMON_MODULES.items():
+        sources[old_name] = sources[current_name]
+    return sources
 
 
-def _result(connector: Connector, done: ShellResult) -> Any:
+def _parse_reply(connector: Connector, done: ShellResult) -> Any:
+    """Return the result in an agent's output. Raises AgentError if there is none."""
     host = connector.host.name
     if done.exit_code == NO_PYTHON:
         raise AgentError(host, "not_provisioned", NOT_PROVISIONED)
     if done.exit_code == NO_AGENT:
         raise AgentError(host, "outdated", OUTDATED)
+
     try:
         reply = json.loads(done.stdout.splitlines()[-1])
     except (IndexError, ValueError):
-        detail = done.stderr.strip().rpartition("\n")[2] or f"exit code {done.exit_code}"
+        _, _, last_error_line = done.stderr.strip().rpartition("\n")
+        detail = last_error_line or f"exit code {done.exit_code}"
         raise AgentError(host, "crashed", f"The agent did not reply: {detail}") from None
+
     if "error" in reply:
-        raise AgentError(host, reply["error"]["kind"], reply["error"]["message"])
+        error = reply["error"]
+        raise AgentError(host, error["kind"], error["message"])
     return reply["result"]

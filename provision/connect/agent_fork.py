@@ -17,13 +17,15 @@ import sys
 from contextlib import suppress
 from glob import glob
 from importlib import import_module
-from typing import Any
+from typing import NoReturn, TypeVar
 
 from provision.agent.__main__ import main as run_agent
 from provision.agent.protocol import MESSAGES, Request, encode
 from provision.connect import agent
 from provision.connect.contract import CommandTimedOut, Connector, ShellResult, host_environment
 from provision.connect.local_connectors import LoopbackConnector, enter
+
+R = TypeVar("R")
 
 #: Modules to preload. Importing after a fork can deadlock if another thread held the import lock.
 #: Snapshots are excluded because they need the host's version of the word count.
@@ -41,44 +43,65 @@ def enable() -> None:
     agent.shortcut = _call
 
 
-def _call(connector: Connector, folder: str, request: Request[Any]) -> ShellResult | None:
+def _call(connector: Connector, folder: str, request: Request[R]) -> ShellResult | None:
+    """Run a request in a forked process, or return None if it needs the installed agent."""
     if not isinstance(connector, LoopbackConnector) or connector.lacks_network:
         return None
-    if type(request).__module__ not in MODULES or not glob(agent.installed_at(folder)):
-        return None
 
-    name, seconds = type(request).__name__, request.timeout()
-    ours, theirs = socket.socketpair()
-    with theirs:
-        if (child := os.fork()) == 0:
-            _child(connector, folder, request, theirs)
+    is_preloaded = type(request).__module__ in MODULES
+    if not is_preloaded or not glob(agent.installed_at(folder)):
+        return None
+    return _run_in_fork(connector, folder, request)
+
+
+def _run_in_fork(connector: LoopbackConnector, folder: str, request: Request[R]) -> ShellResult:
+    """Fork an agent for a request, and wait for its reply. Raises CommandTimedOut."""
+    name = type(request).__name__
+    seconds = request.timeout()
+    parent_end, child_end = socket.socketpair()
+    with child_end:
+        child = os.fork()
+        if child == 0:
+            _become_agent(connector, folder, request, child_end)
+
     reply = ""
     try:
         # Closing the connector, for example on Ctrl-C, interrupts this wait.
-        with connector.connected(ours), ours.makefile() as replies:
-            ours.settimeout(seconds)
+        with connector.connected(parent_end), parent_end.makefile() as replies:
+            parent_end.settimeout(seconds)
             reply = replies.readline()
     except TimeoutError:
         raise CommandTimedOut(connector.host.name, name, seconds) from None
     finally:
         if not reply:
-            os.kill(child, signal.SIGKILL)
-            with suppress(ProcessLookupError):  # the child is not a group leader yet
-                os.killpg(child, signal.SIGKILL)
-        code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    return ShellResult(name, code, reply, "")
+            _kill_with_children(child)
+        _, status = os.waitpid(child, 0)
+
+    return ShellResult(name, os.waitstatus_to_exitcode(status), stdout=reply, stderr="")
 
 
-def _child(connector: Connector, folder: str, request: Request[Any], out: socket.socket) -> None:
+def _kill_with_children(pid: int) -> None:
+    os.kill(pid, signal.SIGKILL)
+    with suppress(ProcessLookupError):  # it has not started its own process group yet
+        os.killpg(pid, signal.SIGKILL)
+
+
+def _become_agent(
+    connector: Connector, folder: str, request: Request[R], parent: socket.socket
+) -> NoReturn:
+    """Make a forked process look like a command on the host, answer the request, and exit."""
     try:
         os.setsid()
         if connector.network:
             enter(connector.network)
         os.chdir("/")
+
         environment = host_environment()
         os.environ.clear()
         os.environ.update(environment)
-        sys.stdin, sys.stdout = io.StringIO(json.dumps(encode(request))), out.makefile("w")
+
+        sys.stdin = io.StringIO(json.dumps(encode(request)))
+        sys.stdout = parent.makefile("w")
         sys.stderr = io.StringIO()
         run_agent(folder)
     finally:

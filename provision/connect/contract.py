@@ -50,9 +50,11 @@ class CommandFailed(ConnectorError):
     """A command exited with a nonzero code."""
 
     def __init__(self, host: str, result: ShellResult) -> None:
-        self.host, self.result = host, result
+        self.host = host
+        self.result = result
         output = result.stderr.strip() or result.stdout.strip()
         self.reason = output[-OUTPUT_CHARACTERS:] or "(no message)"
+
         line = " ".join(result.command.split())
         if len(line) > COMMAND_CHARACTERS:
             line = f"{line[:COMMAND_CHARACTERS]}..."
@@ -65,10 +67,12 @@ class CommandTimedOut(ConnectorError):
     """A command timed out and was killed. It may still have taken effect."""
 
     def __init__(self, host: str, command: str, seconds: float) -> None:
-        is_script = len(command) > COMMAND_CHARACTERS or any(mark in command for mark in "\n;|&$")
-        what = "A command" if is_script else f"`{command}`"
+        # Quote the command only if it is short and simple.
+        is_long = len(command) > COMMAND_CHARACTERS
+        is_script = any(character in command for character in "\n;|&$")
+        subject = "A command" if is_long or is_script else f"`{command}`"
         self.reason = (
-            f"{what} timed out after {seconds:g} s and was killed. Check whether the host"
+            f"{subject} timed out after {seconds:g} s and was killed. Check whether the host"
             " is overloaded, and try again."
         )
         super().__init__(f"{host}: {self.reason}")
@@ -89,7 +93,8 @@ class RawResult:
     stderr: bytes
 
     def decode(self, command: str) -> ShellResult:
-        stdout, stderr = (out.decode("utf-8", "replace") for out in (self.stdout, self.stderr))
+        stdout = self.stdout.decode("utf-8", "replace")
+        stderr = self.stderr.decode("utf-8", "replace")
         return ShellResult(command, self.exit_code, stdout, stderr)
 
 
@@ -219,14 +224,16 @@ class Connector(ABC):
         ConnectionFailed, or CommandFailed if the command exits with a nonzero code.
         """
         self._require_not_ended()
-        last = ""
-        for item in self._follow(script(command), stdin.encode()):
-            if isinstance(item, int):
-                if item != 0:
-                    raise CommandFailed(self.host.name, ShellResult(command, item, "", last))
+        last_line = ""
+        for line_or_exit_code in self._follow(script(command), stdin.encode()):
+            if isinstance(line_or_exit_code, str):
+                last_line = line_or_exit_code
+                yield last_line
+            elif line_or_exit_code == 0:
                 return
-            last = item
-            yield item
+            else:
+                result = ShellResult(command, line_or_exit_code, stdout="", stderr=last_line)
+                raise CommandFailed(self.host.name, result)
 
     def put(
         self,
@@ -277,10 +284,13 @@ def put_command(content: bytes, path: str, *, owner: str | None, group: str, mod
     target = shlex.quote(path)
     temporary = shlex.quote(f"{path}.{secrets.token_hex(4)}.new")
     digest = hashlib.sha256(content).hexdigest()
-    set_owner = ":"
+
+    set_owner = ":"  # the shell's no-op
     if owner is not None:
         chown = f"chown {shlex.quote(owner)}:{shlex.quote(group)} {temporary}"
         set_owner = f"{{ [ $(id -u) != 0 ] || {chown}; }}"
+
+    # Receive the content in a private file, verify it, and then durably rename it over the target.
     return f"""
 umask 077 && trap 'rm -f {temporary}' EXIT && cat >{temporary} || exit 1
 if [ "$(sha256sum <{temporary})" != '{digest}  -' ]; then
@@ -295,7 +305,10 @@ fi
 
 def host_environment() -> dict[str, str]:
     """Return the environment for commands on a host, and for the programs that they start."""
-    return ENVIRONMENT | ({INHERITED: os.environ[INHERITED]} if INHERITED in os.environ else {})
+    environment = dict(ENVIRONMENT)
+    if INHERITED in os.environ:
+        environment[INHERITED] = os.environ[INHERITED]
+    return environment
 
 
 def script(command: str, user: str | None = None) -> str:
@@ -320,6 +333,7 @@ def kill(process: subprocess.Popen[bytes]) -> None:
         with suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         process.wait()
+
     for pipe in (process.stdin, process.stdout, process.stderr):
         if pipe is not None:
             with suppress(OSError):  # buffered input cannot be flushed to a dead process

@@ -39,16 +39,13 @@ def create(inventory: Inventory) -> None:
     """Create the cluster's link if it needs one. Raises UsageError on failure."""
     if not inventory.cluster.linked_data:
         return
-    link, target = Path(inventory.hosts[0].data).parent, Path(inventory.cluster.linked_data).parent
+
+    link = Path(inventory.hosts[0].data).parent
+    target = Path(inventory.cluster.linked_data).parent
     try:
-        bytes(target).decode()  # Redis reports the real path, and its replies are read as UTF-8
-        target.mkdir(0o700, parents=True, exist_ok=True)
-        link.parent.mkdir(0o700, exist_ok=True)
-        _require_private(link.parent)
-        if link.is_dir() and not link.is_symlink():  # a running program recreated its directories
-            link.rename(link.with_name(f"stray-{time.time_ns()}"))
-        with suppress(FileExistsError):
-            link.symlink_to(target)
+        # Check that the real path is UTF-8, because Redis includes it in replies that we decode.
+        bytes(target).decode()
+        _make_link(link, target)
     except UnicodeDecodeError:
         raise UsageError(
             f"The data directory's path, {str(target)!r}, is not valid UTF-8. Set XDG_DATA_HOME to"
@@ -61,16 +58,31 @@ def create(inventory: Inventory) -> None:
         ) from None
 
 
+def _make_link(link: Path, target: Path) -> None:
+    target.mkdir(0o700, parents=True, exist_ok=True)
+    link.parent.mkdir(0o700, exist_ok=True)
+    _require_private(link.parent)
+
+    # While the link was missing, a running program may have created a real directory in its place.
+    if link.is_dir() and not link.is_symlink():
+        link.rename(link.with_name(f"stray-{time.time_ns()}"))
+    with suppress(FileExistsError):
+        link.symlink_to(target)
+
+
 def remove_if_unused(inventory: Inventory) -> None:
     """Remove the cluster's link once its last host is gone."""
     data = inventory.cluster.linked_data
     if data and not Path(data, inventory.cluster.name).exists():
-        shutil.rmtree(Path(inventory.hosts[0].data).parents[1], ignore_errors=True)
+        link = Path(inventory.hosts[0].data).parent
+        shutil.rmtree(link.parent, ignore_errors=True)
 
 
 def _require_private(directory: Path) -> None:
     status = directory.lstat()
-    if status.st_uid != os.geteuid() or not stat.S_ISDIR(status.st_mode) or status.st_mode & 0o022:
+    is_our_directory = status.st_uid == os.geteuid() and stat.S_ISDIR(status.st_mode)
+    others_can_write = status.st_mode & (stat.S_IWGRP | stat.S_IWOTH)
+    if not is_our_directory or others_can_write:
         raise UsageError(
             f"The hosts need a link in {directory}, but other users can change that directory."
             " Remove it, or ask an administrator to do so."

@@ -11,7 +11,7 @@ import signal
 import subprocess
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Any, cast
+from typing import IO, cast
 
 from cgroups import dispositions
 from provision.connect.contract import Connector, script
@@ -45,8 +45,11 @@ class Session:
             start_new_session=True,
             preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
         )
-        pipes = self._process.stdin, self._process.stdout, self._process.stderr
-        self._stdin, self.stdout, self.stderr = cast("tuple[IO[bytes], ...]", pipes)
+        self._stdin = cast("IO[bytes]", self._process.stdin)
+        self.stdout = cast("IO[bytes]", self._process.stdout)
+        self.stderr = cast("IO[bytes]", self._process.stderr)
+
+        # GUARD takes its first line of input as the script to run.
         self.send(os.fsencode(script(command)))
 
     def exit_code(self) -> int | None:
@@ -58,8 +61,9 @@ class Session:
 
     def send(self, data: bytes) -> None:
         """Write to the script's stdin. Pass b"" to close it."""
+        escaped = b"".join(b"\\x%02x" % byte for byte in data)
         with suppress(OSError, ValueError):  # the script has exited or was killed
-            self._stdin.write(b"".join(b"\\x%02x" % byte for byte in data) + b"\n")
+            self._stdin.write(escaped + b"\n")
 
     def kill(self) -> None:
         """Kill the script and its child processes.
@@ -80,13 +84,16 @@ class Files:
     """
 
     def __init__(self, connector: Connector, folder: str) -> None:
-        self._connector, self._folder = connector, folder
+        self._connector = connector
+        self._folder = folder
 
     def getcwd(self) -> str:
         return self._folder
 
     def stat(self, path: str) -> os.stat_result:
-        return os.stat_result((int(self._run("stat -Lc %f --", path), 16), *[0] * 9))
+        """Return a file's mode. The other nine fields are 0, because Fabric does not use them."""
+        mode = int(self._run("stat -Lc %f --", path), 16)
+        return os.stat_result((mode, 0, 0, 0, 0, 0, 0, 0, 0, 0))
 
     def chmod(self, path: str, mode: int) -> None:
         self._run(f"chmod {mode:o} --", path)
@@ -94,7 +101,7 @@ class Files:
     def put(self, localpath: str, remotepath: str) -> None:
         self._run("cat >", remotepath, Path(localpath).read_bytes())
 
-    def putfo(self, fl: IO[Any], remotepath: str) -> None:
+    def putfo(self, fl: IO[str] | IO[bytes], remotepath: str) -> None:
         self._run("cat >", remotepath, fl.read())
 
     def get(self, remotepath: str, localpath: str) -> None:
@@ -104,13 +111,19 @@ class Files:
         fl.write(self._run("cat --", remotepath))
 
     def _run(self, command: str, path: str, stdin: str | bytes | None = None) -> bytes:
-        line = f"cd {self._folder} && {command} {shlex.quote(path)}"
-        done = self._connector.run_bytes(line, stdin)
-        if done.exit_code:
-            reason = done.stderr.decode(errors="replace").strip()
-            exists = f"cd {self._folder} && test -e {shlex.quote(path)}"
-            is_missing = self._connector.run_bytes(exists).exit_code != 0
-            raise (FileNotFoundError if is_missing else OSError)(
-                f"{self._connector.host.name}: {reason}"
-            )
-        return done.stdout
+        """Run `command PATH` on the host, and return its output."""
+        done = self._connector.run_bytes(self._shell_line(command, path), stdin)
+        if done.exit_code == 0:
+            return done.stdout
+
+        reason = done.stderr.decode(errors="replace").strip()
+        message = f"{self._connector.host.name}: {reason}"
+        if not self._exists(path):
+            raise FileNotFoundError(message)
+        raise OSError(message)
+
+    def _exists(self, path: str) -> bool:
+        return self._connector.run_bytes(self._shell_line("test -e", path)).exit_code == 0
+
+    def _shell_line(self, command: str, path: str) -> str:
+        return f"cd {self._folder} && {command} {shlex.quote(path)}"

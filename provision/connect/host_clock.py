@@ -14,8 +14,13 @@ def seconds_ahead(connector: Connector) -> float:
     """
     if connector.is_local:
         return 0.0
+
     connector.run(":")  # connect first, so that the time it takes is not part of the round trip
     before = time.clock_gettime(time.CLOCK_REALTIME)  # unlike time.time(), tests cannot freeze it
-    theirs = float(connector.run("date +%s.%N").stdout)
+    host_time = float(connector.run("date +%s.%N").stdout)
     after = time.clock_gettime(time.CLOCK_REALTIME)
-    return 0.0 if before <= theirs <= after else theirs - (before + after) / 2
+
+    if before <= host_time <= after:
+        return 0.0
+    midpoint = (before + after) / 2
+    return host_time - midpoint

@@ -34,6 +34,7 @@ class RemoteFile:
             self._append_to(partial)
             if partial._checksum() != self._checksum():
                 raise ConnectorError(f"{self.path} changed while it was being copied.")
+
             rename = f"mv -fT {partial._quoted} {target._quoted}"
             target._run(f"sync {partial._quoted} && {rename} && sync {folder}")
         except ConnectorError:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Self, TypedDict, TypeVar, Unpack
 
 from provision.agent.protocol import Request
 from provision.connect import agent, rosters
@@ -20,6 +20,14 @@ T = TypeVar("T")
 #: The longest single wait, in seconds. If Ctrl-C arrives just before a wait, or in another thread,
 #: Python does not handle it until the wait is over.
 SIGNAL_SECONDS = 0.2
+
+
+class CallOptions(TypedDict, total=False):
+    """The optional arguments of `agent.call`."""
+
+    python: str
+    outside: bool
+    is_damaged: bool
 
 
 class Hosts:
@@ -38,6 +46,7 @@ class Hosts:
         self._has_unread_local_rosters = capabilities(inventory).is_local
         self._reading = threading.Lock()
         self._connectors = self._connect()
+        #: In a thread that `each` started, `connectors` holds the connectors that it must use.
         self._of_thread = threading.local()
 
     def __enter__(self) -> Self:
@@ -93,10 +102,10 @@ class Hosts:
     def connector(self, host: Host) -> Connector:
         """Return the connector for a host. The connection is opened on first use."""
         self._read_local_rosters(host)
-        connectors = getattr(self._of_thread, "connectors", self._connectors)
-        return connectors[host.name]  # type: ignore[no-any-return]
+        connectors: dict[str, Connector] = getattr(self._of_thread, "connectors", self._connectors)
+        return connectors[host.name]
 
-    def call(self, host: Host, request: Request[T], **options: Any) -> T:
+    def call(self, host: Host, request: Request[T], **options: Unpack[CallOptions]) -> T:
         """Send a request to a host's agent.
 
         Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
@@ -114,42 +123,67 @@ class Hosts:
         re-raised. Cleanup code then gets fresh connections.
         """
         selected = list(self.inventory.hosts if hosts is None else hosts)
-        results: dict[str, T | Exception] = {}
         connectors = self._connectors
-        own = (self._of_thread, "connectors", connectors)
-        with ThreadPoolExecutor(max(1, len(selected)), "host", setattr, own) as pool:
+        with self._thread_pool(len(selected), connectors) as pool:
             try:
                 futures = {host.name: pool.submit(work, host) for host in selected}
-                for name, future in futures.items():
-                    while wait([future], SIGNAL_SECONDS).not_done:
-                        pass
-                    error = future.exception()
-                    # `result` re-raises anything else, such as SystemExit.
-                    results[name] = error if isinstance(error, Exception) else future.result()
+                results = {name: _outcome(future) for name, future in futures.items()}
             except BaseException:
                 pool.shutdown(wait=False, cancel_futures=True)
-                self._connectors = self._connect()
-                for connector in connectors.values():
-                    connector.end()
+                self._replace_connectors(connectors)
                 raise
+
         for result in results.values():
             if isinstance(result, InventoryMismatch):
                 raise result
         return results
+
+    def _thread_pool(self, size: int, connectors: dict[str, Connector]) -> ThreadPoolExecutor:
+        """Return a pool whose threads keep using `connectors`, even after we have replaced them.
+
+        Otherwise, an interrupted thread could go on running commands through the new connectors.
+        """
+
+        def pin_connectors() -> None:
+            self._of_thread.connectors = connectors
+
+        return ThreadPoolExecutor(max(1, size), "host", initializer=pin_connectors)
+
+    def _replace_connectors(self, interrupted: dict[str, Connector]) -> None:
+        """Create new connectors for cleanup code, and close the interrupted ones for good."""
+        self._connectors = self._connect()
+        for connector in interrupted.values():
+            connector.end()
+
+
+def _outcome(future: Future[T]) -> T | Exception:
+    """Wait for a future, while staying responsive to Ctrl-C. Return its result or exception."""
+    while wait([future], SIGNAL_SECONDS).not_done:
+        pass
+
+    error = future.exception()
+    if isinstance(error, Exception):
+        return error
+    return future.result()  # re-raises anything else, such as SystemExit
 
 
 def split_results(
     results: Mapping[str, T | Exception],
 ) -> tuple[dict[str, T], dict[str, Exception]]:
     """Split per-host results into two dicts: successes and exceptions."""
-    failed = {name: result for name, result in results.items() if isinstance(result, Exception)}
-    good = {name: r for name, r in results.items() if not isinstance(r, Exception)}
-    return good, failed
+    succeeded: dict[str, T] = {}
+    failed: dict[str, Exception] = {}
+    for name, result in results.items():
+        if isinstance(result, Exception):
+            failed[name] = result
+        else:
+            succeeded[name] = result
+    return succeeded, failed
 
 
 def results_or_raise(results: Mapping[str, T | Exception]) -> dict[str, T]:
     """Return the per-host results, or raise the first exception if any host failed."""
-    good, failed = split_results(results)
+    succeeded, failed = split_results(results)
     if failed:
         raise next(iter(failed.values()))
-    return good
+    return succeeded

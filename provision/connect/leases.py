@@ -133,17 +133,20 @@ class Lease:
         try:
             holder = self._request(wait_seconds)
         except ConnectionFailed as error:
-            self._failure = error
+            self._failure = error  # `require_held` raises this before every later command
             _needed.append(self)
             raise
+
         if holder is None:
             _needed.append(self)
             Thread(target=self._keep_renewing, daemon=True).start()
         return holder
 
     def _request(self, wait_seconds: float) -> Holder | None:
+        """Start the shell that holds the lock. Return None on success, or else the holder."""
         self._shell = _Shell(self.connector)
         self._shell.send(script(self._variables(wait_seconds) + HOLD))
+
         output = ""
         while line := self._shell.read_line():
             if line.strip() == LOCKED:
@@ -153,7 +156,9 @@ class Lease:
                 return Holder(held["description"], seconds_left)
             output += line
 
-        self.connector.run("true")  # explains a lost connection, or a problem with sudo
+        # The shell exited without an answer. If the cause is a lost connection or a problem with
+        # sudo, any other command raises an error that explains it.
+        self.connector.run("true")
         reason = sentence(output.strip()[-OUTPUT_CHARACTERS:] or "The shell exited")
         raise ConnectorError(
             f"{self.connector.host.name}: Cannot lock {self._path}: {reason} Check that `flock` is"
@@ -161,6 +166,7 @@ class Lease:
         )
 
     def _variables(self, wait_seconds: float) -> str:
+        """Return the shell assignments that configure HOLD."""
         variables = {
             "file": self._path,
             "owner": f"{getpass.getuser()} on {socket.gethostname()}, process {os.getpid()}",

@@ -21,7 +21,8 @@ from provision.connect.unnamed_file import unnamed_file
 from provision.inventory.schema import Host
 
 NAMESPACES = Path("/run/netns")
-LIBC, CLONE_NEWNET = ctypes.CDLL(None, use_errno=True), 0x40000000
+LIBC = ctypes.CDLL(None, use_errno=True)
+CLONE_NEWNET = 0x40000000
 #: Python code that joins the user's namespaces and then executes its arguments.
 JOIN = (
     f"import os, sys; sys.path.append({str(Path(__file__).parents[2])!r});"
@@ -57,17 +58,20 @@ class LoopbackConnector(Connector):
         self, script: str, stdin: int | BinaryIO, stderr: int, outside: bool
     ) -> Iterator[subprocess.Popen[bytes]]:
         """Run a script during the block, and kill it if it is still running afterward."""
+        prefix = [] if outside else self.enter()
+        home = "/root" if os.geteuid() == 0 else os.path.expanduser("~")
         process = subprocess.Popen(
-            [*([] if outside else self.enter()), "sh", "-c", script],
+            [*prefix, "sh", "-c", script],
             stdin=stdin,
             stdout=subprocess.PIPE,
             stderr=stderr,
             # Don't leak the controller's environment. The script exports ENVIRONMENT itself.
-            env={"HOME": os.path.expanduser("~") if os.geteuid() else "/root"},
+            env={"HOME": home},
             cwd="/",
             start_new_session=True,  # so that the whole process group can be killed
             preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
         )
+
         self._running.add(process)
         try:
             self._require_not_ended()  # another thread may have called `end`
@@ -127,6 +131,7 @@ class LoopbackConnector(Connector):
         for server in list(self._sockets):
             with suppress(OSError):
                 server.shutdown(socket.SHUT_RDWR)
+
         for process in list(self._running):
             if process.returncode is None:
                 # The thread that started the process is in communicate() and will reap it.
@@ -154,16 +159,20 @@ class NetnsConnector(LoopbackConnector):
 
     def enter(self) -> list[str]:
         if self.lacks_network:
-            cluster = self.network.name.removeprefix("fl-").rpartition("-")[0]
-            hint = (
+            raise self._missing_namespace_error()
+        return ["nsenter", f"--net={self.network}", "--"]
+
+    def _missing_namespace_error(self) -> ConnectionFailed:
+        namespace = self.network.name  # fl-CLUSTER-HOST
+        message = f"The namespace {namespace} does not exist. Run `fab provision`."
+
+        cluster, _, _host = namespace.removeprefix("fl-").rpartition("-")
+        if own_namespaces.hides(f"faultline/{cluster}"):
+            message += (
                 " The root user has a cluster with this name. To use it, run"
                 " `sudo .venv/bin/fab` instead."
             )
-            raise ConnectionFailed(
-                f"{self.host.name}: The namespace {self.network.name} does not exist. Run `fab"
-                f" provision`.{hint if own_namespaces.hides(f'faultline/{cluster}') else ''}"
-            )
-        return ["nsenter", f"--net={self.network}", "--"]
+        return ConnectionFailed(f"{self.host.name}: {message}")
 
 
 class JoiningConnector(LoopbackConnector):
@@ -179,8 +188,8 @@ class JoiningConnector(LoopbackConnector):
         self._namespace = NAMESPACES / namespace
 
     def enter(self) -> list[str]:
-        data = f"XDG_DATA_HOME={os.path.abspath(own_namespaces.folder().parents[1])}"
-        join = ["env", data, sys.executable, "-ISc", JOIN]
+        data_home = os.path.abspath(own_namespaces.folder().parents[1])
+        join = ["env", f"XDG_DATA_HOME={data_home}", sys.executable, "-ISc", JOIN]
         return [*join, "nsenter", f"--net={self._namespace}", "--"]
 
 

@@ -15,7 +15,7 @@ import re
 import stat
 import sysconfig
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from zlib import crc32
@@ -24,18 +24,35 @@ from faultline_common.reporting.exit_codes import UsageError
 from provision import own_namespaces, system_programs
 from provision.connect import data_link
 from provision.connect.factory import capabilities
-from provision.inventory.schema import DEFAULT_DATA, SOCKET_PATH_BYTES, Inventory
+from provision.inventory.schema import DEFAULT_DATA, SOCKET_PATH_BYTES, Host, Inventory
 
 #: The marker file in directories that provisioning created. `destroy` leaves unmarked directories
 #: alone. For a plain-process cluster, the file contains LOOPBACK.
 MARK = ".faultline"
-NETNS, LOOPBACK = "netns", "loopback"
+NETNS = "netns"
+LOOPBACK = "loopback"
 KINDS = {NETNS: "network namespaces", LOOPBACK: "plain processes"}
 #: The capabilities needed to create namespaces and to switch users, by bit number.
 FOR_NAMESPACES = {12: "NET_ADMIN", 19: "SYS_PTRACE", 21: "SYS_ADMIN"}
 FOR_USERS = {0: "CHOWN", 1: "DAC_OVERRIDE", 3: "FOWNER", 5: "KILL", 6: "SETGID", 7: "SETUID"}
 #: The hint to show when a feature is unavailable with plain processes.
 REMEDY = "Use hosts in network namespaces or over SSH (see docs/reference/platforms.md)."
+#: Plain-process clusters each take a block of this network. These prefix lengths bound its size.
+LOOPBACK_NETWORK = IPv4Network("127.0.0.0/8")
+LARGEST_BLOCK_PREFIX = 10
+SMALLEST_BLOCK_PREFIX = 24
+
+
+@dataclass(frozen=True)
+class _Placement:
+    """How a local cluster's hosts run."""
+
+    #: NETNS or LOOPBACK.
+    kind: str
+    #: The data directory, if the cluster already exists as plain processes.
+    existing_data: str = ""
+    #: Why a new cluster cannot use namespaces, if that is the reason for plain processes.
+    fallback: str = ""
 
 
 def placed(inventory: Inventory) -> Inventory:
@@ -44,9 +61,25 @@ def placed(inventory: Inventory) -> Inventory:
     Raises UsageError if the inventory's settings cannot be used on this machine or conflict with an
     existing cluster.
     """
-    name, wanted = inventory.cluster.name, inventory.cluster.connection
-    if wanted == "ssh":
+    if inventory.cluster.connection == "ssh":
         return inventory
+
+    _require_linux_with_glibc(inventory)
+    placement = _choose_placement(inventory)
+    cluster = replace(inventory.cluster, connection=placement.kind)
+    inventory = replace(inventory, cluster=cluster)
+    if capabilities(inventory).has_namespace:
+        return inventory
+
+    if not placement.existing_data:
+        return _on_loopback(inventory, _new_folder(inventory), placement.fallback)
+
+    inventory = _on_loopback(inventory, placement.existing_data, placement.fallback)
+    data_link.create(inventory)  # restores the link if it has gone missing
+    return inventory
+
+
+def _require_linux_with_glibc(inventory: Inventory) -> None:
     if not system_programs.is_linux():
         raise UsageError(f"{inventory.path}: {system_programs.NEEDS_LINUX}")
     if "musl" in (sysconfig.get_config_var("HOST_GNU_TYPE") or ""):
@@ -54,31 +87,44 @@ def placed(inventory: Inventory) -> Inventory:
             f"{inventory.path}: Hosts require glibc, but this system uses musl (like Alpine). Use"
             ' a distribution such as Debian, or set connection = "ssh".'
         )
-    kind, data = _existing(name)
-    if kind and wanted not in ("auto", kind):
-        raise UsageError(
-            f'{inventory.path} sets connection = "{wanted}", but cluster {name} already uses'
-            f' {KINDS[kind]}. Set connection = "auto" to use or destroy the existing hosts.'
-        )
-    fallback = namespace_problem() if wanted == "auto" and not kind else ""
-    kind = kind or (wanted if wanted != "auto" else LOOPBACK if fallback else NETNS)
-    inventory = replace(inventory, cluster=replace(inventory.cluster, connection=kind))
-    if capabilities(inventory).has_namespace:
-        return inventory
-    inventory = _on_loopback(inventory, data or _new_folder(inventory), fallback)
-    if data:
-        data_link.create(inventory)
-    return inventory
+
+
+def _choose_placement(inventory: Inventory) -> _Placement:
+    """Keep an existing cluster's placement, or choose one for a new cluster."""
+    name = inventory.cluster.name
+    wanted = inventory.cluster.connection
+
+    if existing := _existing_placement(name):
+        if wanted not in ("auto", existing.kind):
+            raise UsageError(
+                f'{inventory.path} sets connection = "{wanted}", but cluster {name} already uses'
+                f' {KINDS[existing.kind]}. Set connection = "auto" to use or destroy the existing'
+                " hosts."
+            )
+        return existing
+
+    if wanted != "auto":
+        return _Placement(wanted)
+    if problem := namespace_problem():
+        return _Placement(LOOPBACK, fallback=problem)
+    return _Placement(NETNS)
 
 
 def namespace_problem() -> str:
     """Return the reason why this user cannot use network namespaces, or "" if they work."""
-    if os.geteuid() == 0 and (missing := missing_capabilities()):
+    is_root = os.geteuid() == 0
+    if is_root and (missing := missing_capabilities()):
         return f"This container is missing required capabilities ({', '.join(missing)})."
-    may_install = os.geteuid() == 0 and not own_namespaces.is_only_user()
-    if reason := system_programs.namespace_error(may_install=may_install):
-        return (own_namespaces.forbidding_setting() if os.geteuid() else "") or reason
-    return ""
+
+    may_install = is_root and not own_namespaces.is_only_user()
+    error = system_programs.namespace_error(may_install=may_install)
+    if not error:
+        return ""
+
+    # A setting that forbids namespaces to ordinary users explains more than the error does.
+    if not is_root and (setting := own_namespaces.forbidding_setting()):
+        return setting
+    return error
 
 
 def missing_capabilities(needed: dict[int, str] = FOR_NAMESPACES) -> list[str]:
@@ -88,7 +134,7 @@ def missing_capabilities(needed: dict[int, str] = FOR_NAMESPACES) -> list[str]:
     """
     status = dict(line.split(":", 1) for line in Path("/proc/self/status").read_text().splitlines())
     effective = int(status["CapEff"], 16)
-    return [name for bit, name in needed.items() if not effective >> bit & 1]
+    return [name for bit, name in needed.items() if not effective & (1 << bit)]
 
 
 def note(inventory: Inventory) -> str:
@@ -122,9 +168,9 @@ def remapped_address_error(inventory: Inventory, text: str) -> str:
     those addresses would leave this machine. Return an error message if `text` contains such an
     address, or "" otherwise.
     """
-    named = re.findall(r"\d+(?:\.\d+){3}", text)
+    addresses_in_text = re.findall(r"\d+(?:\.\d+){3}", text)
     for host, address in zip(inventory.hosts, inventory.cluster.written, strict=False):
-        if address in named:
+        if address in addresses_in_text:
             return (
                 f"{address} is not an address on this machine. Hosts run as plain processes here,"
                 f" so {host.name} uses {host.address} instead."
@@ -136,18 +182,19 @@ def data_folders() -> list[str]:
     """Return candidate data directories for plain-process hosts, in order of preference."""
     if os.geteuid() == 0 and os.access(os.path.dirname(DEFAULT_DATA), os.W_OK):
         return [DEFAULT_DATA]
-    own = os.path.realpath(own_namespaces.folder())
+
+    user_folder = os.path.realpath(own_namespaces.folder())
     return [
-        os.path.realpath(f"{own}/hosts"),
-        f"{own}/{data_link.LINKED}",
+        os.path.realpath(f"{user_folder}/hosts"),
+        f"{user_folder}/{data_link.LINKED}",
         _temporary_folder(os.geteuid()),
     ]
 
 
 def default_data_folders_of(user: pwd.struct_passwd) -> list[str]:
     """Return the directories in which an ordinary user's clusters are stored by default."""
-    own = own_namespaces.default_folder(Path(user.pw_dir))
-    folders = [f"{own}/{name}" for name in ("lib/faultline", "hosts", data_link.LINKED)]
+    user_folder = own_namespaces.default_folder(Path(user.pw_dir))
+    folders = [f"{user_folder}/{name}" for name in ("lib/faultline", "hosts", data_link.LINKED)]
     return [*folders, _temporary_folder(user.pw_uid)]
 
 
@@ -155,17 +202,16 @@ def _temporary_folder(uid: int) -> str:
     return f"{os.path.realpath('/var/tmp')}/faultline-{uid}"  # noqa: S108
 
 
-def _existing(name: str) -> tuple[str, str]:
-    """Look up an existing cluster and return its connection type and data directory.
+def _existing_placement(name: str) -> _Placement | None:
+    """Return how the hosts of the cluster `name` run, or None if it does not exist."""
+    for data in data_folders():
+        if _is_ours(data) and _has_plain_processes(Path(data, name)):
+            return _Placement(LOOPBACK, existing_data=data)
 
-    The directory is "" unless the hosts run as plain processes. Both values are "" if the cluster
-    does not exist.
-    """
-    for data in filter(_is_ours, data_folders()):
-        if _has_plain_processes(Path(data, name)):
-            return LOOPBACK, data
     data = DEFAULT_DATA if os.geteuid() == 0 else f"{own_namespaces.folder()}/lib/faultline"
-    return NETNS if os.path.exists(f"{data}/{name}/{MARK}") else "", ""
+    if os.path.exists(f"{data}/{name}/{MARK}"):
+        return _Placement(NETNS)
+    return None
 
 
 def _has_plain_processes(cluster_folder: Path) -> bool:
@@ -179,23 +225,37 @@ def _has_plain_processes(cluster_folder: Path) -> bool:
 
 
 def _new_folder(inventory: Inventory) -> str:
-    """Choose a writable data directory.
-
-    Unless it is reached through a link, its path must be short enough for Unix sockets and safe to
-    embed in config files.
-    """
-    longest = max(len(host.name) for host in inventory.hosts)
+    """Choose the data directory for a new plain-process cluster. Raises UsageError if none fits."""
     for data in data_folders():
-        socket = f"{data}/{inventory.cluster.name}/{'h' * longest}/run/supervisor.sock"
-        there = next(filter(os.path.exists, (Path(data), *Path(data).parents)))
-        is_plain = re.fullmatch(r"[\w./-]+", data, re.ASCII) and len(socket) <= SOCKET_PATH_BYTES
-        is_usable = (is_plain or Path(data).name == data_link.LINKED) and os.access(there, os.W_OK)
-        if data == DEFAULT_DATA or (is_usable and _is_ours(data)):
+        if data == DEFAULT_DATA:
             return data
+
+        is_linked = Path(data).name == data_link.LINKED  # the hosts get a simple path to it
+        has_usable_path = is_linked or _is_simple_path(data, inventory)
+        if has_usable_path and _can_create(data) and _is_ours(data):
+            return data
+
     raise UsageError(
         f"Cannot find a usable data directory (tried {', '.join(data_folders())}). Set"
         " XDG_DATA_HOME to a directory that you own."
     )
+
+
+def _is_simple_path(data: str, inventory: Inventory) -> bool:
+    """Return True if `data` is safe to embed in config files, and short enough for Unix sockets."""
+    if not re.fullmatch(r"[\w./-]+", data, re.ASCII):
+        return False
+
+    longest_name = max((host.name for host in inventory.hosts), key=len)
+    longest_socket = f"{data}/{inventory.cluster.name}/{longest_name}/run/supervisor.sock"
+    return len(longest_socket) <= SOCKET_PATH_BYTES
+
+
+def _can_create(data: str) -> bool:
+    """Return True if we can write to a directory, or to its nearest parent that exists."""
+    candidates = (Path(data), *Path(data).parents)
+    nearest = next(path for path in candidates if os.path.exists(path))
+    return os.access(nearest, os.W_OK)
 
 
 def _is_ours(data: str) -> bool:
@@ -204,39 +264,74 @@ def _is_ours(data: str) -> bool:
         status = os.lstat(data)
     except OSError:
         return True
-    return data == DEFAULT_DATA or (status.st_uid == os.geteuid() and stat.S_ISDIR(status.st_mode))
+
+    if data == DEFAULT_DATA:
+        return True
+    return status.st_uid == os.geteuid() and stat.S_ISDIR(status.st_mode)
 
 
 def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
-    linked = ""
+    """Return the inventory with its hosts on loopback addresses, and their files under `data`.
+
+    `fallback` says why namespaces are unavailable, if they are.
+    """
+    linked_data = ""
     if Path(data).name == data_link.LINKED:
-        linked, data = data, data_link.short_path(data, inventory.cluster.name)
-    written = subnet = inventory.cluster.subnet
-    if not written.is_loopback:
-        size = min(max(256, written.num_addresses), 1 << 22)
-        seed = crc32(f"{os.geteuid()} {data}/{inventory.cluster.name}".encode())
-        # Skip the first block, which contains 127.0.0.1, and the last one.
-        first = IPv4Address("127.0.0.0") + size * (1 + seed % ((1 << 24) // size - 2))
-        subnet = IPv4Network((first, max(10, written.prefixlen)))
-    moved = [
-        str(subnet[int(IPv4Address(h.address)) % subnet.num_addresses]) for h in inventory.hosts
-    ]
+        linked_data = data
+        data = data_link.short_path(linked_data, inventory.cluster.name)
+
+    subnet = inventory.cluster.subnet
+    written_addresses: tuple[str, ...] = ()
+    if not subnet.is_loopback:
+        subnet = _loopback_subnet(inventory, data)
+        written_addresses = tuple(host.address for host in inventory.hosts)
+
     cluster = replace(
         inventory.cluster,
         subnet=subnet,
-        one_user=data != DEFAULT_DATA
-        or own_namespaces.is_only_user()
-        or bool(missing_capabilities(FOR_USERS)),
+        one_user=not _can_switch_users(data),
         fallback=fallback,
-        linked_data=linked,
-        written=tuple(host.address for host in inventory.hosts if subnet != written),
+        linked_data=linked_data,
+        written=written_addresses,
     )
-    hosts = zip(inventory.hosts, moved, strict=True)
-    inventory = replace(
-        inventory,
-        cluster=cluster,
-        hosts=tuple(replace(host, address=new, ssh_address=new, data=data) for host, new in hosts),
-    )
+    hosts = tuple(_moved_host(host, subnet, data) for host in inventory.hosts)
+    inventory = replace(inventory, cluster=cluster, hosts=hosts)
+
+    _require_no_remapped_addresses(inventory)
+    return inventory
+
+
+def _loopback_subnet(inventory: Inventory, data: str) -> IPv4Network:
+    """Pick a loopback subnet to replace the inventory's. A cluster always gets the same one."""
+    prefix = max(inventory.cluster.subnet.prefixlen, LARGEST_BLOCK_PREFIX)
+    block_prefix = min(prefix, SMALLEST_BLOCK_PREFIX)
+    block_size = 2 ** (LOOPBACK_NETWORK.max_prefixlen - block_prefix)
+
+    # Skip the first block, which contains 127.0.0.1, and the last one.
+    usable_blocks = LOOPBACK_NETWORK.num_addresses // block_size - 2
+    seed = crc32(f"{os.geteuid()} {data}/{inventory.cluster.name}".encode())
+    block_number = 1 + seed % usable_blocks
+
+    first_address = LOOPBACK_NETWORK[block_number * block_size]
+    return IPv4Network((first_address, prefix))
+
+
+def _moved_host(host: Host, subnet: IPv4Network, data: str) -> Host:
+    """Return the host at the same position in another subnet, with another data directory."""
+    position = int(IPv4Address(host.address)) % subnet.num_addresses
+    address = str(subnet[position])
+    return replace(host, address=address, ssh_address=address, data=data)
+
+
+def _can_switch_users(data: str) -> bool:
+    """Return True if plain-process hosts in `data` can run their programs as different users."""
+    if data != DEFAULT_DATA or own_namespaces.is_only_user():
+        return False
+    return not missing_capabilities(FOR_USERS)
+
+
+def _require_no_remapped_addresses(inventory: Inventory) -> None:
+    """Raise UsageError if a program's settings contain an address that its host no longer has."""
     for program in inventory.programs:
         text = " ".join(value for _, value in (*program.lines, *program.environment))
         if reason := remapped_address_error(inventory, text):
@@ -244,4 +339,3 @@ def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
             raise UsageError(
                 f"{where}: {reason} Use a placeholder such as {{address}}, {{all:PORT}} or {{h1}}."
             )
-    return inventory

@@ -99,6 +99,7 @@ def shared_settings(inventory: Inventory) -> dict[str, object]:
     if inventory.cluster.counting:
         settings["[redis] replication"] = inventory.redis.replication
         settings["[redis] port"] = inventory.redis.port
+
     replicas = inventory.replicas or inventory.solution_replicas
     if len(replicas) == 1:  # the only replica is named after the first host
         settings["The first host"] = replicas[0].name
@@ -114,9 +115,11 @@ def from_output(inventory: Inventory, output: str) -> dict[Path, Roster]:
     """Return the rosters that `read_command` printed, by host directory."""
     files: dict[Path, str] = {}
     for line in output.splitlines():
+        # grep prints each line as PATH:TEXT. Any other line comes from the login shell.
         name, _, text = line.partition(":")
         if name.endswith((f"/etc/{ROSTER}", f"/etc/{CONFIG}")):
-            files[Path(name)] = files.get(Path(name), "") + text
+            path = Path(name)
+            files[path] = files.get(path, "") + text
     return _from_files(inventory, files)
 
 
@@ -131,49 +134,66 @@ def on_this_machine(inventory: Inventory, host_folders: str) -> dict[Path, Roste
 
 
 def _from_files(inventory: Inventory, files: Mapping[Path, str]) -> dict[Path, Roster]:
+    """Decode the rosters in `files`, which maps paths to contents. Skip damaged and empty ones."""
     rosters = {}
     for etc in sorted({path.parent for path in files}):
-        document = _json_object(files.get(etc / ROSTER, ""))
-        with suppress(KeyError, TypeError):  # the files are damaged, which `provision` repairs
-            if "members" not in document:
-                config = _json_object(files.get(etc / CONFIG, ""))
-                document = old_installations.upgraded_roster(document, config)
-            if (roster := _decode(inventory, document)).members:
-                rosters[etc.parent] = roster
+        roster_text = files.get(etc / ROSTER, "")
+        config_text = files.get(etc / CONFIG, "")
+        try:
+            roster = _decode(inventory, roster_text, config_text)
+        except (KeyError, TypeError):  # the files are damaged, which `provision` repairs
+            continue
+        if roster.members:
+            rosters[etc.parent] = roster
     return rosters
 
 
 def _json_object(text: str) -> dict[str, Any]:
-    with suppress(ValueError):
-        if isinstance(document := json.loads(text), dict):
-            return document
-    return {}
+    """Parse a JSON object. Return an empty one if `text` is anything else."""
+    try:
+        document = json.loads(text)
+    except ValueError:
+        return {}
+    return document if isinstance(document, dict) else {}
 
 
-def _decode(inventory: Inventory, document: Mapping[str, Any]) -> Roster:
+def _decode(inventory: Inventory, roster_text: str, config_text: str) -> Roster:
+    """Decode a host's roster. Raises KeyError or TypeError if it is damaged."""
+    document = _json_object(roster_text)
+    if "members" not in document:  # the roster is missing, or from an older version
+        document = old_installations.upgraded_roster(document, _json_object(config_text))
+
     hosts = [host for entry in document["hosts"] if (host := _decode_host(inventory, entry))]
+    member_names = document["members"]
     project = document["project"]
     return Roster(
-        members=tuple(host for host in hosts if host.name in document["members"]),
-        orphans=tuple(host for host in hosts if host.name not in document["members"]),
+        members=tuple(host for host in hosts if host.name in member_names),
+        orphans=tuple(host for host in hosts if host.name not in member_names),
         settings=document["settings"],
         project=Project(**project) if project else None,
     )
 
 
 def _decode_host(inventory: Inventory, entry: Mapping[str, Any]) -> Host | None:
-    """Return the host that an entry describes, or None if the entry is invalid."""
+    """Return the host that a roster's entry describes, or None if the entry is invalid.
+
+    The entry is validated like a [[hosts]] table. The settings that a roster does not record are
+    taken from the inventory's first host.
+    """
     fields = LOCAL_HOST if capabilities(inventory).is_local else SSH_HOST
-    keys = [key for key in PLACE if key in entry and key in fields]
+    recorded_keys = [key for key in PLACE if key in entry and key in fields]
+
     # An unset user or port is stored as "" or 0, which would fail validation.
-    explicit = {key: entry[key] for key in keys if entry[key] != fields[key].default}
+    table = {key: entry[key] for key in recorded_keys if entry[key] != fields[key].default}
     problems: list[str] = []
-    values = read_table("", explicit, fields, problems)
+    values = read_table("", table, fields, problems)
     if problems:
         return None
-    place = {key: values[key] for key in keys}
-    place["ssh_address"] = place.get("ssh_address") or values["address"]
-    return replace(inventory.hosts[0], **place)
+
+    settings = {key: values[key] for key in recorded_keys}
+    if not settings.get("ssh_address"):
+        settings["ssh_address"] = values["address"]
+    return replace(inventory.hosts[0], **settings)
 
 
 def current(inventory: Inventory, rosters: Mapping[str, Roster]) -> dict[str, Roster]:
@@ -191,39 +211,56 @@ def unlisted(inventory: Inventory, hosts: Iterable[Host]) -> list[Host]:
 
 def orphans(inventory: Inventory, rosters: Mapping[str, Roster]) -> list[Host]:
     """Return the hosts that a roster lists, but that are not in the inventory."""
-    hosts = (host for roster in rosters.values() for host in (*roster.members, *roster.orphans))
+    hosts: list[Host] = []
+    for roster in rosters.values():
+        hosts += roster.members + roster.orphans
     return unlisted(inventory, hosts)
 
 
 def require_match(inventory: Inventory, rosters: Mapping[str, Roster]) -> None:
     """Raise InventoryMismatch if the inventory differs from the rosters, given by host name."""
     for name, roster in current(inventory, rosters).items():
-        if not (differences := " ".join(_differences(inventory, roster))):
-            continue
-        remedy = "Run `fab provision` to apply it, or undo your changes."
-        if not (roster.project and roster.project.has_inventory(inventory)):
-            source = f" ({roster.project.location})" if roster.project else ""
-            remedy = (
-                f"Use the inventory that the cluster was provisioned from{source}, or run"
-                " `fab provision` to change the cluster."
+        differences = [
+            *_host_differences(inventory, roster),
+            *_setting_differences(inventory, roster),
+        ]
+        if differences:
+            raise InventoryMismatch(
+                f"{inventory.path} does not match cluster {inventory.cluster.name}, according to"
+                f" {name}. {' '.join(differences)} {_remedy(inventory, roster.project)}"
             )
-        raise InventoryMismatch(
-            f"{inventory.path} does not match cluster {inventory.cluster.name}, according to"
-            f" {name}. {differences} {remedy}"
-        )
 
 
-def _differences(inventory: Inventory, roster: Roster) -> Iterator[str]:
+def _remedy(inventory: Inventory, project: Project | None) -> str:
+    """Say what to do about a mismatch, depending on where the cluster was provisioned from."""
+    if project and project.has_inventory(inventory):
+        return "Run `fab provision` to apply it, or undo your changes."
+
+    source = f" ({project.location})" if project else ""
+    return (
+        f"Use the inventory that the cluster was provisioned from{source}, or run"
+        " `fab provision` to change the cluster."
+    )
+
+
+def _host_differences(inventory: Inventory, roster: Roster) -> Iterator[str]:
+    """Yield a sentence for each host on which the inventory and the roster disagree."""
     for host in unlisted(inventory, roster.members):
         yield f"The cluster has a host {host.name} ({host.address}) that is not in the inventory."
+
     members = {host.name: host for host in roster.members}
     for host in inventory.hosts:
-        if not (member := members.get(host.name)):
+        member = members.get(host.name)
+        if member is None:
             yield f"{host.name} is in the inventory, but has not been added to the cluster."
         elif member.address != host.address:
             yield f"The address of {host.name} is {member.address}, not {host.address}."
         elif member.data != host.data:
             yield f"The data directory of {host.name} is {member.data}, not {host.data}."
+
+
+def _setting_differences(inventory: Inventory, roster: Roster) -> Iterator[str]:
+    """Yield a sentence for each setting that the roster records with a different value."""
     for label, wanted in shared_settings(inventory).items():
         actual = roster.settings.get(label, wanted)
         if actual != wanted:

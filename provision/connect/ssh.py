@@ -55,6 +55,8 @@ OPTIONS = {
 #: How many log lines to keep, and the prefixes of lines to omit from error messages.
 LOG_LINES = 200
 NOISE = ("debug", "OpenSSH_", "@")
+#: How much of the end of the log to quote in an error.
+MESSAGE_CHARACTERS = 2 * OUTPUT_CHARACTERS
 #: A directory that can hold a connection's files. ssh expands ControlPath, and passes the path of
 #: its configuration to a shell, unquoted, when it uses a jump host. A socket's path is limited to
 #: 103 bytes on macOS, of which our names take 30, and ssh's temporary suffix takes 17.
@@ -121,7 +123,7 @@ class SshConnector(Connector):
 
     def command_line(self, words: list[str]) -> list[str]:
         connection = self._connected()
-        return [*connection.through, self._as_root(words)]
+        return [*connection.prefix, self._as_root(words)]
 
     def open(self) -> None:
         self._connected()
@@ -131,28 +133,38 @@ class SshConnector(Connector):
         return command if self._target().user == "root" else f"sudo -n -- {command}"
 
     def _connected(self) -> _Connection:
+        """Return a working connection, opening one if necessary. Raises ConnectionFailed."""
         leases.require_held(self.host)
         with self._opening:
+            self._discard_lost_connection()
             connection = self._connection
-            if connection is not None and connection.is_lost():
-                if leases.holds_lock(self):
-                    raise leases.lost_lock(self.host)
-                self.close()
-                connection = None
             if connection is None:
                 try:
                     connection = self._connect()
                 except BaseException:
                     self.close()
                     raise
-        self._require_not_ended()
+
+        self._require_not_ended()  # another thread may have called `end`
         return connection
 
+    def _discard_lost_connection(self) -> None:
+        """Close the connection if it has been lost. Raises ConnectionFailed if it held a lock."""
+        connection = self._connection
+        if connection is None or not connection.is_lost():
+            return
+        if leases.holds_lock(self):
+            raise leases.lost_lock(self.host)
+        self.close()
+
     def _connect(self) -> _Connection:
-        self._target()
+        """Open a new connection, check that the host is supported, and run the greeting."""
+        self._target()  # fails early if ssh is missing or rejects the settings
         greeting = self._as_root(["sh", "-c", self.greeting.command]) if self.greeting else ":"
-        self._connection = connection = _Connection(self.host, self._known_hosts, greeting)
-        if not connection.opened():
+        connection = _Connection(self.host, self._known_hosts, greeting)
+        self._connection = connection  # set now, so that `close` can interrupt the wait below
+
+        if not connection.wait_until_open():
             self._require_not_ended()  # another thread may have called `end`
             raise ConnectionFailed(f"{self._where()}: {self._explain(connection.log())}")
         if connection.unfit_system:
@@ -161,6 +173,7 @@ class SshConnector(Connector):
                 " bash. If the system uses musl, as Alpine does, switch to a distribution such as"
                 " Debian."
             )
+
         if self.greeting:
             self.greeting.receive("".join(connection.first_lines))
         return connection
@@ -168,10 +181,13 @@ class SshConnector(Connector):
     def _explain(self, log: str) -> str:
         """Turn the log of a failed connection into an error message with advice."""
         lines = (line.strip() for line in log.splitlines() if not line.startswith(NOISE))
-        message = "\n".join(lines).strip()[-2 * OUTPUT_CHARACTERS :]
+        message = "\n".join(lines).strip()[-MESSAGE_CHARACTERS:]
+
         if "Host key verification failed" in message:
             host_key = re.search(r"Server host key: \S+ (\S+)", log)
-            return self._host_key(message, host_key[1] if host_key else "")
+            fingerprint = host_key[1] if host_key else ""
+            return self._explain_host_key(message, fingerprint)
+
         if "Permission denied (" in message:
             keys = re.findall(r"Offering public key: (\S+)", log)
             return (
@@ -180,36 +196,25 @@ class SshConnector(Connector):
                 f" {self._target().user}'s authorized_keys on the host. If the key has a"
                 " passphrase, load it with `ssh-add`."
             )
+
         return (
             f"{sentence(message or 'No response')} Check that the host is up, that sshd is"
             " listening on that address and port, and that any proxy or jump host is working."
         )
 
-    def _host_key(self, message: str, fingerprint: str) -> str:
+    def _explain_host_key(self, message: str, fingerprint: str) -> str:
+        """Explain why ssh rejected the host's key, given ssh's own `message`."""
         files = ssh_config.key_files(self.host, self._known_hosts)
         login = ssh_config.login_command(
             self.host, self._known_hosts, "-oStrictHostKeyChecking=ask"
         )
-        accept = f"{login} true"
+        accept_command = f"{login} true"
+
         if "is marked as revoked" in message:
-            revoking = [str(path) for path in files.all if ssh_config.revoked_keys([path])]
-            source = " or ".join(revoking) or "the output of KnownHostsCommand"
-            return (
-                f"The host key {fingerprint} is marked as revoked in {source}. Give the host a new"
-                " key, and verify its fingerprint before you accept it."
-            )
-        if " host key is known for " in message:
-            return _explain_unknown_key(fingerprint, files, accept)
-        other = re.search(r"Offending .* in (.*)", message)
-        remove = re.search(r"ssh-keygen .* -R .*", message)
-        if other and remove:
-            return (
-                f"The host key has CHANGED. The new key, {fingerprint}, does not match"
-                f" {other[1].strip()}. Either the host was reinstalled, or another machine is"
-                " impersonating it. If you know why the key changed, replace it with"
-                f" `{remove[0].strip()}; {accept}`."
-            )
-        return f"The host key {fingerprint} was rejected: {message}"
+            return _explain_revoked_key(fingerprint, files)
+        if " host key is known for " in message:  # as in "No RSA host key is known for h1"
+            return _explain_unknown_key(fingerprint, files, accept_command)
+        return _explain_changed_key(fingerprint, message, accept_command)
 
     def _execute(
         self,
@@ -218,17 +223,18 @@ class SshConnector(Connector):
         timeout: float | None,
         outside: bool,  # noqa: ARG002 - an SSH host has only one network
     ) -> RawResult | None:
-        mark = secrets.token_hex(16)
+        mark = secrets.token_hex(16)  # separates the script's output from the login shell's
         frame = _frame(mark, script, stdin or b"", timeout)
         with _run_with_input(self.command_line(GUARDED), frame) as process:
             try:
                 output, errors = process.communicate(timeout=timeout)
             except subprocess.TimeoutExpired:
                 return None
+
         stdout = _after(mark, output)
-        if stdout is None:
+        if stdout is None:  # the marker is missing, so the script never started
             raise self._login_error(errors or output, process.returncode)
-        stderr, code = self._result(mark, errors)
+        stderr, code = self._stderr_and_exit_code(mark, errors)
         return RawResult(code, stdout, stderr)
 
     def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
@@ -238,36 +244,47 @@ class SshConnector(Connector):
             assert process.stdout  # noqa: S101 - narrows the type
             assert process.stderr  # noqa: S101
             lines = (line.decode("utf-8", "replace").rstrip("\n") for line in process.stdout)
-            before = []
+
+            # The login shell's output comes first, and the script's output follows the marker.
+            login_output = []
             for line in lines:
                 if line.endswith(mark):
                     yield from lines
-                    yield self._result(mark, process.stderr.read())[1]
+                    _, exit_code = self._stderr_and_exit_code(mark, process.stderr.read())
+                    yield exit_code
                     return
-                before.append(line)
-            errors = process.stderr.read() or "\n".join(before).encode()
+                login_output.append(line)
+
+            # There was no marker, so the script never started.
+            errors = process.stderr.read() or "\n".join(login_output).encode()
             raise self._login_error(errors, process.wait())
 
-    def _result(self, mark: str, errors: bytes) -> tuple[bytes, int]:
+    def _stderr_and_exit_code(self, mark: str, errors: bytes) -> tuple[bytes, int]:
         """Extract a command's standard error and exit code from `errors`.
 
         Raises ConnectionFailed if the connection was lost before the exit code arrived.
         """
-        stderr, separator, code = (_after(mark, errors) or b"").rpartition(f"{mark} ".encode())
-        if not separator:
+        # The host writes "MARK\n", then the command's standard error, and then "MARK CODE\n".
+        after_first_mark = _after(mark, errors) or b""
+        stderr, last_mark, trailer = after_first_mark.rpartition(f"{mark} ".encode())
+        if not last_mark:
             raise ConnectionFailed(
                 f"{self._where()}: The connection was lost while a command was running. The command"
                 " may or may not have taken effect. Try again."
             )
-        return stderr, int(code.split(maxsplit=1)[0])
+
+        exit_code = int(trailer.split()[0])
+        return stderr, exit_code
 
     def _login_error(self, output: bytes, code: int) -> ConnectionFailed:
         """Build the error for a session that exited before running its command."""
         self._require_not_ended()
-        text = output.decode("utf-8", "replace").strip()[-OUTPUT_CHARACTERS:]
-        where, user = self._where(), self._target().user
-        if (connection := self._connection) and connection.is_lost():
+        where = self._where()
+        connection = self._connection
+        if connection is not None and connection.is_lost():
             return ConnectionFailed(f"{where}: The connection was lost. Try again.")
+
+        user = self._target().user
         login = ssh_config.login_command(self.host, self._known_hosts)
         advice = f"Run `{login} true` to check that {user}'s login shell can run commands."
         if user != "root":
@@ -275,15 +292,42 @@ class SshConnector(Connector):
                 f"Allow {user} to use sudo without a password (NOPASSWD: ALL), or set"
                 f' user = "root". {advice}'
             )
+
+        text = output.decode("utf-8", "replace").strip()[-OUTPUT_CHARACTERS:]
         detail = f": {sentence(text)}" if text else "."
         return ConnectionFailed(
             f"{where}: The session exited with code {code} before the command ran{detail} {advice}"
         )
 
     def close(self) -> None:
-        connection, self._connection = self._connection, None
+        connection = self._connection
+        self._connection = None
         if connection is not None:
             connection.close()
+
+
+def _explain_revoked_key(fingerprint: str, files: ssh_config.KeyFiles) -> str:
+    revoking_files = [str(path) for path in files.all if ssh_config.revoked_keys([path])]
+    source = " or ".join(revoking_files) or "the output of KnownHostsCommand"
+    return (
+        f"The host key {fingerprint} is marked as revoked in {source}. Give the host a new key,"
+        " and verify its fingerprint before you accept it."
+    )
+
+
+def _explain_changed_key(fingerprint: str, message: str, accept: str) -> str:
+    """Say how to replace a host's old key, or quote ssh's `message` if it does not name one."""
+    old_key = re.search(r"Offending .* in (?P<location>.*)", message)
+    remove_command = re.search(r"ssh-keygen .* -R .*", message)
+    if not old_key or not remove_command:
+        return f"The host key {fingerprint} was rejected: {message}"
+
+    return (
+        f"The host key has CHANGED. The new key, {fingerprint}, does not match"
+        f" {old_key['location'].strip()}. Either the host was reinstalled, or another machine is"
+        " impersonating it. If you know why the key changed, replace it with"
+        f" `{remove_command.group().strip()}; {accept}`."
+    )
 
 
 def _explain_unknown_key(fingerprint: str, files: ssh_config.KeyFiles, accept: str) -> str:
@@ -314,62 +358,79 @@ class _Connection:
         self._folder = _private_folder()
         folder = Path(self._folder.name)
         (folder / "config").write_bytes(os.fsencode(ssh_config.config()))
-        socket = f"-oControlPath={folder}/socket"
-        settings = OPTIONS | _host_key_options(host, known_hosts, folder) | {"ControlMaster": "yes"}
-        words = ssh_config.options(host)
-        words += [*(f"-o{key}={value}" for key, value in settings.items()), socket]
-        first = f"sh -c {shlex.quote(FIRST.format(greeting=greeting))}"
+        socket_option = f"-oControlPath={folder}/socket"
+
+        options = [*_master_options(host, known_hosts, folder), socket_option]
+        first_command = f"sh -c {shlex.quote(FIRST.format(greeting=greeting))}"
         self._process = subprocess.Popen(
-            ["ssh", "-F", folder / "config", *words, "--", host.ssh_address, first],
+            ["ssh", "-F", folder / "config", *options, "--", host.ssh_address, first_command],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             start_new_session=True,
         )
-        self._lines: deque[bytes] = deque(maxlen=LOG_LINES)
-        self._reader = Thread(target=self._read, daemon=True)
-        self._reader.start()
+
+        self._log_lines: deque[bytes] = deque(maxlen=LOG_LINES)
+        self._log_reader = Thread(target=self._read_log, daemon=True)
+        self._log_reader.start()
+
         #: The command prefix for using this connection. It fails rather than reconnecting.
-        self.through = ["ssh", "-F", "/dev/null", socket, "-oProxyCommand=false", "host"]
-        #: The host's OS name, if `opened` found that it is unsupported.
+        self.prefix = ["ssh", "-F", "/dev/null", socket_option, "-oProxyCommand=false", "host"]
+        #: The host's OS name, if `wait_until_open` found that it is unsupported.
         self.unfit_system = ""
-        #: What the host printed while `opened` was waiting.
+        #: What the host printed during `wait_until_open`.
         self.first_lines: list[str] = []
 
-    def opened(self) -> bool:
+    def wait_until_open(self) -> bool:
         """Wait until the connection is ready. Return False if it closes first."""
         assert self._process.stdin  # noqa: S101 - narrows the type
         assert self._process.stdout  # noqa: S101
+
+        # The host echoes its input once it is ready, so send a marker and wait for it to return.
         mark = secrets.token_hex(16).encode()
         with suppress(OSError):
             self._process.stdin.write(mark + b"\n")
             self._process.stdin.flush()
+
         for line in self._process.stdout:
             if line.rstrip().endswith(mark):
                 return True
+
             text = line.decode("utf-8", "replace")
             self.first_lines.append(text)
-            _, unfit, name = text.partition(UNFIT)
-            if unfit:
-                self.unfit_system = name.partition("=")[2].strip('"\r\n') or "The host"
+            if UNFIT in text:
+                self.unfit_system = _system_name(text)
         return False
 
     def is_lost(self) -> bool:
         return self._process.poll() is not None
 
-    def _read(self) -> None:
+    def _read_log(self) -> None:
         assert self._process.stderr  # noqa: S101 - narrows the type
         with suppress(ValueError):  # `close` may close the pipe mid-read
-            self._lines.extend(self._process.stderr)
+            self._log_lines.extend(self._process.stderr)
 
     def log(self) -> str:
         """Wait for `ssh` to exit, and return the last lines of its log."""
-        self._reader.join()
-        return b"".join(self._lines).decode("utf-8", "replace")
+        self._log_reader.join()
+        return b"".join(self._log_lines).decode("utf-8", "replace")
 
     def close(self) -> None:
         kill(self._process)
         self._folder.cleanup()
+
+
+def _system_name(line: str) -> str:
+    """Return the OS name in a line such as `faultline-unfit PRETTY_NAME="Alpine Linux"`."""
+    _, _, assignment = line.partition(UNFIT)
+    _, _, name = assignment.partition("=")
+    return name.strip('"\r\n') or "The host"
+
+
+def _master_options(host: Host, known_hosts: Path | None, folder: Path) -> list[str]:
+    """Return ssh's options for a master connection whose files are in `folder`."""
+    settings = OPTIONS | _host_key_options(host, known_hosts, folder) | {"ControlMaster": "yes"}
+    return ssh_config.options(host) + [f"-o{key}={value}" for key, value in settings.items()]
 
 
 def _private_folder() -> tempfile.TemporaryDirectory[str]:
@@ -393,6 +454,7 @@ def _host_key_options(host: Host, known_hosts: Path | None, folder: Path) -> dic
     options = {}
     if known_hosts:
         options["UserKnownHostsFile"] = ssh_config.file_option(known_hosts)
+
     files = ssh_config.key_files(host, known_hosts)
     if keys := ssh_config.revoked_keys(files.all):
         revoked = folder / "revoked"
@@ -408,25 +470,27 @@ def _run_with_input(command: list[str], content: bytes) -> Iterator[subprocess.P
 
     On exit, the local process is killed. The remote side then sees EOF and stops too.
     """
-    read, write = os.pipe()
+    read_end, write_end = os.pipe()
     try:
         process = subprocess.Popen(
             command,
-            stdin=read,
+            stdin=read_end,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             start_new_session=True,
         )
     finally:
-        os.close(read)
-    sender = Thread(target=_send, args=(write, content), daemon=True)
+        os.close(read_end)
+
+    # Write from a thread, because `content` may not fit in the pipe.
+    sender = Thread(target=_send, args=(write_end, content), daemon=True)
     sender.start()
     try:
         yield process
     finally:
         kill(process)
         sender.join()
-        os.close(write)
+        os.close(write_end)
 
 
 def _send(pipe: int, content: bytes) -> None:

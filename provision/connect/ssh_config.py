@@ -54,7 +54,7 @@ def options(host: Host) -> list[str]:
         "Port": host.port,
         "User": host.user,
         "ProxyCommand": host.proxy_command,
-        "IdentityFile": host.identity_file and file_option(host.identity_file),
+        "IdentityFile": file_option(host.identity_file) if host.identity_file else "",
         "IdentitiesOnly": "yes" if host.identity_file else "",
     }
     return [f"-o{key}={value}" for key, value in settings.items() if value]
@@ -82,9 +82,13 @@ def login_command(host: Host, known_hosts: Path | None, *flags: str) -> str:
     user_config = Path.home() / ".ssh/config"
     if _is_home_overridden() and user_config.is_file():
         words += ["-F", str(user_config)]
-    words += options(replace(host, user=target(host).user))
+
+    # Always name the user, because faultline's default (root) is not ssh's.
+    host_with_user = replace(host, user=target(host).user)
+    words += options(host_with_user)
+
     if known_hosts or _is_home_overridden():
-        files = " ".join(map(file_option, key_files(host, known_hosts).user))
+        files = " ".join(file_option(path) for path in key_files(host, known_hosts).user)
         words.append(f"-oUserKnownHostsFile={files or 'none'}")
     return shlex.join([*words, "-oRemoteCommand=none", host.ssh_address])
 
@@ -149,7 +153,8 @@ def target(host: Host) -> Target:
 @lru_cache(maxsize=256)
 def resolve(host: Host) -> dict[str, str]:
     """Return a host's SSH settings by lowercase name. Raises ValueError if OpenSSH rejects them."""
-    # ForkAfterAuthentication requires a command, even though -G never runs it.
+    # `ssh -G` prints the settings instead of connecting. It never runs the command, but insists on
+    # one if the user has set ForkAfterAuthentication.
     words = [*options(host), "-oRemoteCommand=none", "--", host.ssh_address, "true"]
     done = subprocess.run(
         ["ssh", "-G", "-F", "/dev/stdin", *words],
