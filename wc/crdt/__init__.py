@@ -78,7 +78,7 @@ Reading order
 3. dot_sets.py, store.py: one replica, from Python.
 4. replicated_counter.py: committing and retracting on all replicas.
 5. compaction.py, lua/compaction.lua, delta_archive.py, shared_compaction.py: bases.
-6. read_repair.py: making the replicas agree.
+6. read_repair.py, disputes.py: making the replicas agree.
 7. merged_view.py: reading the value.
 8. state_file.py, state_export.py, file_replica.py: a replica in a file.
 9. lua/removal.lua, damaged_counts.py: recovering from lost or corrupt counts.

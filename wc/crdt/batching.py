@@ -10,8 +10,10 @@ T = TypeVar("T")
 #: Maximum size of a value in bytes (`proto-max-bulk-len`). Redis disconnects clients that exceed
 #: it, which looks like a server failure, so callers must check the size first.
 LARGEST_VALUE = 512 << 20
-#: Target batch size in bytes, and the maximum number of deltas per batch.
-BATCH_BYTES, BATCH_DOTS = 8 << 20, 256
+#: The target size of a batch in bytes.
+BATCH_BYTES = 8 << 20
+#: The maximum number of deltas per batch.
+BATCH_DOTS = 256
 
 Fetch = Callable[[list[int]], Sequence[bytes | None]]
 
@@ -31,12 +33,25 @@ def batches(
     ``allowed()`` bytes, whichever is smaller. The number of splits that will fit is estimated from
     the previous batch. Iteration stops when ``allowed()`` returns 0. Missing splits are skipped.
     """
-    position, mean = 0, BATCH_BYTES
-    while position < len(seqs) and (maximum := min(BATCH_BYTES, allowed())) > 0:
-        size = max(1, min(BATCH_DOTS, maximum // mean))
-        part = list(seqs[position : position + size])
-        batch = [(seq, d) for seq, d in zip(part, fetch(part), strict=True) if d is not None]
-        position += len(part)
+    position = 0
+    bytes_per_split = BATCH_BYTES  # a cautious guess, until some splits have been fetched
+
+    while position < len(seqs):
+        target_bytes = min(BATCH_BYTES, allowed())
+        if target_bytes <= 0:
+            return
+
+        splits_that_fit = max(1, target_bytes // bytes_per_split)
+        end = position + min(splits_that_fit, BATCH_DOTS)
+        batch = _fetch_existing(list(seqs[position:end]), fetch)
+        position = end
+
         if batch:
-            mean = max(1, sum(len(delta) for _, delta in batch) // len(batch))
+            batch_bytes = sum(len(delta) for _, delta in batch)
+            bytes_per_split = max(1, batch_bytes // len(batch))
             yield batch
+
+
+def _fetch_existing(seqs: list[int], fetch: Fetch) -> list[tuple[int, bytes]]:
+    deltas = fetch(seqs)
+    return [(seq, delta) for seq, delta in zip(seqs, deltas, strict=True) if delta is not None]

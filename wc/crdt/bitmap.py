@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Iterator, Sequence
-from functools import reduce
-from operator import and_, or_
 
 from bitarray import bitarray
 
@@ -36,21 +34,31 @@ def from_members(seqs: Iterable[int]) -> bytes:
 def union(bitmaps: Sequence[Bitmap]) -> bytes:
     """Return the union of the bitmaps, padded to the longest input."""
     length = max(map(len, bitmaps), default=0)
-    every = (_bits(bitmap.ljust(length, b"\0")) for bitmap in bitmaps)
-    return reduce(or_, every, bitarray(8 * length)).tobytes()
+    result = bitarray(8 * length)
+    for bitmap in bitmaps:
+        result |= _bits(bitmap.ljust(length, b"\0"))
+    return result.tobytes()
 
 
 def difference(bits: Bitmap, other: Bitmap) -> bytes:
     """Return a copy of ``bits`` with all the bits in ``other`` cleared."""
     length = len(bits)
-    return (_bits(bits) & ~_bits(other[:length].ljust(length, b"\0"))).tobytes()
+    to_clear = other[:length].ljust(length, b"\0")
+    return (_bits(bits) & ~_bits(to_clear)).tobytes()
 
 
 def intersection(bitmaps: Sequence[Bitmap]) -> bytes:
     """Return the intersection of the bitmaps, truncated to the shortest input."""
     length = min(map(len, bitmaps), default=0)
-    every = (_bits(bitmap[:length]) for bitmap in bitmaps)
-    return reduce(and_, every, ~bitarray(8 * length)).tobytes()
+    result = ~bitarray(8 * length)
+    for bitmap in bitmaps:
+        result &= _bits(bitmap[:length])
+    return result.tobytes()
+
+
+def is_subset(bits: Bitmap, other: Bitmap) -> bool:
+    """Return True if every bit that is set in ``bits`` is also set in ``other``."""
+    return not any(difference(bits, other))
 
 
 def count(bitmap: Bitmap, start: int = 0, stop: int = sys.maxsize) -> int:
@@ -60,8 +68,7 @@ def count(bitmap: Bitmap, start: int = 0, stop: int = sys.maxsize) -> int:
 
 def last(bitmap: Bitmap) -> int:
     """Return the position of the last set bit, or 0 if there is none."""
-    trimmed = bitmap.rstrip(b"\0")
-    return 8 * len(trimmed) - (trimmed[-1] & -trimmed[-1]).bit_length() if trimmed else 0
+    return max(0, _bits(bitmap).find(1, right=True))
 
 
 def add(bitmap: bytearray, bit: int) -> None:
@@ -73,20 +80,32 @@ def add(bitmap: bytearray, bit: int) -> None:
 
 
 def contains(bitmap: Bitmap, bit: int) -> bool:
-    return bit // 8 < len(bitmap) and bool(bitmap[bit // 8] & (0x80 >> (bit % 8)))
+    byte = bit // 8
+    return byte < len(bitmap) and bool(bitmap[byte] & (0x80 >> (bit % 8)))
 
 
 def prefix(bitmap: Bitmap) -> int:
     """Return the largest n such that bits 1..n are all set, or 0 if bit 1 is clear."""
-    clear = _bits(bitmap).find(0, 1)
-    return (clear if clear > 0 else max(1, 8 * len(bitmap))) - 1
+    first_clear = _bits(bitmap).find(0, 1)
+    if first_clear == -1:
+        return last(bitmap)
+    return first_clear - 1
+
+
+def trimmed(bitmap: bytes) -> bytes:
+    """Strip a bitmap's trailing zero bytes, so that equal sets compare equal."""
+    return bitmap.rstrip(b"\0")
 
 
 def truncated(bitmap: Bitmap, last: int) -> bytes:
     """Truncate the bitmap after bit ``last`` and strip trailing zero bytes."""
-    return _bits(bitmap)[: last + 1].tobytes().rstrip(b"\0")
+    return trimmed(_bits(bitmap)[: last + 1].tobytes())
 
 
 def bits_up_to(last: int) -> bytes:
     """Return a bitmap with bits 1..last set."""
-    return ((1 << last) - 1 << 7 - last % 8).to_bytes(last // 8 + 1, "big") if last else b""
+    if not last:
+        return b""
+    bits = ~bitarray(last + 1, endian="big")
+    bits[0] = 0  # sequence numbers start at 1
+    return bits.tobytes()

@@ -54,28 +54,30 @@ class BaseTooLarge(Exception):
 
 
 def compact(
-    counter: AnyCounter, own: str, origins: Sequence[str], *, fills_gaps: bool = False
+    counter: AnyCounter, replica: str, origins: Sequence[str], *, fills_gaps: bool = False
 ) -> int | None:
-    """Compact the replica ``own``. Return the number of dots, or None if a replica is unreachable.
+    """Compact one replica. Return the number of dots, or None if any replica is unreachable.
 
     Set ``fills_gaps`` if dots are often retracted without ever being counted.
 
     Raises Unavailable, Disputed, BaseTooLarge, sqlite3.Error, OSError or DeltaError.
     """
-    folded = 0
+    total = 0
     for origin in origins:
         if fills_gaps:
             _fill_gaps(counter, origin)
+
         try:
-            count = _compact(counter, own, origin)
+            compacted = _compact_origin(counter, replica, origin)
         except DeltaError:
-            if not remove_damaged(counter.stores[own], [origin]):
+            if not remove_damaged(counter.stores[replica], [origin]):
                 raise
-            count = 0  # they will be compacted once they have been repaired
-        if count is None:
+            continue  # the corrupt splits will be compacted once they have been repaired
+
+        if compacted is None:
             return None
-        folded += count
-    return folded
+        total += compacted
+    return total
 
 
 def _fill_gaps(counter: AnyCounter, origin: str) -> None:
@@ -83,43 +85,61 @@ def _fill_gaps(counter: AnyCounter, origin: str) -> None:
 
     These are the dots that every replica has retracted, and that none has applied.
     """
-    if not (answers := on_all_replicas(counter, origin)):
+    replicas = on_all_replicas(counter, origin).values()
+    if not replicas:
         return
-    gaps = bitmap.difference(
-        bitmap.intersection([dots.retracted for dots in answers.values()]),
-        bitmap.union([dots.applied for dots in answers.values()]),
-    )
+
+    retracted_everywhere = bitmap.intersection([dots.retracted for dots in replicas])
+    applied_anywhere = bitmap.union([dots.applied for dots in replicas])
+    gaps = bitmap.difference(retracted_everywhere, applied_anywhere)
     if seqs := list(islice(bitmap.members(gaps), MAX_GAPS)):
         counter.apply(origin, dict.fromkeys(seqs, pack({})))
 
 
-def _compact(counter: AnyCounter, own: str, origin: str) -> int | None:
-    if not (answers := on_all_replicas(counter, origin)):
+def _compact_origin(counter: AnyCounter, replica: str, origin: str) -> int | None:
+    """Compact an origin's dots on one replica. The result is the same as for `compact`."""
+    all_dots = on_all_replicas(counter, origin)
+    if not all_dots:
         return None
-    through, excluded = foldable(answers.values())
-    dots = answers[own]
-    longest = max(other.through for other in answers.values())
-    if through < longest or any(bitmap.difference(dots.excluded, excluded)):
-        return 0  # a replica rolled back to a checkpoint and is being repaired
-    store, archive = counter.stores[own], counter.archive
-    stored = store.delta_seqs(origin)
-    archive_covered(store, origin, dots.through, archive)
-    if (through, excluded) != (dots.through, bitmap.truncated(dots.excluded, through)):
-        if (digest := agreed_digest(counter, origin, through)) is None:
-            return 0
-        try:
-            base = NextBase(store, origin, archive)
-            base.advance(through, excluded)
-            if base.digest != digest:
-                raise BaseChanged
-            hold_points.at("before-rebase")
-            store.rebase(origin, base.pack(), through, excluded, base.digest)
-        except (BaseChanged, Rejected):
-            store.recheck(origin)  # the replica may have lost counts
+
+    through, excluded = foldable(all_dots.values())
+    local_dots = all_dots[replica]
+    longest_base = max(dots.through for dots in all_dots.values())
+    if through < longest_base or not bitmap.is_subset(local_dots.excluded, excluded):
+        return 0  # the base would shrink, because a replica has rolled back to a checkpoint
+
+    store = counter.stores[replica]
+    stored_seqs = store.delta_seqs(origin)
+    archive_covered(store, origin, local_dots.through, counter.archive)
+
+    if not local_dots.has_base(through, excluded):
+        if not _replace_base(counter, store, origin, through, excluded):
             return 0
         hold_points.at("before-trim")
-    store.trim(origin, [seq for seq in stored if seq <= through])
-    return through - dots.through
+
+    store.trim(origin, [seq for seq in stored_seqs if seq <= through])
+    return through - local_dots.through
+
+
+def _replace_base(
+    counter: AnyCounter, store: CounterStore, origin: str, through: int, excluded: bytes
+) -> bool:
+    """Build and install a base that covers dots 1 to ``through``. Return False to give up."""
+    digest = agreed_digest(counter, origin, through)
+    if digest is None:
+        return False
+
+    try:
+        base = NextBase(store, origin, counter.archive)
+        base.advance(through, excluded)
+        if base.digest != digest:
+            raise BaseChanged
+        hold_points.at("before-rebase")
+        store.rebase(origin, base.pack(), through, excluded, base.digest)
+    except (BaseChanged, Rejected):
+        store.recheck(origin)  # the replica may have lost counts
+        return False
+    return True
 
 
 def agreed_digest(counter: AnyCounter, origin: str, through: int) -> str | None:
@@ -128,11 +148,12 @@ def agreed_digest(counter: AnyCounter, origin: str, through: int) -> str | None:
     Returns None if a replica has lost some of them, or has compacted them together with later dots.
     Raises Disputed if the replicas' digests differ.
     """
-    partial_digests: dict[str, str | None] = {}  # by full digest, since most replicas are equal
+    # Replicas with the same full digest have the same partial one, so it is only computed once.
+    partial_digests: dict[str, str | None] = {}
     for store in counter.stores.values():
-        dots, digest = store.digest(origin)
-        if partial_digests.get(digest) is None:
-            partial_digests[digest] = _digest_up_to(store, origin, dots, digest, through)
+        dots, full_digest = store.digest(origin)
+        if partial_digests.get(full_digest) is None:
+            partial_digests[full_digest] = _digest_up_to(store, origin, dots, full_digest, through)
 
     digests = set(partial_digests.values())
     if None in digests:
@@ -145,16 +166,22 @@ def agreed_digest(counter: AnyCounter, origin: str, through: int) -> str | None:
 def _digest_up_to(
     store: CounterStore, origin: str, dots: DotSets, digest: str, through: int
 ) -> str | None:
-    """XOR the dots after ``through``, and all retractions, out of a replica's full ``digest``."""
-    if not dots.through <= through <= bitmap.prefix(dots.applied):
-        return None
+    """Turn a replica's full ``digest`` into that of dots 1 to ``through``, or return None.
 
-    later = list(bitmap.members(bitmap.difference(dots.applied, bitmap.bits_up_to(through))))
-    for seq, checksum in zip(later, store.checksums(origin, later), strict=True):
+    A digest is the XOR of its entries, so XORing an entry a second time takes it out.
+    """
+    if not dots.through <= through <= bitmap.prefix(dots.applied):
+        return None  # the base already covers later dots, or an earlier dot is missing
+
+    later_dots = bitmap.difference(dots.applied, bitmap.bits_up_to(through))
+    later_seqs = list(bitmap.members(later_dots))
+    checksums = store.checksums(origin, later_seqs)
+    for seq, checksum in zip(later_seqs, checksums, strict=True):
         if not checksum:
             store.recheck(origin)  # the replica may have lost counts
             return None
         digest = xor(digest, checksum_digest(origin, seq, checksum))
+
     for seq in bitmap.members(dots.retracted):
         digest = xor(digest, mark_digest(origin, seq))
     return digest
@@ -169,8 +196,11 @@ class NextBase:
     """
 
     def __init__(self, store: CounterStore, origin: str, archive: Archive) -> None:
-        self._store, self._origin, self._archive = store, origin, archive
+        self._store = store
+        self._origin = origin
+        self._archive = archive
         self._tally = new_tally()
+
         dots, base = store.base(origin)
         self.through, self.excluded, self.digest = dots.base
         if self.through:
@@ -186,26 +216,42 @@ class NextBase:
         Raises BaseChanged if the replica changed during compaction, or DeltaError if a delta is
         corrupt. Errors from the archive or the replica are propagated.
         """
-        if through < self.through or any(bitmap.difference(self.excluded, excluded)):
+        if through < self.through or not bitmap.is_subset(self.excluded, excluded):
             raise BaseChanged
-        store, origin = self._store, self._origin
-        fresh = range(self.through + 1, through + 1)
-        contained = bitmap.truncated(bitmap.difference(excluded, self.excluded), self.through)
-        missing = len(fresh) + bitmap.count(contained)
-        for deltas in batches(fresh, partial(store.stored_deltas, origin)):
-            self._archive.add(origin, deltas)
+
+        new_seqs = range(self.through + 1, through + 1)
+        added = self._add(new_seqs, excluded)
+
+        newly_excluded = bitmap.difference(excluded, self.excluded)
+        seqs_to_subtract = list(bitmap.members(bitmap.truncated(newly_excluded, self.through)))
+        subtracted = self._subtract(seqs_to_subtract)
+
+        if added < len(new_seqs) or subtracted < len(seqs_to_subtract):
+            raise BaseChanged  # the replica no longer has all of the deltas
+        self.through = through
+        self.excluded = excluded
+
+    def _add(self, seqs: Sequence[int], excluded: bytes) -> int:
+        """Archive these splits, and sum those that are not excluded. Return how many were read."""
+        read = 0
+        for deltas in batches(seqs, partial(self._store.stored_deltas, self._origin)):
+            self._archive.add(self._origin, deltas)
             for seq, stored in deltas:
-                self.digest = xor(self.digest, dot_digest(origin, seq, stored))
-            live = (stored for seq, stored in deltas if not bitmap.contains(excluded, seq))
-            self._tally.add(*map(compressed.expand, live))
-            missing -= len(deltas)
-        for deltas in batches(list(bitmap.members(contained)), partial(store.contents, origin)):
+                self.digest = xor(self.digest, dot_digest(self._origin, seq, stored))
+
+            included = [stored for seq, stored in deltas if not bitmap.contains(excluded, seq)]
+            self._tally.add(*map(compressed.expand, included))
+            read += len(deltas)
+        return read
+
+    def _subtract(self, seqs: Sequence[int]) -> int:
+        """Subtract these splits from the sum, and return how many of them the replica had."""
+        subtracted = 0
+        for deltas in batches(seqs, partial(self._store.contents, self._origin)):
             for _, delta in deltas:
                 self._tally.subtract(delta)
-            missing -= len(deltas)
-        if missing:
-            raise BaseChanged
-        self.through, self.excluded = through, excluded
+            subtracted += len(deltas)
+        return subtracted
 
     def pack(self) -> bytes:
         """Serialize the combined counts. Raises BaseTooLarge if they would not fit in Redis."""

@@ -26,27 +26,35 @@ def remove_damaged(store: CounterStore, origins: Sequence[str]) -> int:
 
     Return the number of splits removed. Raises Unavailable if the replica is down.
     """
-    lost = 0
-    for origin in origins:
-        dots, base = store.base(origin)
-        inside = dots.retracted_in(dots.through, dots.excluded)
-        deltas = _damaged(store.delta_seqs(origin), partial(store.stored_deltas, origin))
-        negatives = _damaged(inside, partial(store.negatives, origin))
-        has_bad_base = base is not None and is_damaged(base)
-        if deltas or negatives or has_bad_base:
-            lost += _discard(store, origin, deltas, negatives, base=has_bad_base)
-        else:
-            lost += store.recheck(origin)
-    return lost
+    return sum(_remove_damaged_from(store, origin) for origin in origins)
+
+
+def _remove_damaged_from(store: CounterStore, origin: str) -> int:
+    dots, base = store.base(origin)
+    negative_seqs = dots.retracted_in(dots.through, dots.excluded)
+
+    bad_deltas = _damaged(store.delta_seqs(origin), partial(store.stored_deltas, origin))
+    bad_negatives = _damaged(negative_seqs, partial(store.negatives, origin))
+    has_bad_base = base is not None and is_damaged(base)
+
+    if bad_deltas or bad_negatives or has_bad_base:
+        return _discard(store, origin, bad_deltas, bad_negatives, base=has_bad_base)
+    return store.recheck(origin)
 
 
 def verified_deltas(store: Source, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
     """Fetch deltas. A corrupt delta is deleted, and None is returned in its place."""
     deltas = store.stored_deltas(origin, seqs)
-    found = zip(seqs, deltas, strict=True)
-    if damaged := {seq for seq, packed in found if packed is not None and is_damaged(packed)}:
+
+    damaged = []
+    for index, packed in enumerate(deltas):
+        if packed is not None and is_damaged(packed):
+            damaged.append(seqs[index])
+            deltas[index] = None
+
+    if damaged:
         _discard(store, origin, sorted(damaged))
-    return [None if seq in damaged else d for seq, d in zip(seqs, deltas, strict=True)]
+    return deltas
 
 
 def verified_base(store: Source, origin: str) -> tuple[DotSets, bytes | None]:
@@ -74,4 +82,8 @@ def _discard(
 
 
 def _damaged(seqs: Sequence[int], fetch: Fetch) -> list[int]:
-    return [seq for batch in batches(seqs, fetch) for seq, packed in batch if is_damaged(packed)]
+    """Return the splits in ``seqs`` whose counts fail their checksum."""
+    damaged = []
+    for batch in batches(seqs, fetch):
+        damaged += [seq for seq, packed in batch if is_damaged(packed)]
+    return damaged

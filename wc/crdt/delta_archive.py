@@ -39,6 +39,7 @@ class Archive:
         """Write deltas to disk without re-encoding them. Corrupt deltas are skipped."""
         if not self._path.parent.is_dir():
             raise FileNotFoundError(f"The directory {self._path.parent} does not exist.")
+
         with closing(sqlite3.connect(self._path, timeout=BUSY_SECONDS)) as db, db:
             # With FULL, a power cut may bring the journal back, which undoes the last transaction.
             db.execute("PRAGMA synchronous = EXTRA")
@@ -49,6 +50,7 @@ class Archive:
             )
             rows = ((origin, seq, delta) for seq, delta in deltas if not is_damaged(delta))
             db.executemany("INSERT OR REPLACE INTO dots VALUES (?, ?, ?)", rows)
+
         # The data will not be read soon, so free the page cache for the next batch.
         with self._path.open("rb") as file:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
@@ -57,12 +59,16 @@ class Archive:
         """Look up archived deltas and return them keyed by sequence number."""
         if not seqs or not self._path.exists():
             return {}
+
         deltas: dict[int, bytes] = {}
         with closing(sqlite3.connect(self._path, timeout=BUSY_SECONDS)) as db:
-            if not db.execute("SELECT 1 FROM sqlite_master").fetchone():
+            has_table = db.execute("SELECT 1 FROM sqlite_master").fetchone()
+            if not has_table:
                 return {}  # the first ``add`` was interrupted by a power cut or a full disk
+
             for batch in slices(seqs, BATCH_ROWS):
                 marks = ",".join("?" * len(batch))
                 query = f"SELECT seq, delta FROM dots WHERE origin = ? AND seq IN ({marks})"  # noqa: S608 - question marks only
-                deltas |= {seq: expand(row) for seq, row in db.execute(query, (origin, *batch))}
+                for seq, stored in db.execute(query, (origin, *batch)):
+                    deltas[seq] = expand(stored)
         return deltas

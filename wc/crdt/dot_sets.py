@@ -35,9 +35,24 @@ class DotSets:
         return bitmap.difference(self.applied, self.retracted)
 
     @property
+    def settled(self) -> bytes:
+        """A bitmap of the splits that need no more counting: applied, or retracted."""
+        return bitmap.union([self.applied, self.retracted])
+
+    @property
+    def in_base(self) -> bytes:
+        """A bitmap of the splits that the base covers, whether they are excluded or not."""
+        return bitmap.bits_up_to(self.through)
+
+    @property
     def base(self) -> tuple[int, bytes, str]:
         """A key for checking whether two replicas have the same compacted counts."""
         return self.through, self.excluded, self.base_digest
+
+    def has_base(self, through: int, excluded: bytes) -> bool:
+        """Return True if the base covers exactly dots 1 to ``through``, without ``excluded``."""
+        is_same_range = self.through == through
+        return is_same_range and bitmap.trimmed(self.excluded) == bitmap.trimmed(excluded)
 
     def missing_from(self, other: DotSets) -> int:
         """Count the entries of P and N that ``other`` lacks."""
@@ -47,7 +62,11 @@ class DotSets:
 
     def available_deltas(self, seqs: Iterable[int]) -> set[int]:
         """Return the splits in ``seqs`` that have been applied but not yet compacted."""
-        return {s for s in seqs if s > self.through and bitmap.contains(self.applied, s)}
+        return {seq for seq in seqs if seq > self.through and bitmap.contains(self.applied, seq)}
+
+    def compacted(self, seqs: Iterable[int]) -> set[int]:
+        """Return the splits in ``seqs`` that the base covers."""
+        return {seq for seq in seqs if seq <= self.through}
 
     def retracted_in(self, through: int, excluded: bytes) -> list[int]:
         """Return the retracted dots that a base still contains, each of which needs a negative."""
@@ -55,10 +74,12 @@ class DotSets:
         return list(bitmap.members(bitmap.difference(covered, excluded)))
 
 
-def encode(dots: Mapping[str, DotSets]) -> dict[str, str]:
+def encode(origins: Mapping[str, DotSets]) -> dict[str, str]:
     """Encode a replica's splits for the controller (see JobFacts in wc/protocol/replies.py)."""
-    bitmaps = {origin: bitmap.union([d.applied, d.retracted]) for origin, d in dots.items()}
-    bitmaps |= {f"{origin}/retracted": d.retracted for origin, d in dots.items() if d.retracted}
+    bitmaps = {origin: dots.settled for origin, dots in origins.items()}
+    for origin, dots in origins.items():
+        if dots.retracted:
+            bitmaps[f"{origin}/retracted"] = dots.retracted
     return {key: base64.b64encode(zlib.compress(bits, 1)).decode() for key, bits in bitmaps.items()}
 
 
@@ -72,15 +93,20 @@ def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
     A base does not grow past a split that only some replicas have retracted. One of them may have
     been exported before it had the split's counts, and that file could not be merged with the base.
     """
-    through = bitmap.prefix(bitmap.intersection([dots.applied for dots in replicas]))
-    retracted = bitmap.intersection([dots.retracted for dots in replicas])
+    applied_everywhere = bitmap.intersection([dots.applied for dots in replicas])
+    through = bitmap.prefix(applied_everywhere)
 
-    compacted = bitmap.bits_up_to(max(dots.through for dots in replicas))
+    retracted_everywhere = bitmap.intersection([dots.retracted for dots in replicas])
     retracted_anywhere = bitmap.union([dots.retracted for dots in replicas])
-    undecided = bitmap.difference(retracted_anywhere, bitmap.union([retracted, compacted]))
-    if any(undecided):
-        through = min(through, next(bitmap.members(undecided)) - 1)
-    return through, bitmap.truncated(retracted, through)
+    partly_retracted = bitmap.difference(retracted_anywhere, retracted_everywhere)
+
+    already_compacted = bitmap.union([dots.in_base for dots in replicas])
+    obstacles = bitmap.difference(partly_retracted, already_compacted)
+    if any(obstacles):
+        first_obstacle = next(bitmap.members(obstacles))
+        through = min(through, first_obstacle - 1)
+
+    return through, bitmap.truncated(retracted_everywhere, through)
 
 
 def dot_digest(origin: str, seq: int, packed: bytes) -> str:

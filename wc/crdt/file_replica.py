@@ -12,12 +12,12 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple, NoReturn
 
-from wc.counts import compressed, delta
+from wc.counts import delta
 from wc.crdt import bitmap, state_file
 from wc.crdt.dot_sets import DotSets, checksum_digest, mark_digest, xor
 from wc.crdt.state_file import Location, Record, Seal
 from wc.crdt.status import NO_DIGEST, JobStatus, OriginStatus
-from wc.crdt.store import StoredManifest
+from wc.crdt.store import StoredManifest, expanded
 
 
 class _StoredDelta(NamedTuple):
@@ -49,7 +49,8 @@ class _OriginIndex:
     @cached_property
     def status(self) -> OriginStatus:
         dots = self.dots
-        settled = bitmap.union([dots.applied, dots.retracted])
+        settled = dots.settled
+        still_dead = [seq for seq in self.dead if not bitmap.contains(settled, seq)]
         return OriginStatus(
             total=self.seal.total if self.seal else None,
             revision=self.seal.revision if self.seal else 0,
@@ -59,7 +60,7 @@ class _OriginIndex:
             applied=bitmap.count(dots.applied),
             retracted=bitmap.count(dots.retracted),
             retracted_unapplied=bitmap.count(bitmap.difference(dots.retracted, dots.applied)),
-            dead=sum(not bitmap.contains(settled, seq) for seq in self.dead),
+            dead=len(still_dead),
             through=dots.through,
             digest=self._digest(),
         )
@@ -123,14 +124,15 @@ class FileReplica:
 
     def base(self, origin: str) -> tuple[DotSets, bytes | None]:
         index = self._origins[origin]
-        return index.dots, self._reader.blob(index.base) if index.base else None
+        base = self._reader.blob(index.base) if index.base else None
+        return index.dots, base
 
     def stored_deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
         deltas = self._origins[origin].deltas
         return [self._reader.blob(deltas[seq].location) if seq in deltas else None for seq in seqs]
 
     def contents(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
-        return [stored and compressed.expand(stored) for stored in self.stored_deltas(origin, seqs)]
+        return expanded(self.stored_deltas(origin, seqs))
 
     def checksums(self, origin: str, seqs: Sequence[int]) -> list[bytes]:
         deltas = self._origins[origin].deltas

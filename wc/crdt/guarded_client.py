@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import redis
 from redis.client import Pipeline
@@ -11,10 +11,15 @@ from redis.client import Pipeline
 from wc.errors import Rejected, Unavailable
 
 T = TypeVar("T")
-Guard = Callable[[Callable[[], Any]], Any]
 
 #: Exceptions that mean the server did not respond. Any other RedisError is a response.
 NO_ANSWER = (redis.ConnectionError, redis.TimeoutError, OSError)
+
+
+class Guard(Protocol):
+    """A function that makes a round trip, possibly several times, and translates its errors."""
+
+    def __call__(self, round_trip: Callable[[], T], /) -> T: ...
 
 
 def connect(name: str, url: str, seconds: float = 5.0) -> GuardedRedis:
@@ -44,7 +49,7 @@ class GuardedPipeline(Pipeline):
             self._prepare(commands)
             return Pipeline.execute(self, raise_on_error)
 
-        return self.guard(attempt)  # type: ignore[no-any-return]
+        return self.guard(attempt)
 
     def _prepare(self, commands: list[Any]) -> None:
         self.command_stack = list(commands)  # each attempt clears the stack
@@ -71,7 +76,7 @@ class GuardedRedis(redis.Redis):
 
         ``work`` receives a client that bypasses the guard.
         """
-        return self.guard(lambda: work(self.unguarded))  # type: ignore[no-any-return]
+        return self.guard(lambda: work(self.unguarded))
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
         attempt: Any = super().execute_command

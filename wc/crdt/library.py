@@ -38,7 +38,8 @@ class Library:
     def _text(self) -> str:
         schema, *parts = lua_files(__file__, "schema", *PARTS)
         files = (schema, *self._before, *parts, *self._after)
-        return "\n".join([f"#!lua name={NAME}", *(file.read_text("utf-8") for file in files)])
+        sources = [file.read_text("utf-8") for file in files]
+        return "\n".join([f"#!lua name={NAME}", *sources])
 
     @cached_property
     def version(self) -> str:

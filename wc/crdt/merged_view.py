@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from faultline_common.background_call import BackgroundCall
 from wc.counts.delta import DeltaError
@@ -26,13 +26,22 @@ from wc.errors import WordCountError
 
 #: The maximum number of attempts per refresh. A refresh restarts if the base changes midway.
 TRIES = 10
-#: The approximate batch size in bytes, and the maximum number of deltas per batch. Adding a batch
-#: is twice as fast as adding its deltas one by one.
-BATCH_BYTES, BATCH_DOTS = 32 << 20, 256
+#: The approximate batch size in bytes. Adding deltas in batches is twice as fast.
+BATCH_BYTES = 32 << 20
+#: The maximum number of deltas per batch.
+BATCH_DOTS = 256
 
 
 class UnreadableCounts(WordCountError):
     """The replica cannot provide counts that match its list of splits."""
+
+
+class _Split(NamedTuple):
+    """A split that has been fetched, and is waiting to be added to the sum."""
+
+    origin: str
+    seq: int
+    delta: bytes
 
 
 T = TypeVar("T", bound=Tally | Lookup)
@@ -56,18 +65,21 @@ class RunningSum(Generic[T]):
         # Per-origin bitmaps of the dots that have been added, and of any subtracted since.
         self._added = {origin: bytearray() for origin in self._origins}
         self._subtracted = {origin: bytearray() for origin in self._origins}
-        self._batch: list[tuple[str, int, bytes]] = []  # dots waiting to be added
+        self._batch: list[_Split] = []
 
     def refresh(self, store: CounterStore) -> None:
         """Update the sum from the replica. Check ``incomplete`` before you rely on it."""
         with self._batching():
             for _ in range(TRIES):
                 self.incomplete.clear()
-                tally = self.tally
+                tally_at_start = self.tally
                 for origin in self._origins:
                     self._refresh(store, origin)
                 self._add_batch()
-                if self.tally is tally:  # otherwise the sum was reset and lacks earlier origins
+
+                # If an origin had to reset the sum, it now lacks the origins that came before.
+                was_reset = self.tally is not tally_at_start
+                if not was_reset:
                     return
             self.incomplete.update(self._origins)
 
@@ -95,16 +107,21 @@ class RunningSum(Generic[T]):
         splits or compacted them together with later ones.
         """
         for from_scratch in (False, True):
-            with self._batching():
-                for origin in self._origins:
-                    if from_scratch or not self._covers(origin, dots[origin]):
-                        self._rebuild(store, origin)
-                    self._catch_up(store, origin, dots[origin])
-                self._add_batch()
+            self._catch_up_all(store, dots, from_scratch=from_scratch)
             if all(self._matches(origin, dots[origin]) for origin in self._origins):
                 return True
             self._begin()
         return False
+
+    def _catch_up_all(
+        self, store: CounterStore, dots: Mapping[str, DotSets], *, from_scratch: bool
+    ) -> None:
+        with self._batching():
+            for origin in self._origins:
+                if from_scratch or not self._covers(origin, dots[origin]):
+                    self._rebuild(store, origin)
+                self._catch_up(store, origin, dots[origin])
+            self._add_batch()
 
     @contextmanager
     def _batching(self) -> Iterator[None]:
@@ -114,20 +131,27 @@ class RunningSum(Generic[T]):
         with closing(self._adding):
             yield
 
+    def _summed(self, origin: str) -> bytes:
+        """Return a bitmap of the origin's splits whose counts are in the sum now."""
+        return bitmap.difference(self._added[origin], self._subtracted[origin])
+
     def _matches(self, origin: str, dots: DotSets) -> bool:
-        summed = bitmap.difference(self._added[origin], self._subtracted[origin])
-        return summed.rstrip(b"\0") == dots.live.rstrip(b"\0")
+        return bitmap.trimmed(self._summed(origin)) == bitmap.trimmed(dots.live)
 
     def _refresh(self, store: CounterStore, origin: str) -> None:
+        """Bring one origin's part of the sum up to date, or add the origin to ``incomplete``."""
         for _ in range(TRIES):
             dots = store.dot_sets(origin)
             if not self._covers(origin, dots):
                 dots = self._rebuild(store, origin)
             if self._catch_up(store, origin, dots):
                 return
+
+            # Some deltas were gone. Another try only helps if they were compacted, not lost.
             self._add_batch()
-            if store.dot_sets(origin).base == dots.base:
-                break  # the missing deltas were lost, rather than compacted
+            was_compacted = store.dot_sets(origin).base != dots.base
+            if not was_compacted:
+                break
         self.incomplete.add(origin)
 
     def _catch_up(self, store: CounterStore, origin: str, dots: DotSets) -> bool:
@@ -135,47 +159,63 @@ class RunningSum(Generic[T]):
 
         Returns False if the replica did not have the counts for all of these splits.
         """
-        added, subtracted = self._added[origin], self._subtracted[origin]
-        fresh = bitmap.difference(bitmap.difference(dots.applied, added), dots.retracted)
-        retracted = bitmap.difference(bitmap.intersection([dots.retracted, added]), subtracted)
-        found = 0
-        for deltas in batches(list(bitmap.members(fresh)), partial(store.deltas, origin)):
-            self._batch += ((origin, seq, delta) for seq, delta in deltas)
-            found += len(deltas)
-            batch_bytes = sum(len(delta) for _, _, delta in self._batch)
+        to_add = bitmap.difference(dots.live, self._added[origin])
+        to_subtract = bitmap.intersection([dots.retracted, self._summed(origin)])
+
+        added = self._add(store, origin, list(bitmap.members(to_add)))
+        subtracted = self._subtract(store, origin, list(bitmap.members(to_subtract)))
+        return added == bitmap.count(to_add) and subtracted == bitmap.count(to_subtract)
+
+    def _add(self, store: CounterStore, origin: str, seqs: list[int]) -> int:
+        """Fetch splits and queue them to be added. Return how many of them the replica had."""
+        fetched = 0
+        for deltas in batches(seqs, partial(store.deltas, origin)):
+            self._batch += [_Split(origin, seq, delta) for seq, delta in deltas]
+            fetched += len(deltas)
+
+            batch_bytes = sum(len(split.delta) for split in self._batch)
             if batch_bytes >= BATCH_BYTES or len(self._batch) >= BATCH_DOTS:
                 self._start_adding(self._batch)
                 self._batch = []
-        for deltas in batches(list(bitmap.members(retracted)), partial(store.contents, origin)):
-            self._adding.wait()
+        return fetched
+
+    def _subtract(self, store: CounterStore, origin: str, seqs: list[int]) -> int:
+        """Subtract splits from the sum, and return how many of them the replica had."""
+        fetched = 0
+        for deltas in batches(seqs, partial(store.contents, origin)):
+            self._adding.wait()  # only one thread at a time may change the tally
             for seq, delta in deltas:
                 self.tally.subtract(delta)
-                bitmap.add(subtracted, seq)
-                found += 1
-        return found == bitmap.count(fresh) + bitmap.count(retracted)
+                bitmap.add(self._subtracted[origin], seq)
+            fetched += len(deltas)
+        return fetched
 
-    def _start_adding(self, batch: list[tuple[str, int, bytes]]) -> None:
+    def _start_adding(self, batch: list[_Split]) -> None:
         """Add a batch in the second thread. Whichever thread is free checks the batch first."""
 
         def check_and_add() -> None:
             add = self._prepare(batch)
             add()
 
-        self._adding.run(self._prepare(batch) if self._adding.is_running() else check_and_add)
+        if self._adding.is_running():
+            add = self._prepare(batch)
+            self._adding.run(add)
+        else:
+            self._adding.run(check_and_add)
 
     def _add_batch(self) -> None:
         add = self._prepare(self._batch)
         self._adding.wait()
         add()
 
-    def _prepare(self, batch: list[tuple[str, int, bytes]]) -> Callable[[], None]:
+    def _prepare(self, batch: list[_Split]) -> Callable[[], None]:
         """Check a batch, and return a function that adds it to the sum."""
-        add_counts = self.tally.prepare(*(delta for _, _, delta in batch))
+        add_counts = self.tally.prepare(*(split.delta for split in batch))
 
         def add() -> None:
             add_counts()
-            for origin, seq, _ in batch:
-                bitmap.add(self._added[origin], seq)
+            for split in batch:
+                bitmap.add(self._added[split.origin], split.seq)
             batch.clear()
 
         return add
@@ -187,12 +227,14 @@ class RunningSum(Generic[T]):
         be included. Nor may the sum include a retracted split that the replica has lost, because
         its counts can no longer be subtracted and nothing will count it again.
         """
-        added, subtracted = self._added[origin], self._subtracted[origin]
-        inside = bitmap.difference(bitmap.bits_up_to(dots.through), dots.excluded)
-        if any(bitmap.difference(inside, added)):
+        added = self._added[origin]
+        summed_in_base = bitmap.difference(dots.in_base, dots.excluded)
+        if not bitmap.is_subset(summed_in_base, added):
             return False
-        gone = bitmap.union([dots.excluded, bitmap.difference(dots.retracted, dots.applied)])
-        return not any(bitmap.intersection([bitmap.difference(added, subtracted), gone]))
+
+        retracted_without_counts = bitmap.difference(dots.retracted, dots.applied)
+        cannot_be_subtracted = bitmap.union([dots.excluded, retracted_without_counts])
+        return not any(bitmap.intersection([self._summed(origin), cannot_be_subtracted]))
 
     def _rebuild(self, store: CounterStore, origin: str) -> DotSets:
         """Add an origin's base to the sum.
@@ -203,10 +245,11 @@ class RunningSum(Generic[T]):
         self._adding.wait()
         if any(self._added[origin]):
             self._begin()
+
         # The base may have changed after the dot sets were read, so read both together.
-        dots, added = self._add_base(store, origin)
-        if added:
-            self._added[origin] = bytearray(bitmap.bits_up_to(dots.through))
+        dots, has_base = self._add_base(store, origin)
+        if has_base:
+            self._added[origin] = bytearray(dots.in_base)
             self._subtracted[origin] = bytearray(dots.excluded)
         return dots
 
@@ -235,7 +278,9 @@ class WordsView(RunningSum[Lookup]):
         super().__init__(origins, partial(Lookup, words))
 
     def _add_base(self, store: CounterStore, origin: str) -> tuple[DotSets, bool]:
-        dots, size = store.dot_sets(origin), store.base_bytes(origin)
+        """Read only the parts of the base that have our words, or else fetch all of it."""
+        dots = store.dot_sets(origin)
+        size = store.base_bytes(origin)
         if size:
             with suppress(DeltaError):
                 self.tally.add_parts(size, partial(store.base_part, origin))

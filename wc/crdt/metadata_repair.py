@@ -28,15 +28,20 @@ def copy_metadata(
     counter: AnyCounter, origins: Sequence[str], replicas: set[str], targets: set[str]
 ) -> None:
     """Copy the newest metadata on any of the named ``replicas`` to the ``targets`` among them."""
-    if not (statuses := counter.read_all(lambda source: source.status(origins), replicas)):
+    statuses = counter.read_all(lambda source: source.status(origins), replicas)
+    if not statuses:
         return
+
     for origin in origins:
         by_replica = {name: status.origins[origin] for name, status in statuses.items()}
         _copy_seal(counter, origin, by_replica, targets)
         _copy_manifest(counter, origin, by_replica, targets)
-        if attempt := max(status.attempts.get(origin, 0) for status in statuses.values()):
+
+        latest_attempt = max(status.attempts.get(origin, 0) for status in statuses.values())
+        if latest_attempt:
             # Update every target, because a failure does not always name its attempt.
-            counter.ask_all(methodcaller("retry_dead", origin, attempt), targets)
+            counter.ask_all(methodcaller("retry_dead", origin, latest_attempt), targets)
+
     for origin, errors in _dead_splits(counter, replicas).items():
         if origin in origins:
             counter.ask_all(methodcaller("mark_dead", origin, errors), targets)
@@ -44,15 +49,27 @@ def copy_metadata(
 
 def _copy_seal(counter: AnyCounter, origin: str, statuses: Statuses, targets: set[str]) -> None:
     newest, stale = _compare({name: status.sealed_revision for name, status in statuses.items()})
-    seal = statuses[newest].revision, statuses[newest].total or 0, statuses[newest].retracted_total
-    counter.ask_all(lambda store: store.seal(origin, *seal), stale & targets)
+    latest = statuses[newest]
+    counter.ask_all(
+        lambda store: store.seal(
+            origin, latest.revision, latest.total or 0, latest.retracted_total
+        ),
+        stale & targets,
+    )
 
 
 def _copy_manifest(counter: AnyCounter, origin: str, statuses: Statuses, targets: set[str]) -> None:
     newest, stale = _compare({name: status.copied_revision for name, status in statuses.items()})
+    stale_targets = stale & targets
+    if not stale_targets:
+        return
+
     with suppress(Unavailable):
-        if stale & targets and (copy := counter.source(newest).manifest_copy(origin)):
-            counter.ask_all(lambda store: store.keep_manifest(origin, *copy), stale & targets)
+        if manifest := counter.source(newest).manifest_copy(origin):
+            counter.ask_all(
+                lambda store: store.keep_manifest(origin, manifest.revision, manifest.packed),
+                stale_targets,
+            )
 
 
 def _compare(revisions: dict[str, int]) -> tuple[str, set[str]]:
@@ -67,6 +84,7 @@ def _dead_splits(counter: AnyCounter, replicas: set[str]) -> dict[str, dict[int,
     for errors in counter.read_all(lambda source: source.dead(), replicas).values():
         for dot, error in errors.items():
             origin, _, seq = dot.rpartition("/")
-            if error.get("attempt", 0) >= dead[origin].get(int(seq), {}).get("attempt", 0):
+            previous = dead[origin].get(int(seq))
+            if previous is None or error.get("attempt", 0) >= previous.get("attempt", 0):
                 dead[origin][int(seq)] = error
     return dead

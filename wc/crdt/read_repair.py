@@ -20,6 +20,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass, field
+from functools import cached_property
 
 from faultline_common.token_bucket import TokenBucket
 from faultline_common.wording import plural
@@ -27,16 +28,20 @@ from wc import hold_points
 from wc.crdt import bitmap
 from wc.crdt.batching import BATCH_BYTES, batches
 from wc.crdt.damaged_counts import verified_base, verified_deltas
+from wc.crdt.disputes import find_disputes
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.metadata_repair import copy_metadata
 from wc.crdt.replicated_counter import AnyCounter
-from wc.crdt.store import CounterStore
+from wc.crdt.store import NEWLY_RETRACTED, CounterStore
 from wc.errors import Unavailable
 
 log = logging.getLogger(__name__)
 
-#: One origin's dots on each reachable replica, by replica name.
-Held = dict[str, DotSets]
+#: The name under which a report lists this host's archive as a source.
+ARCHIVE = ""
+
+#: The sequence numbers of the dots that each target lacks, by the target's name.
+Missing = dict[str, set[int]]
 
 
 @dataclass
@@ -52,7 +57,7 @@ class Report:
     - ``lost``: the number of splits that a replica listed even though their counts were gone.
     - ``disputed``: the splits with conflicting counts, as ORIGIN/seq.
     - ``disputed_bases``: the origins whose bases differ between replicas.
-    - ``copies``: the copied splits by (source, replica). The source "" is this host's archive.
+    - ``copies``: the copied splits by (source, replica). A source may be ARCHIVE.
     """
 
     reached: set[str] = field(default_factory=set)
@@ -66,9 +71,58 @@ class Report:
     disputed_bases: list[str] = field(default_factory=list)
     copies: Counter[tuple[str, str]] = field(default_factory=Counter)
 
-    def add_copied(self, by_replica: dict[str, int], source: str = "") -> None:
-        self.copies.update({(source, name): n for name, n in by_replica.items() if n})
-        self.copied += sum(by_replica.values())
+    def add_copied(self, source: str, target: str, splits: int) -> None:
+        if splits:
+            self.copies[source, target] += splits
+            self.copied += splits
+
+
+@dataclass(frozen=True)
+class _OriginState:
+    """One origin's dots on the replicas that responded, and what the targets among them lack."""
+
+    origin: str
+    dots: dict[str, DotSets]  # by replica
+    sources: list[str]
+    targets: list[str]
+
+    @property
+    def split_count(self) -> int:
+        """The number of dots that at least one replica has applied."""
+        return bitmap.count(bitmap.union([dots.applied for dots in self.dots.values()]))
+
+    @cached_property
+    def missing_applied(self) -> Missing:
+        """The dots that a source has in P, but a target does not."""
+        return self._missing({name: dots.applied for name, dots in self.dots.items()})
+
+    @cached_property
+    def missing_retracted(self) -> Missing:
+        """The dots that a source has in N, but a target does not."""
+        return self._missing({name: dots.retracted for name, dots in self.dots.items()})
+
+    def _missing(self, bitmaps: dict[str, bytes]) -> Missing:
+        on_any_source = bitmap.union([bitmaps[source] for source in self.sources])
+        return {
+            target: set(bitmap.members(bitmap.difference(on_any_source, bitmaps[target])))
+            for target in self.targets
+        }
+
+    def only_in_bases(self, seqs: set[int]) -> set[int]:
+        """Return the dots in ``seqs`` for which no source has a separate delta any more."""
+        compacted = set(seqs)
+        for source in self.sources:
+            compacted -= self.dots[source].available_deltas(seqs)
+        return compacted
+
+    def source_of_longest_base(self) -> str:
+        return max(self.sources, key=lambda source: self.dots[source].through)
+
+    def source_of_retraction(self, seq: int) -> str:
+        """Return the first source that has retracted a dot."""
+        return next(
+            source for source in self.sources if bitmap.contains(self.dots[source].retracted, seq)
+        )
 
 
 @dataclass
@@ -93,7 +147,7 @@ class Repairer:
         self._stores = self.counter.stores
         self._sources = set(self._stores if self.sources is None else self.sources)
         self._targets = set(self._stores if self.targets is None else self.targets)
-        self._everyone = self._sources | self._targets
+        self._participants = self._sources | self._targets
         self._report = Report()  # of the current run
 
     def run(
@@ -105,240 +159,275 @@ class Repairer:
         """
         self._report = Report()
         self._find_lost(check)
+
         for origin in self.origins:
             if dots is None:
-                held = self.counter.dot_sets(origin, self._everyone)
+                state = self._read_state(origin)
             else:
-                held = {name: dots[name][origin] for name in dots.keys() & self._everyone}
-            self._repair_origin(origin, held, check)
+                replicas = dots.keys() & self._participants
+                state = self._state(origin, {name: dots[name][origin] for name in replicas})
+            self._repair_origin(state, check)
+
         if not check:
-            copy_metadata(self.counter, self.origins, self._everyone, self._targets)
+            copy_metadata(self.counter, self.origins, self._participants, self._targets)
         return self._report
 
-    def _repair_origin(self, origin: str, held: Held, check: bool) -> None:
-        self._report.reached.update(held)
-        self._report.compared += bitmap.count(bitmap.union([h.applied for h in held.values()]))
-        missing = [*self._lacks(held, "applied").values(), *self._lacks(held, "retracted").values()]
-        if not any(missing):
-            self._report_disputes(origin, held, check)
-        elif self.copies:
-            self._report.missing += sum(map(len, missing))
-            if not check:
-                hold_points.at("before-copy")
-                if self._copy_bases(origin, held):
-                    held = self.counter.dot_sets(origin, self._everyone)
-                self._copy_deltas(origin, held)
-                self._copy_retractions(origin, held)
+    def _read_state(self, origin: str) -> _OriginState:
+        return self._state(origin, self.counter.dot_sets(origin, self._participants))
 
-    def _lacks(self, held: Held, side: str) -> dict[str, set[int]]:
-        """Return the "applied" or "retracted" dots that each target lacks and a source has."""
-        offered = bitmap.union([getattr(held[n], side) for n in held if n in self._sources])
-        return {
-            name: set(bitmap.members(bitmap.difference(offered, getattr(dots, side))))
-            for name, dots in held.items()
-            if name in self._targets
-        }
+    def _state(self, origin: str, dots: dict[str, DotSets]) -> _OriginState:
+        sources = sorted(dots.keys() & self._sources)
+        targets = [name for name in dots if name in self._targets]
+        return _OriginState(origin, dots, sources, targets)
+
+    def _repair_origin(self, state: _OriginState, check: bool) -> None:
+        """Report what the targets lack from one origin, and copy it unless ``check`` is true."""
+        self._report.reached.update(state.dots)
+        self._report.compared += state.split_count
+
+        missing = _count(state.missing_applied) + _count(state.missing_retracted)
+        if not missing:
+            self._report_disputes(state, check)
+            return
+        if not self.copies:
+            return
+
+        self._report.missing += missing
+        if not check:
+            self._copy_missing(state)
+
+    def _copy_missing(self, state: _OriginState) -> None:
+        hold_points.at("before-copy")
+        has_new_base = self._copy_bases(state)
+        if has_new_base:
+            state = self._read_state(state.origin)
+        self._copy_deltas(state)
+        self._copy_retractions(state)
 
     # Step 1: dots that only exist as part of a base.
 
-    def _copy_bases(self, origin: str, held: Held) -> bool:
+    def _copy_bases(self, state: _OriginState) -> bool:
         """Copy the longest base to each target that needs it. Return True if any accepted it."""
-        changed = False
-        sources = sorted(held.keys() & self._sources)
-        for target, lacks in self._lacks(held, "applied").items():
-            compacted = lacks.difference(*(held[s].available_deltas(lacks) for s in sources))
-            if not self._allowed():
+        was_accepted = False
+        for target, missing in state.missing_applied.items():
+            compacted = state.only_in_bases(missing)
+            if not self._allowed_bytes():
                 self._report.dropped += len(compacted)
             elif compacted:
-                source = max(sources, key=lambda name: held[name].through)
-                changed |= self._copy_base(origin, source, target)
-        return changed
+                source = state.source_of_longest_base()
+                if self._copy_base(state.origin, source, target):
+                    was_accepted = True
+        return was_accepted
 
     def _copy_base(self, origin: str, source: str, target: str) -> bool:
         """Copy a base, and return True if the target accepted it."""
-        with suppress(Unavailable):  # the next repair tries again
+        try:
             dots, base = verified_base(self.counter.source(source), origin)
             if base is None:
                 return False
-            self._moved(len(base))
+            self._note_fetched(len(base))
+            return self._install_base(origin, base, dots, source, target)
+        except Unavailable:
+            return False  # the next repair tries again
 
-            # The base may include dots that only the target has retracted.
-            before = self._stores[target].dot_sets(origin)
-            retracted = before.retracted_in(dots.through, dots.excluded)
-            negatives = self._negatives(origin, retracted)
-            if len(negatives) < len(retracted):
-                return False  # another host's archive may have the rest
+    def _install_base(
+        self, origin: str, base: bytes, dots: DotSets, source: str, target: str
+    ) -> bool:
+        """Give the target a base, which ``dots`` describes. Return True if it was accepted."""
+        store = self._stores[target]
+        target_dots = store.dot_sets(origin)
 
-            if self._stores[target].rebase(origin, base, *dots.base, negatives.items()):
-                in_base = DotSets(applied=bitmap.bits_up_to(dots.through), retracted=dots.excluded)
-                self._report.add_copied({target: in_base.missing_from(before)}, source)
-                return True
-        return False
+        # The base may include dots that only the target has retracted. The target needs their
+        # deltas in order to subtract them.
+        retracted = target_dots.retracted_in(dots.through, dots.excluded)
+        negatives = self._negatives(origin, retracted)
+        if len(negatives) < len(retracted):
+            return False  # another host's archive may have the rest
+
+        if not store.rebase(origin, base, *dots.base, negatives.items()):
+            return False
+
+        dots_in_base = DotSets(applied=bitmap.bits_up_to(dots.through), retracted=dots.excluded)
+        self._report.add_copied(source, target, dots_in_base.missing_from(target_dots))
+        return True
 
     # Step 2: dots whose deltas are still available.
 
-    def _copy_deltas(self, origin: str, held: Held) -> None:
-        lacks = self._lacks(held, "applied")
-        missing: set[int] = set().union(*lacks.values())
-        for source in sorted(held.keys() & self._sources):
-            seqs = sorted(held[source].available_deltas(missing))
-            missing.difference_update(seqs)
+    def _copy_deltas(self, state: _OriginState) -> None:
+        """Copy each missing delta from the first source that has it, or else from the archive."""
+        remaining = _union(state.missing_applied)
+        for source in state.sources:
+            available = state.dots[source].available_deltas(remaining)
+            remaining -= available
             with suppress(Unavailable):  # the next repair copies the rest
-                missing |= self._copy(origin, source, seqs, lacks)
-        if missing and self._allowed():  # a target could not accept the base
-            self._apply(origin, "", self.counter.archive.get(origin, sorted(missing)), lacks)
+                gone_from_source = self._copy_deltas_from(source, sorted(available), state)
+                remaining |= gone_from_source
 
-    def _copy(
-        self, origin: str, source: str, seqs: list[int], lacks: dict[str, set[int]]
-    ) -> set[int]:
+        # Dots remain if they were compacted, and a target could not accept the base.
+        if remaining and self._allowed_bytes():
+            archived = self.counter.archive.get(state.origin, sorted(remaining))
+            self._apply(archived, ARCHIVE, state)
+
+    def _copy_deltas_from(self, source: str, seqs: list[int], state: _OriginState) -> set[int]:
         """Copy deltas from one source, and return the dots that it turned out not to have."""
-        postponed = set(seqs)
-        not_copied = set(seqs)
+        requested: set[int] = set()
+        received: set[int] = set()
 
         def fetch(batch: list[int]) -> list[bytes | None]:
-            postponed.difference_update(batch)
-            return verified_deltas(self.counter.source(source), origin, batch)
+            requested.update(batch)
+            return verified_deltas(self.counter.source(source), state.origin, batch)
 
-        for deltas in batches(seqs, fetch, self._allowed):
-            self._apply(origin, source, dict(deltas), lacks)
-            not_copied.difference_update(seq for seq, _ in deltas)
-        self._report.dropped += sum(len(lacked & postponed) for lacked in lacks.values())
-        return not_copied - postponed
+        for batch in batches(seqs, fetch, self._allowed_bytes):
+            deltas = dict(batch)
+            received.update(deltas)
+            self._apply(deltas, source, state)
 
-    def _apply(
-        self, origin: str, source: str, deltas: dict[int, bytes], lacks: dict[str, set[int]]
-    ) -> None:
+        # The batches stop early when the rate limit is reached.
+        postponed = set(seqs) - requested
+        for missing in state.missing_applied.values():
+            self._report.dropped += len(missing & postponed)
+        return requested - received
+
+    def _apply(self, deltas: dict[int, bytes], source: str, state: _OriginState) -> None:
+        """Write deltas from ``source`` to the targets that lack them."""
+
         def write(target: str) -> int:
-            missing = [(seq, delta) for seq, delta in deltas.items() if seq in lacks[target]]
-            return sum(self._stores[target].apply(origin, missing)) if missing else 0
+            missing = _select(deltas, state.missing_applied[target])
+            if not missing:
+                return 0
+            are_new = self._stores[target].apply(state.origin, missing.items())
+            return are_new.count(True)
 
-        self._moved(sum(map(len, deltas.values())))
+        self._note_fetched(sum(map(len, deltas.values())))
         hold_points.at("before-apply")
-        self._report.add_copied(self.counter.ask_each(write, lacks), source)
+        for target, copied in self.counter.ask_each(write, state.targets).items():
+            self._report.add_copied(source, target, copied)
 
     # Step 3: retractions.
 
-    def _copy_retractions(self, origin: str, held: Held) -> None:
-        lacks = self._lacks(held, "retracted")
-        if not any(lacks.values()) or not self._allowed():
-            self._report.dropped += sum(map(len, lacks.values()))
+    def _copy_retractions(self, state: _OriginState) -> None:
+        """Copy the missing retractions. A target that has compacted a dot also needs its delta."""
+        missing = state.missing_retracted
+        if not any(missing.values()):
             return
-        compacted = {name: {s for s in lacks[name] if s <= held[name].through} for name in lacks}
-        without_negative: set[int] = set().union(*compacted.values())
+        if not self._allowed_bytes():
+            self._report.dropped += _count(missing)
+            return
+
+        compacted = {target: state.dots[target].compacted(seqs) for target, seqs in missing.items()}
+        needs_delta = _union(compacted)
 
         def fetch(batch: list[int]) -> list[bytes]:
-            negatives = self._negatives(origin, [seq for seq in batch if seq in without_negative])
-            without_negative.difference_update(negatives)
+            negatives = self._negatives(state.origin, [seq for seq in batch if seq in needs_delta])
+            needs_delta.difference_update(negatives)
             return [negatives.get(seq, b"") for seq in batch]
 
-        for retractions in batches(sorted(set().union(*lacks.values())), fetch):
-            self._retract(origin, dict(retractions), lacks, held)
+        for retractions in batches(sorted(_union(missing)), fetch):
+            self._retract(dict(retractions), state)
+
+        # The dots that still need a delta could not be retracted one by one.
         for target, seqs in compacted.items():
-            self._copy_base_without(seqs & without_negative, origin, target, held)
+            self._copy_base_without(seqs & needs_delta, target, state)
 
-    def _retract(
-        self, origin: str, negatives: dict[int, bytes], lacks: dict[str, set[int]], held: Held
-    ) -> None:
+    def _retract(self, negatives: dict[int, bytes], state: _OriginState) -> None:
+        """Retract the dots in ``negatives`` on the targets that have not retracted them yet."""
+
         def write(target: str) -> list[int]:
-            pairs = [(seq, delta) for seq, delta in negatives.items() if seq in lacks[target]]
-            results = self._stores[target].retract(origin, pairs) if pairs else []
-            return [seq for (seq, _), result in zip(pairs, results, strict=True) if result == 1]
+            missing = _select(negatives, state.missing_retracted[target])
+            if not missing:
+                return []
+            results = self._stores[target].retract(state.origin, missing.items())
+            result_of = dict(zip(missing, results, strict=True))
+            return [seq for seq in missing if result_of[seq] == NEWLY_RETRACTED]
 
-        sources = sorted(held.keys() & self._sources)
-        for target, written in self.counter.ask_each(write, lacks).items():
-            for seq in written:
-                source = next(s for s in sources if bitmap.contains(held[s].retracted, seq))
-                self._report.add_copied({target: 1}, source)
+        for target, retracted in self.counter.ask_each(write, state.targets).items():
+            for seq in retracted:
+                self._report.add_copied(state.source_of_retraction(seq), target, 1)
 
-    def _copy_base_without(self, seqs: set[int], origin: str, target: str, held: Held) -> None:
+    def _copy_base_without(self, seqs: set[int], target: str, state: _OriginState) -> None:
         """Retract dots whose deltas this host cannot find, by copying a base that excludes them."""
-        for source in sorted(held.keys() & self._sources):
-            excludes_some = any(bitmap.contains(held[source].excluded, seq) for seq in seqs)
-            is_long_enough = held[source].through >= held[target].through
-            if excludes_some and is_long_enough and self._copy_base(origin, source, target):
+        for source in state.sources:
+            dots = state.dots[source]
+            excludes_some = any(bitmap.contains(dots.excluded, seq) for seq in seqs)
+            is_long_enough = dots.through >= state.dots[target].through
+            is_suitable = excludes_some and is_long_enough
+            if is_suitable and self._copy_base(state.origin, source, target):
                 return
 
     def _negatives(self, origin: str, seqs: list[int]) -> dict[int, bytes]:
         """Fetch the deltas that a target needs in order to subtract these dots from a base."""
         deltas = self.counter.find_deltas(origin, seqs)
-        self._moved(sum(map(len, deltas.values())))
+        self._note_fetched(sum(map(len, deltas.values())))
         return deltas
 
     # Damage: counts that are lost, or that differ between replicas.
 
     def _find_lost(self, check: bool) -> None:
         """Find dots that a target lists without having their counts, and treat them as missing."""
-        for name, lost_by_origin in self.counter.ask_all(self._count_lost, self._targets).items():
+        lost_by_target = self.counter.ask_all(self._count_lost, self._targets)
+        for target, lost_by_origin in lost_by_target.items():
             for origin, lost in lost_by_origin.items():
-                if lost:
-                    self._report.lost += lost if check else self._recheck(origin, [name])
-        self._report.missing += self._report.lost if check else 0
+                if check:
+                    self._report.lost += lost
+                    self._report.missing += lost
+                elif lost:
+                    # Once the target has dropped these dots, the comparison finds them missing.
+                    self._report.lost += self._drop_lost_dots(origin, [target])
 
     def _count_lost(self, store: CounterStore) -> dict[str, int]:
-        lost = {name: origin.lost for name, origin in store.status(self.origins).origins.items()}
+        """Return how many dots from each origin a replica lists without having their counts."""
+        statuses = store.status(self.origins).origins
+        lost = {origin: status.lost for origin, status in statuses.items()}
         if self.audits:
             return {origin: max(lost[origin], store.lost_deltas(origin)) for origin in lost}
         return lost
 
-    def _recheck(self, origin: str, names: Iterable[str]) -> int:
+    def _drop_lost_dots(self, origin: str, replicas: Iterable[str]) -> int:
         """Make these replicas drop the dots whose counts they have lost, and return how many."""
-        targets = self._targets.intersection(names)
+        targets = self._targets.intersection(replicas)
         lost = self.counter.ask_all(lambda store: store.recheck(origin), targets)
-        for name, count in lost.items():
+        for target, count in lost.items():
             if count:
-                job, splits = self._stores[name].job, plural(count, "split")
-                log.warning("%s: %s lost the counts for %s from %s", job, name, splits, origin)
+                job = self._stores[target].job
+                splits = plural(count, "split")
+                log.warning("%s: %s lost the counts for %s from %s", job, target, splits, origin)
         return sum(lost.values())
 
-    def _report_disputes(self, origin: str, held: Held, check: bool) -> None:
-        """Report the dots whose deltas differ between replicas that hold the same dots.
+    def _report_disputes(self, state: _OriginState, check: bool) -> None:
+        """Report the dots whose deltas differ between replicas that hold the same dots."""
+        origin = state.origin
+        disputes = find_disputes(self.counter, origin, state.dots)
+        if disputes.is_unexplained and not check:
+            # A replica may just have lost the key with its digest, which this rebuilds.
+            self._report.lost += self._drop_lost_dots(origin, state.dots)
+            disputes = find_disputes(self.counter, origin, state.dots)
 
-        A split should always produce the same delta, so a dispute means a bug or corruption. There
-        is no way to tell which delta is right, so the caller must unapply the dot and count it
-        again. That is impossible once the dot is compacted, and the whole job must then be rerun.
-        """
-        seqs, is_unexplained = self._find_disputed(origin, held)
-        if is_unexplained and not check:  # a replica may just have lost the key with its digest
-            self._report.lost += self._recheck(origin, held)
-            seqs, is_unexplained = self._find_disputed(origin, held)
-        self._report.disputed += (f"{origin}/{seq}" for seq in seqs)
-        if is_unexplained and any(dots.through for dots in held.values()):
+        self._report.disputed += [f"{origin}/{seq}" for seq in disputes.seqs]
+        has_base = any(dots.through for dots in state.dots.values())
+        if disputes.is_unexplained and has_base:
             self._report.disputed_bases.append(origin)
-
-    def _find_disputed(self, origin: str, held: Held) -> tuple[list[int], bool]:
-        """Return the disputed dots that are not compacted, and whether a dispute is unexplained.
-
-        Mismatched digests reveal a dispute, and the deltas' checksums identify the dots involved.
-        If they identify none, either a digest is wrong or the dot has already been compacted.
-        """
-        statuses = self.counter.read_all(lambda store: store.status([origin]), held).values()
-        if len({s.digest for s in statuses}) < 2 or any(s.lost for s in statuses):
-            return [], False
-        through = max(dots.through for dots in held.values())
-        common = bitmap.intersection([dots.applied for dots in held.values()])
-        seqs = [seq for seq in bitmap.members(common) if seq > through]
-        answers = self.counter.read_all(lambda store: store.checksums(origin, seqs), held).values()
-        disputed = [
-            seq
-            for seq, *sums in zip(seqs, *answers, strict=True)
-            if len({checksum for checksum in sums if checksum}) > 1
-        ]
-        if disputed:
-            return disputed, False
-        # The digests could also differ because of a concurrent commit or retraction.
-        states = {
-            (dots.applied.rstrip(b"\0"), dots.retracted.rstrip(b"\0"))
-            for dots in (*held.values(), *self.counter.dot_sets(origin, held).values())
-        }
-        return [], len(states) == 1
 
     # The rate limit.
 
-    def _allowed(self) -> int:
+    def _allowed_bytes(self) -> int:
         """Return how many bytes can be copied now, or 0 if the rate limit has been reached."""
         return BATCH_BYTES if self.bucket is None else self.bucket.left()
 
-    def _moved(self, count: int) -> None:
-        self._report.bytes += count
+    def _note_fetched(self, size: int) -> None:
+        self._report.bytes += size
         if self.bucket is not None:
-            self.bucket.take(count)
+            self.bucket.take(size)
+
+
+def _count(missing: Missing) -> int:
+    """Count the missing dots, once for each target that lacks them."""
+    return sum(len(seqs) for seqs in missing.values())
+
+
+def _union(missing: Missing) -> set[int]:
+    """Return the dots that at least one target lacks."""
+    return set().union(*missing.values())
+
+
+def _select(deltas: dict[int, bytes], seqs: set[int]) -> dict[int, bytes]:
+    return {seq: delta for seq, delta in deltas.items() if seq in seqs}

@@ -12,7 +12,7 @@ from wc.crdt.batching import slices
 from wc.crdt.delta_archive import Archive
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.file_replica import FileReplica
-from wc.crdt.store import CounterStore
+from wc.crdt.store import NEEDS_DELTA, CounterStore
 from wc.errors import Unavailable
 
 T = TypeVar("T")
@@ -43,22 +43,25 @@ class ReplicatedCounter(Generic[Store_co]):
 
     def retract(self, origin: str, seqs: Collection[int]) -> dict[str, int]:
         """Retract dots, and return how many of them each replica refused for lack of a delta."""
-        refused, retracted = {}, bitmap.from_members(seqs)
-        for name, held in self.dot_sets(origin).items():
+        retracted = bitmap.from_members(seqs)
+        refused = {}
+        for name, dots in self.dot_sets(origin).items():
             with suppress(Unavailable):
-                refused[name] = self._retract_on(name, origin, retracted, held).count(-1)
+                results = self._retract_on(name, origin, retracted, dots)
+                refused[name] = results.count(NEEDS_DELTA)
         return refused
 
-    def _retract_on(self, name: str, origin: str, retracted: bytes, held: DotSets) -> list[int]:
-        """Add a bitmap of dots to N on one replica, whose current dots are ``held``.
+    def _retract_on(self, name: str, origin: str, retracted: bytes, dots: DotSets) -> list[int]:
+        """Add the bitmap ``retracted`` to N on one replica, which currently has ``dots``.
 
         Returns the results of `CounterStore.retract` for the dots that were missing.
         """
+        missing = list(bitmap.members(bitmap.difference(retracted, dots.retracted)))
         results = []
-        missing = list(bitmap.members(bitmap.difference(retracted, held.retracted)))
         for seqs in slices(missing, RETRACT_DOTS):
-            negatives = self.find_deltas(origin, [seq for seq in seqs if seq <= held.through])
-            results += self.stores[name].retract(origin, [(s, negatives.get(s, b"")) for s in seqs])
+            negatives = self.find_deltas(origin, sorted(dots.compacted(seqs)))
+            retractions = [(seq, negatives.get(seq, b"")) for seq in seqs]
+            results += self.stores[name].retract(origin, retractions)
         return results
 
     def unretractable(self, origin: str, seqs: Sequence[int]) -> list[int]:

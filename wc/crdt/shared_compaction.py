@@ -10,8 +10,9 @@ compacts beyond that point.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from functools import partial, reduce
 from typing import NoReturn
 
 from wc import hold_points
@@ -27,44 +28,68 @@ from wc.crdt.compaction import (
     on_all_replicas,
 )
 from wc.crdt.damaged_counts import remove_damaged
-from wc.crdt.dot_sets import dot_digest, foldable, xor
+from wc.crdt.dot_sets import DotSets, dot_digest, foldable, xor
 from wc.crdt.replicated_counter import AnyCounter
 from wc.errors import Rejected
 
 
+@dataclass(frozen=True)
+class _Goal:
+    """A base to build. It covers dots 1 to ``through``, and leaves out those in ``excluded``."""
+
+    through: int
+    excluded: bytes
+    #: The digest of the dots that the keeper has archived, or None if there is no keeper.
+    keeper_digest: str | None
+
+
 class SharedCompaction:
-    """One host's share of the compaction. ``own`` is the name of its replica and of its origin.
+    """One host's share of the compaction. ``host`` names both its replica and its origin.
 
     Methods may raise Unavailable, BaseTooLarge, sqlite3.Error, OSError or DeltaError.
     """
 
-    def __init__(self, counter: AnyCounter, own: str, origins: Sequence[str]) -> None:
-        self._counter, self._archive = counter, counter.archive
-        self._origin, self._store = own, counter.stores[own]
-        place = origins.index(own)
-        #: The origin that this host archives as keeper, or this host if there are no others.
-        self.kept = origins[place - 1]
-        self._keeper = counter.stores[origins[(place + 1) % len(origins)]]
+    def __init__(self, counter: AnyCounter, host: str, origins: Sequence[str]) -> None:
+        self._counter = counter
+        self._archive = counter.archive
+        self._origin = host
+        self._store = counter.stores[host]
         self._next: NextBase | None = None
+
+        # The hosts form a ring, in which each is the keeper of the one before it.
+        position = origins.index(host)
+        next_host = origins[(position + 1) % len(origins)]
+        self._keeper = counter.stores[next_host]
+        #: The origin that this host archives as keeper, or this host if there are no others.
+        self.kept = origins[position - 1]
 
     def keep(self) -> None:
         """As keeper, archive the deltas of ``self.kept`` that have reached every replica."""
-        store, origin = self._store, self.kept
-        if origin == self._origin or not (answers := on_all_replicas(self._counter, origin)):
+        if self.kept == self._origin:
             return
-        archived, digest = store.archived(origin)
-        through, _ = foldable(answers.values())
-        fresh = range(archived + 1, through + 1)
-        sound = 0
-        for deltas in batches(fresh, partial(store.stored_deltas, origin)):
-            self._archive.add(origin, deltas)
+        all_dots = on_all_replicas(self._counter, self.kept)
+        if not all_dots:
+            return
+
+        last_archived, digest = self._store.archived(self.kept)
+        through, _ = foldable(all_dots.values())
+        new_seqs = range(last_archived + 1, through + 1)
+        dot_digests = self._archive_kept(new_seqs)
+
+        if len(dot_digests) < len(new_seqs):
+            remove_damaged(self._store, [self.kept])  # try again after they have been repaired
+        elif new_seqs:
+            self._store.note_archived(self.kept, through, reduce(xor, dot_digests, digest))
+
+    def _archive_kept(self, seqs: Sequence[int]) -> list[str]:
+        """Archive splits of ``self.kept``, and return the digest of each that was intact."""
+        digests = []
+        for deltas in batches(seqs, partial(self._store.stored_deltas, self.kept)):
+            self._archive.add(self.kept, deltas)
             for seq, stored in deltas:
                 if not compressed.is_damaged(stored):
-                    digest, sound = xor(digest, dot_digest(origin, seq, stored)), sound + 1
-        if sound < len(fresh):  # try again after they have been repaired
-            remove_damaged(store, [origin])
-        elif fresh:
-            store.note_archived(origin, through, digest)
+                    digests.append(dot_digest(self.kept, seq, stored))
+        return digests
 
     def fold(self, least: int | None = None) -> int | None:
         """Compact this host's splits once the keeper has archived them.
@@ -75,41 +100,67 @@ class SharedCompaction:
         Returns the number of splits compacted, or None if the result was not written. Raises
         BaseChanged if the replicas must be repaired first.
         """
-        if not (answers := on_all_replicas(self._counter, self._origin)):
+        is_last = least is None
+        all_dots = on_all_replicas(self._counter, self._origin)
+        if not all_dots:
             return None
-        through, excluded = foldable(answers.values())
-        digest = None
-        if self._keeper is not self._store:
-            archived, digest = self._keeper.archived(self._origin)
-            if archived > through or (archived < through and least is None):
-                return None
-            through, excluded = archived, bitmap.truncated(excluded, archived)
-        folded = through - answers[self._origin].through
-        if folded < 0:
+        goal = self._goal(all_dots.values(), is_last=is_last)
+        if goal is None:
+            return None
+
+        last_compacted = all_dots[self._origin].through
+        new_splits = goal.through - last_compacted
+        if new_splits < 0:
             return None  # the keeper's replica has rolled back to a checkpoint
-        wanted = through, excluded.rstrip(b"\0")
-        stale = [n for n, d in answers.items() if (d.through, d.excluded.rstrip(b"\0")) != wanted]
-        archive_covered(self._store, self._origin, answers[self._origin].through, self._archive)
-        if stale:
-            base = self._advance(through, excluded, digest)
-            if folded < (least or 0):
-                return None
-            self._install(base, stale, is_last=least is None)
+        archive_covered(self._store, self._origin, last_compacted, self._archive)
+
+        outdated_replicas = [
+            name
+            for name, dots in all_dots.items()
+            if not dots.has_base(goal.through, goal.excluded)
+        ]
+        if outdated_replicas:
+            base = self._advance(goal)
+            if least is not None and new_splits < least:
+                return None  # the sum is kept for the next call
+            self._install(base, outdated_replicas, is_last=is_last)
             hold_points.at("before-trim")
+
+        self._trim(goal.through)
+        return new_splits
+
+    def _goal(self, replicas: Collection[DotSets], *, is_last: bool) -> _Goal | None:
+        """Decide what the next base must cover, or return None if it is too early to build one."""
+        through, excluded = foldable(replicas)
+        if self._keeper is self._store:  # there is only one host
+            return _Goal(through, excluded, keeper_digest=None)
+
+        last_archived, keeper_digest = self._keeper.archived(self._origin)
+        if last_archived > through:
+            return None  # a replica lacks splits that the keeper has archived
+        if last_archived < through and is_last:
+            return None  # the keeper has not caught up yet
+        return _Goal(last_archived, bitmap.truncated(excluded, last_archived), keeper_digest)
+
+    def _trim(self, through: int) -> None:
+        """Delete deltas 1 to ``through`` on every replica."""
         for store in self._counter.stores.values():
-            store.trim(self._origin, [s for s in store.delta_seqs(self._origin) if s <= through])
-        return folded
+            compacted = [seq for seq in store.delta_seqs(self._origin) if seq <= through]
+            store.trim(self._origin, compacted)
 
     def release(self) -> None:
         """Discard the compaction in progress to free its memory."""
         self._next = None
 
-    def _advance(self, through: int, excluded: bytes, archived: str | None) -> NextBase:
-        """Extend the base to dot ``through``, and check it against the keeper's digest."""
-        base, self._next = self._next, None
+    def _advance(self, goal: _Goal) -> NextBase:
+        """Extend the base as far as the goal, and check it against the keeper's digest."""
+        base = self._next
+        self._next = None  # a base cannot be used again if extending it fails
+
         try:
-            base = base or NextBase(self._store, self._origin, self._archive)
-            base.advance(through, excluded)
+            if base is None:
+                base = NextBase(self._store, self._origin, self._archive)
+            base.advance(goal.through, goal.excluded)
         except BaseChanged:
             self._store.recheck(self._origin)  # the replica may have lost counts
             raise
@@ -117,7 +168,8 @@ class SharedCompaction:
             if remove_damaged(self._store, [self._origin]):
                 raise BaseChanged from error
             raise
-        if archived not in (None, base.digest):
+
+        if goal.keeper_digest is not None and goal.keeper_digest != base.digest:
             self._restart()
         self._next = base
         return base
@@ -135,10 +187,12 @@ class SharedCompaction:
             raise BaseChanged
         if digest != base.digest:
             self._restart()
+
         packed = base.pack()
         if is_last:
             self.release()
             base.discard_sum()
+
         hold_points.at("before-rebase")
         try:
             for name in names:  # one at a time, because each install can block Redis for a second

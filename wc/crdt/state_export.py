@@ -51,28 +51,26 @@ class OriginExport:
         status = self._store.status([self._origin]).origins[self._origin]
         if status.lost:
             raise self._lost(status.lost)
+
         if status.total is not None:
-            seal = status.total, status.revision, status.retracted_total
-            self._writer.write(state_file.Seal(self._job, self._origin, *seal))
-        if copy := self._store.manifest_copy(self._origin):
-            _, packed = copy
-            self._writer.write(state_file.ManifestCopy(self._job, self._origin, packed))
+            seal = state_file.Seal(
+                self._job, self._origin, status.total, status.revision, status.retracted_total
+            )
+            self._writer.write(seal)
+
+        if manifest := self._store.manifest_copy(self._origin):
+            self._writer.write(state_file.ManifestCopy(self._job, self._origin, manifest.packed))
 
     def _write_counts(self) -> DotSets:
         """Write the counts of all the dots that the replica had at one moment, and return them."""
-        contents = partial(self._store.contents, self._origin)
-        stored_deltas = partial(self._store.stored_deltas, self._origin)
         for _ in range(TRIES):
             dots = self._write_base()
-            retracted = bitmap.intersection([dots.applied, dots.retracted])
-            negatives = bitmap.difference(retracted, dots.excluded)
-            uncompacted = bitmap.difference(dots.live, bitmap.bits_up_to(dots.through))
-
-            missing = self._write_deltas(Negative, negatives, contents)
-            missing += self._write_deltas(Delta, uncompacted, stored_deltas)
+            missing = self._write_negatives(dots) + self._write_uncompacted(dots)
             if not missing:
                 return dots
-            if self._store.dot_sets(self._origin).base == dots.base:
+
+            was_compacted_meanwhile = self._store.dot_sets(self._origin).base != dots.base
+            if not was_compacted_meanwhile:
                 raise self._lost(missing)
 
         raise StateError(
@@ -88,6 +86,17 @@ class OriginExport:
                 raise self._lost(dots.through)
             self._writer.write(state_file.Base(self._job, self._origin, *dots.base, packed))
         return dots
+
+    def _write_negatives(self, dots: DotSets) -> int:
+        """Write the deltas of the retracted dots, and return how many were missing or corrupt."""
+        retracted = bitmap.intersection([dots.applied, dots.retracted])
+        wanted = bitmap.difference(retracted, dots.excluded)
+        return self._write_deltas(Negative, wanted, partial(self._store.contents, self._origin))
+
+    def _write_uncompacted(self, dots: DotSets) -> int:
+        """Write the deltas that follow the base, and return how many were missing or corrupt."""
+        wanted = bitmap.difference(dots.live, dots.in_base)
+        return self._write_deltas(Delta, wanted, partial(self._store.stored_deltas, self._origin))
 
     def _write_deltas(self, kind: type[Delta | Negative], wanted: bytes, fetch: Fetch) -> int:
         """Write the deltas of the dots in ``wanted``. Return how many were missing or corrupt."""

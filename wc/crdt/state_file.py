@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from itertools import zip_longest
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import xxhash
 
@@ -28,21 +28,24 @@ from wc.counts import compressed
 from wc.counts.tally import new_tally
 from wc.crdt.batching import LARGEST_VALUE
 
-#: The application ID and format version stored in the database header. Format 1 was replaced before
-#: the first release, so it is only recognized in order to report it.
-APPLICATION, FORMAT = int.from_bytes(b"FLST", "big"), 2
+#: The application ID in the database header of an export.
+APPLICATION = int.from_bytes(b"FLST", "big")
 #: The application ID of a saved result.
 SAVED = int.from_bytes(b"FLSR", "big")
+#: The format version in the database header. Format 1 was replaced before the first release, so it
+#: is only recognized in order to report it.
+FORMAT = 2
 #: The maximum row size in bytes, which allows for one large value and a few small ones.
 MAX_ROW_BYTES = LARGEST_VALUE + (64 << 20)
 #: SQLite makes one system call per page written.
 PAGE_BYTES = 16384
-#: The offset and magic bytes that identify a tar archive, as used by format 1.
-TAR_AT, TAR = 257, b"ustar"
+#: The magic bytes that identify a tar archive, as used by format 1, and their offset.
+TAR = b"ustar"
+TAR_AT = 257
 #: Maximum number of bits in a Redis bitmap.
 MAX_DOTS = 2**32 - 1
 
-Row = tuple[Any, ...]
+Row = tuple[str | int | bytes, ...]
 
 
 class StateError(ValueError):
@@ -158,7 +161,7 @@ TABLES = {
 }
 #: The tables of each kind of file, by application ID.
 _TABLES_OF = {APPLICATION: TABLES, SAVED: TABLES | {"extras": "job TEXT, name TEXT, value BLOB"}}
-_KINDS: dict[str, Any] = {
+_KINDS: dict[str, type[Record]] = {
     "jobs": JobRecord,
     "seals": Seal,
     "manifests": ManifestCopy,
@@ -206,7 +209,7 @@ class Writer:
         self._sums[table].add(record)
 
     def finish(self) -> None:
-        sums = ((table, *total.facts()) for table, total in self._sums.items())
+        sums = [total.row(table) for table, total in self._sums.items()]
         self._db.executemany("INSERT INTO sums VALUES (?, ?, ?)", sums)
         self._db.execute("COMMIT")
 
@@ -249,7 +252,8 @@ class Reader:
         """Return the packed counts or the manifest of the record at ``location``."""
         query = f"SELECT * FROM {location.table} WHERE rowid = ?"  # noqa: S608 - our tables
         with _reading():
-            return bytes(self._db.execute(query, [location.rowid]).fetchone()[-1])
+            row = self._db.execute(query, [location.rowid]).fetchone()
+        return bytes(row[-1])  # the blob is always the last column
 
     def close(self) -> None:
         self._db.close()
@@ -283,8 +287,9 @@ def _check(record: Record) -> None:
     for number in record:
         if isinstance(number, int) and not minimum <= number <= MAX_DOTS:
             raise ValueError(f"Expected a number between {minimum} and {MAX_DOTS}, got {number}.")
+
     if isinstance(record, Delta | Negative | Base):
-        new_tally().add(compressed.expand(record.packed))
+        new_tally().add(compressed.expand(record.packed))  # adding a delta validates it
     if isinstance(record, Base) and not re.fullmatch("[0-9a-f]{40}", record.digest):
         raise ValueError(f"The digest must be 40 hex digits, got {record.digest!r}.")
     if isinstance(record, DeadSplit) and not isinstance(json.loads(record.error), dict):
@@ -310,31 +315,48 @@ def _validate(db: sqlite3.Connection) -> Iterable[str]:
     db.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, MAX_ROW_BYTES)
     for setting in ("trusted_schema = OFF", "cell_size_check = ON"):
         db.execute(f"PRAGMA {setting}")
+
+    tables = _expected_tables(db)
+    _check_structure(db, tables)
+    _check_sums(db, tables)
+    return tables
+
+
+def _expected_tables(db: sqlite3.Connection) -> dict[str, str]:
+    """Identify a file by its header, and return the tables that it must have."""
     try:
         (application,) = db.execute("PRAGMA application_id").fetchone()
     except sqlite3.DatabaseError as error:
         raise StateError(f"This is not a state file: {error}") from None
-    if not (tables := _TABLES_OF.get(application)):
+    if application not in _TABLES_OF:
         raise StateError(
             "This is not a state file. Create one with `scripts/merge_counters --export`."
         )
+
     (version,) = db.execute("PRAGMA user_version").fetchone()
     if version != FORMAT:
         raise _other_format(version)
+    return _TABLES_OF[application]
+
+
+def _check_structure(db: sqlite3.Connection, tables: dict[str, str]) -> None:
     for (finding,) in db.execute("PRAGMA integrity_check(1)"):
         if finding != "ok":
             raise corrupt(f"SQLite's integrity check failed: {finding}")
+
     schema = [sql for (sql,) in db.execute("SELECT sql FROM sqlite_schema ORDER BY rowid")]
     if schema != _schema(tables):
         raise corrupt("The tables in the file do not match the expected schema.")
-    totals = ((table, *_Sum(_select(db, table)).facts()) for table in tables)
-    for written, actual in zip_longest(_select(db, "sums"), totals):
+
+
+def _check_sums(db: sqlite3.Connection, tables: Iterable[str]) -> None:
+    actual_sums = (_Sum(_select(db, table)).row(table) for table in tables)
+    for written, actual in zip_longest(_select(db, "sums"), actual_sums):
         if written != actual:
             raise corrupt(
                 "A table failed verification. Its name, row count and checksum "
                 f"should be {written}, but are {actual}."
             )
-    return tables
 
 
 def _select(db: sqlite3.Connection, table: str) -> Iterable[Row]:
@@ -364,5 +386,6 @@ class _Sum:
             self._hash.update(b"%d:" % len(data))
             self._hash.update(data)
 
-    def facts(self) -> list[Any]:
-        return [self._count, self._hash.hexdigest()]
+    def row(self, table: str) -> Row:
+        """Return the row of the ``sums`` table that describes ``table``."""
+        return table, self._count, self._hash.hexdigest()

@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass, field
-from operator import attrgetter
-from typing import Any
+from typing import NamedTuple
+
+import msgspec
 
 NO_DIGEST = "0" * 40
-#: The fields of `OriginStatus` on which repaired replicas agree.
-_compared = attrgetter(
-    "digest", "total", "revision", "retracted_total", "copied_revision", "dead", "lost"
-)
+
+
+class OriginSummary(NamedTuple):
+    """The facts about an origin on which repaired replicas agree."""
+
+    origin: str
+    digest: str
+    total: int | None
+    revision: int
+    retracted_total: int
+    copied_revision: int
+    dead: int
+    lost: int
+    attempt: int
 
 
 @dataclass(frozen=True)
@@ -106,12 +116,32 @@ class JobStatus:
         return sum(origin.unsettled for origin in self.origins.values())
 
     @property
-    def comparable(self) -> list[tuple[Any, ...]]:
+    def comparable(self) -> list[OriginSummary]:
         """A summary of this status. Replicas with equal summaries do not need repair."""
         return [
-            (name, *_compared(origin), self.attempts.get(name, 0))
-            for name, origin in self.origins.items()
+            OriginSummary(
+                origin=origin,
+                digest=status.digest,
+                total=status.total,
+                revision=status.revision,
+                retracted_total=status.retracted_total,
+                copied_revision=status.copied_revision,
+                dead=status.dead,
+                lost=status.lost,
+                attempt=self.attempts.get(origin, 0),
+            )
+            for origin, status in self.origins.items()
         ]
+
+    @property
+    def is_published(self) -> bool:
+        """True if the published counts are those of exactly the splits that the replica has."""
+        return self.published == self.digest
+
+    @property
+    def recounted(self) -> int:
+        """The number of splits that the replica has discarded in order to count them again."""
+        return self.stats.get("recounted", 0)
 
     @property
     def lost(self) -> int:
@@ -128,33 +158,65 @@ class JobStatus:
         Two replicas have the same digest if they have applied and retracted the same splits and
         neither has lost any counts.
         """
-        return ",".join(
-            f"{name}:{o.digest}" + (f" without {o.lost}" if o.lost else "")
-            for name, o in sorted(self.origins.items())
-        )
+        parts = []
+        for origin, status in sorted(self.origins.items()):
+            loss = f" without {status.lost}" if status.lost else ""
+            parts.append(f"{origin}:{status.digest}{loss}")
+        return ",".join(parts)
+
+
+class _OriginReply(msgspec.Struct):
+    """An origin's part of the reply. The fields are described in lua/metadata.lua."""
+
+    total: int
+    revision: int
+    due: int
+    high: int
+    files: int
+    applied: int
+    retracted: int
+    voids: int
+    dead: int
+    through: int
+    digest: str
+    lost: int = 0
+
+
+class _Reply(msgspec.Struct):
+    origins: dict[str, _OriginReply]
+    stats: dict[str, float]
+    published: str
+    # Older versions of the function library omit this field.
+    attempts: dict[str, int] = {}
+
+
+_DECODER = msgspec.json.Decoder(_Reply, strict=False)
 
 
 def parse(text: str | bytes) -> JobStatus:
     """Parse the reply from the wc_status Redis function."""
-    raw = json.loads(text)
+    reply = _DECODER.decode(text)
     return JobStatus(
-        origins={name: _origin(o) for name, o in sorted(raw["origins"].items())},
-        stats={name: int(value) for name, value in raw["stats"].items()},
-        published=raw["published"],
-        # Older versions of the function library omit this field.
-        attempts={name: int(number) for name, number in raw.get("attempts", {}).items()},
+        origins={origin: _origin_status(reply.origins[origin]) for origin in sorted(reply.origins)},
+        stats={name: int(value) for name, value in reply.stats.items()},
+        published=reply.published,
+        attempts=reply.attempts,
     )
 
 
-def _origin(raw: dict[str, Any]) -> OriginStatus:
-    digest = raw.pop("digest")
-    numbers = {name: int(value) for name, value in raw.items()}
-    total = numbers.pop("total")
+def _origin_status(reply: _OriginReply) -> OriginStatus:
+    is_sealed = reply.total >= 0
     return OriginStatus(
-        total=None if total < 0 else total,
-        retracted_total=numbers.pop("due"),
-        copied_revision=numbers.pop("files"),
-        retracted_unapplied=numbers.pop("voids"),
-        digest=digest,
-        **numbers,
+        total=reply.total if is_sealed else None,
+        revision=reply.revision,
+        retracted_total=reply.due,
+        high=reply.high,
+        copied_revision=reply.files,
+        applied=reply.applied,
+        retracted=reply.retracted,
+        retracted_unapplied=reply.voids,
+        dead=reply.dead,
+        through=reply.through,
+        digest=reply.digest,
+        lost=reply.lost,
     )

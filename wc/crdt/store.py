@@ -13,6 +13,7 @@ from itertools import chain, islice
 from typing import Any, NamedTuple
 
 import redis
+from redis.client import Pipeline
 
 from wc.counts import compressed
 from wc.crdt import bitmap, status
@@ -26,6 +27,11 @@ from wc.errors import Rejected, Unavailable
 TRIM_DOTS = 200
 #: The number of checksums to read per call. Redis copies the whole delta to read each one.
 CHECKSUMS = 100
+
+#: What `CounterStore.retract` returns for a dot that it retracted, and for one that it cannot
+#: retract without the dot's delta.
+NEWLY_RETRACTED = 1
+NEEDS_DELTA = -1
 
 #: Pairs of a sequence number and that dot's delta.
 Deltas = Iterable[tuple[int, bytes]]
@@ -56,8 +62,7 @@ class CounterStore:
     def retract(self, origin: str, deltas: Deltas) -> list[int]:
         """Add dots to N. A dot's delta may be empty, unless the base covers the dot.
 
-        For each dot, return 1 if this call retracted it, 0 if it was already retracted, or -1 if it
-        cannot be retracted without its delta.
+        For each dot, return NEWLY_RETRACTED, NEEDS_DELTA, or 0 if it was already retracted.
         """
         return list(self._call("wc_retract", self.keys.results(origin), origin, *chain(*deltas)))
 
@@ -65,7 +70,8 @@ class CounterStore:
 
     def dot_sets(self, origin: str) -> DotSets:
         """Return an origin's applied, retracted and compacted dots."""
-        return self._read_dots(origin)[0]
+        dots, _ = self._read_dots(origin)
+        return dots
 
     def digest(self, origin: str) -> tuple[DotSets, str]:
         """Return an origin's dots and their digest, as of the same moment."""
@@ -78,7 +84,7 @@ class CounterStore:
         return dots, base
 
     def snapshot(
-        self, origins: Sequence[str], more: Callable[[Any], None] | None = None
+        self, origins: Sequence[str], more: Callable[[Pipeline], None] | None = None
     ) -> tuple[JobStatus, dict[str, DotSets], Iterator[Any]]:
         """Return the status and each origin's dots, as of the same moment.
 
@@ -90,10 +96,14 @@ class CounterStore:
             self._queue_dots(pipe, origin)
         if more:
             more(pipe)
+
         replies = iter(pipe.execute())
-        return status.parse(next(replies)), {o: self._take_dots(replies) for o in origins}, replies
+        job_status = status.parse(next(replies))
+        dots = {origin: self._take_dots(replies) for origin in origins}
+        return job_status, dots, replies
 
     def _read_dots(self, origin: str, *more: tuple[str, ...]) -> tuple[DotSets, list[Any]]:
+        """Return an origin's dots, and the replies to ``more`` commands in the same transaction."""
         pipe = self._redis.pipeline(transaction=True)
         self._queue_dots(pipe, origin)
         for command in more:
@@ -101,7 +111,7 @@ class CounterStore:
         replies = iter(pipe.execute())
         return self._take_dots(replies), list(replies)
 
-    def _queue_dots(self, pipe: Any, origin: str) -> None:
+    def _queue_dots(self, pipe: Pipeline, origin: str) -> None:
         """Add the commands whose replies ``_take_dots`` consumes to a pipeline."""
         keys = self.keys
         pipe.hget(keys.bases, origin)
@@ -109,8 +119,9 @@ class CounterStore:
             pipe.get(key)
 
     def _take_dots(self, replies: Iterator[Any]) -> DotSets:
-        base, applied, retracted, excluded = islice(replies, 4)
-        return DotSets(applied or b"", retracted or b"", excluded or b"", *_parse_through(base))
+        base_note, applied, retracted, excluded = islice(replies, 4)
+        through, base_digest = _parse_through(base_note)
+        return DotSets(applied or b"", retracted or b"", excluded or b"", through, base_digest)
 
     # Reading counts. The lists contain None for each delta that the replica does not have.
 
@@ -120,22 +131,22 @@ class CounterStore:
 
     def deltas(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
         """Return deltas, ready to be added up."""
-        return [stored and compressed.expand(stored) for stored in self.stored_deltas(origin, seqs)]
+        return expanded(self.stored_deltas(origin, seqs))
 
     def negatives(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
         """Return the deltas of retracted dots that must be subtracted from the base."""
-        found = self._hmget(self.keys.negatives(origin), seqs)
-        return [stored and compressed.expand(stored) for stored in found]
+        return expanded(self._hmget(self.keys.negatives(origin), seqs))
 
     def contents(self, origin: str, seqs: Sequence[int]) -> list[bytes | None]:
         """Return deltas from either place, trying ``negatives`` first and then ``deltas``."""
         pairs = zip(self.negatives(origin, seqs), self.deltas(origin, seqs), strict=True)
-        return [inside if inside is not None else outside for inside, outside in pairs]
+        return [delta if negative is None else negative for negative, delta in pairs]
 
     def base_part(self, origin: str, start: int, end: int) -> bytes:
         """Return the bytes ``[start:end]`` of an origin's base."""
-        # GETRANGE's end index is inclusive, and -1 means the end of the value.
-        return bytes(self._redis.getrange(self.keys.base(origin), start, end - 1)) if end else b""
+        if end == 0:
+            return b""  # GETRANGE's end index is inclusive, and -1 would mean the end of the value
+        return bytes(self._redis.getrange(self.keys.base(origin), start, end - 1))
 
     def base_bytes(self, origin: str) -> int:
         """Return the size of an origin's base in bytes."""
@@ -170,7 +181,8 @@ class CounterStore:
             pipe = self._redis.pipeline(transaction=True)
             pipe.set(staged, base)
             pipe.fcall("wc_rebase", len(names), *names, *args)
-            return bool(pipe.execute()[1])
+            _, was_replaced = pipe.execute()
+            return bool(was_replaced)
         except (Rejected, redis.ResponseError):
             with suppress(Unavailable):
                 self._redis.unlink(staged)
@@ -190,8 +202,9 @@ class CounterStore:
 
         Compacted dots count as archived, even if ``note_archived`` has not recorded them.
         """
-        notes = (self._redis.hget(key, origin) for key in (self.keys.archived, self.keys.bases))
-        return max(map(_parse_through, notes))
+        archived = _parse_through(self._redis.hget(self.keys.archived, origin))
+        compacted = _parse_through(self._redis.hget(self.keys.bases, origin))
+        return max(archived, compacted)
 
     def note_archived(self, origin: str, through: int, digest: str) -> None:
         """Record that this replica's host has archived dots 1 to ``through``, and their digest."""
@@ -205,7 +218,8 @@ class CounterStore:
 
     def checksums(self, origin: str, seqs: Sequence[int]) -> list[bytes]:
         """Return the checksum of each delta, or b"" if the replica does not have it."""
-        key, checksums = self.keys.deltas(origin), []
+        key = self.keys.deltas(origin)
+        checksums = []
         for batch in slices(seqs, CHECKSUMS):
             checksums += self._redis.fcall_ro("wc_checksums", 1, key, *batch)
         return checksums
@@ -216,9 +230,10 @@ class CounterStore:
         This lists every delta. ``status`` is cheaper because it only compares their number, but a
         delta that is left over from an interrupted compaction can then hide a lost one.
         """
-        dots, (stored,) = self._read_dots(origin, ("HKEYS", self.keys.deltas(origin)))
-        uncompacted = bitmap.difference(dots.applied, bitmap.bits_up_to(dots.through))
-        return bitmap.count(bitmap.difference(uncompacted, bitmap.from_members(map(int, stored))))
+        dots, (stored_seqs,) = self._read_dots(origin, ("HKEYS", self.keys.deltas(origin)))
+        stored = bitmap.from_members(int(seq) for seq in stored_seqs)
+        uncompacted = bitmap.difference(dots.applied, dots.in_base)
+        return bitmap.count(bitmap.difference(uncompacted, stored))
 
     def unapply(self, origin: str, seqs: Sequence[int]) -> int:
         """Remove dots from P unless they are compacted, and return how many were removed."""
@@ -254,8 +269,8 @@ class CounterStore:
         """Return a summary of this replica, including its digests and its numbers of dots."""
         return status.parse(self._redis.fcall_ro(*self.status_call(origins)))
 
-    def status_call(self, origins: Sequence[str]) -> tuple[Any, ...]:
-        """Build the FCALL arguments for wc_status."""
+    def status_call(self, origins: Sequence[str]) -> tuple[str | int, ...]:
+        """Build the FCALL arguments for wc_status, with the keys in the order that it expects."""
         keys = self.keys
         names = [keys.manifest, keys.files, keys.digest, keys.dead, keys.stats, keys.published]
         names += [keys.voids, keys.bases]
@@ -310,7 +325,14 @@ class CounterStore:
         return list(self._redis.hmget(key, seqs)) if seqs else []
 
 
+def expanded(deltas: Iterable[bytes | None]) -> list[bytes | None]:
+    """Decompress stored deltas, keeping the None that stands for each missing one."""
+    return [None if stored is None else compressed.expand(stored) for stored in deltas]
+
+
 def _parse_through(note: bytes | None) -> tuple[int, str]:
     """Parse a sequence number and a digest that are separated by a space."""
-    through, digest = note.decode().split() if note else ("0", NO_DIGEST)
+    if not note:
+        return 0, NO_DIGEST
+    through, digest = note.decode().split()
     return int(through), digest

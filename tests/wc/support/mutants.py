@@ -186,27 +186,27 @@ LUA = (
 PYTHON = (
     PythonBug(
         "repair does not copy retractions",
-        "wc.crdt.read_repair:Repairer._repair_origin",
-        "self._copy_retractions(origin, held)",
+        "wc.crdt.read_repair:Repairer._copy_missing",
+        "self._copy_retractions(state)",
         "pass",
     ),
     PythonBug(
         "repair only copies to one replica",
-        "wc.crdt.read_repair:Repairer._lacks",
+        "wc.crdt.read_repair:Repairer._state",
         "if name in self._targets",
         "if name == min(self._targets)",
     ),
     PythonBug(
         "compaction includes splits that only one replica has",
         "wc.crdt.dot_sets:foldable",
-        "prefix(bitmap.intersection(",
-        "prefix(bitmap.union(",
+        "applied_everywhere = bitmap.intersection(",
+        "applied_everywhere = bitmap.union(",
     ),
     PythonBug(
         "a running sum ignores a new base",
         "wc.crdt.merged_view:RunningSum._covers",
-        "        added, subtracted =",
-        "        return True\n        added, subtracted =",
+        "        added =",
+        "        return True\n        added =",
     ),
     PythonBug(
         "a base is copied without the counts of local retractions",
@@ -254,7 +254,7 @@ PROCESSES = (
     ),
     PythonBug(
         "a running sum does not subtract retracted splits",
-        "wc.crdt.merged_view:RunningSum._catch_up",
+        "wc.crdt.merged_view:RunningSum._subtract",
         "self.tally.subtract(delta)",
         "pass",
         is_elusive=True,
