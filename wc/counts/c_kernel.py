@@ -12,13 +12,12 @@ in C depends on the tokenizer:
 With errors="replace", the text is decoded in Python first.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from functools import partial
-from itertools import groupby
-from operator import itemgetter
 
 from wc.counts import _kernel, c_tally
-from wc.counts.c_tally import ROWS, new_table
+from wc.counts.c_tally import new_table, pages
 from wc.counts.composed import changed_words
 from wc.counts.delta import DeltaError, pack
 from wc.text.csv_header import COLUMN, Header
@@ -49,33 +48,57 @@ def count(
 ) -> bytes:
     """See wc.counts.kernel.Kernel."""
     kind = tokenizer(tokenizer_name)
-    try:
-        table = _spare.pop()
-    except IndexError:
-        table = new_table()
+    family, _, _ = tokenizer_name.partition("-")
+    table = _empty_table()
+
     if kind.is_csv:
         reader = ColumnReader(kind.rules, column, part, partial(_count_column, table))
-        for values in reader.read(valid_stream(pieces, errors, valid_length)):
-            for value in values:
-                table.count(value.decode().split(" "))
-    elif in_c := _IN_C.get(tokenizer_name.partition("-")[0]):
-        if errors != "strict":
-            pieces = (text.encode() for text in decode_stream(pieces, errors))
-        try:
-            in_c(table, pieces, tokenizer_name)
-        except _kernel.BadText as error:
-            raise _bad_encoding(*error.args) from None
-        except _kernel.LongWord:
-            raise WordTooLong from None
+        _count_csv(table, reader, valid_stream(pieces, errors, valid_length))
+    elif family in _IN_C:
+        _count_in_c(table, pieces, family, tokenizer_name, errors)
     else:
-        for found in words(pieces, tokenizer_name, errors):
-            table.count(found)
-    composes = tokenizer_name.startswith(("whitespace-", "tweets-csv-"))
-    packed = _pack_composed(table, tokenizer_name) if composes else table.pack()
+        for some_words in words(pieces, tokenizer_name, errors):
+            table.count(some_words)
+
+    # Only the first version of these tokenizers, whose name has no suffix, keeps words as they are.
+    normalizes = tokenizer_name.startswith(("whitespace-", "tweets-csv-"))
+    packed = _pack_composed(table, tokenizer_name) if normalizes else table.pack()
+    _recycle(table)
+    return packed
+
+
+def _empty_table() -> _kernel.Table:
+    try:
+        return _spare.pop()
+    except IndexError:
+        return new_table()
+
+
+def _recycle(table: _kernel.Table) -> None:
     table.clear()
     if not _spare:
         _spare.append(table)
-    return packed
+
+
+def _count_csv(table: _kernel.Table, reader: ColumnReader, pieces: Iterable[bytes]) -> None:
+    """Count a CSV column. The reader only yields the values that the C code has left to it."""
+    for values in reader.read(pieces):
+        for value in values:
+            table.count(value.decode().split(" "))
+
+
+def _count_in_c(
+    table: _kernel.Table, pieces: Iterable[bytes], family: str, tokenizer_name: str, errors: str
+) -> None:
+    if errors != "strict":  # the C code only accepts valid UTF-8
+        pieces = (text.encode() for text in decode_stream(pieces, errors))
+
+    try:
+        _IN_C[family](table, pieces, tokenizer_name)
+    except _kernel.BadText as error:
+        raise _bad_encoding(*error.args) from None
+    except _kernel.LongWord:
+        raise WordTooLong from None
 
 
 def release_memory() -> None:
@@ -90,12 +113,15 @@ def _pack_composed(table: _kernel.Table, name: str) -> bytes:
     `name` selects the tokenizer whose rules apply, such as `whitespace-2`.
     """
     packed, unusual = table.pack_with_unusual()
-    if not (changed := changed_words(unusual, name)):
+    replacements = changed_words(unusual, name)
+    if not replacements:
         return packed
-    counts = {word: table.get(word) for word in changed}
-    table.subtract(pack(counts))
-    for word, times in counts.items():
-        table.count(changed[word], times)
+
+    # Move the count of each affected word to the words that replace it.
+    old_counts = {word: table.get(word) for word in replacements}
+    table.subtract(pack(old_counts))
+    for word, times in old_counts.items():
+        table.count(replacements[word], times)
     return table.pack()
 
 
@@ -122,6 +148,7 @@ def _count_spaced(table: _kernel.Table, pieces: Iterable[bytes], _: str) -> None
 
 
 def _count_letters(table: _kernel.Table, pieces: Iterable[bytes], name: str) -> None:
+    """Count runs of letters. C leaves those that are not ASCII in `wide`, for Python to split."""
     wide = new_table()
     for piece in pieces:
         table.feed(piece, wide)
@@ -137,18 +164,19 @@ def _cut_runs(table: _kernel.Table, wide: _kernel.Table, name: str) -> None:
 
     If a string occurred n times, each of its words is counted n times.
     """
-    first = 0
-    while True:
-        first, rows = wide.rows(first, ROWS)
-        rows.sort(key=itemgetter(1))
-        for times, group in groupby(rows, itemgetter(1)):
+    may_have_long_word = wide.memory > LONGEST_WORD
+    for rows in pages(wide):
+        # Strings with the same count are split in one go, which is much faster.
+        runs_by_count = defaultdict(list)
+        for run, times in rows:
+            runs_by_count[times].append(run)
+
+        for times, runs in runs_by_count.items():
             stream = tokenizer(name).start()
-            words = stream.feed("\n".join([run for run, _ in group])) + stream.finish()
-            if wide.memory > LONGEST_WORD and any(is_too_long(word) for word in words):
+            new_words = stream.feed("\n".join(runs)) + stream.finish()
+            if may_have_long_word and any(is_too_long(word) for word in new_words):
                 raise WordTooLong
-            table.count(words, times)
-        if not first:
-            return
+            table.count(new_words, times)
 
 
 #: Counting functions for the tokenizers that are implemented in C.

@@ -17,6 +17,16 @@ def new_table(parts: int = 1) -> _kernel.Table:
     return _kernel.Table(int.from_bytes(os.urandom(8), "little"), parts)
 
 
+def pages(table: _kernel.Table) -> Iterator[list[tuple[str, int]]]:
+    """Yield a table's words and their counts, up to ROWS at a time."""
+    cursor = 0
+    while True:
+        cursor, rows = table.rows(cursor, ROWS)
+        yield rows
+        if cursor == 0:  # as with Redis's SCAN, this means that there are no more rows
+            return
+
+
 class Tally:
     """See wc.counts.tally.Tally."""
 
@@ -49,6 +59,8 @@ class Tally:
     def top(self, k: int) -> list[tuple[str, int]]:
         return [(word, times) for times, words in self.groups(k) for word in words]
 
+    # These three call the kernel until it returns an empty result.
+
     def groups(self, k: int) -> Iterator[Group]:
         return iter(partial(_kernel.next_group, self._ranking(k)), (0, []))
 
@@ -61,7 +73,7 @@ class Tally:
     def _ranking(self, k: int) -> object:
         if k < 0:
             raise ValueError(f"The number of top words cannot be negative, got {k}.")
-        return self._table.rank(min(k or len(self), len(self)))
+        return self._table.rank(min(k, len(self)) if k else len(self))
 
     def first(self, k: int) -> "Tally":
         tally = Tally()
@@ -70,12 +82,8 @@ class Tally:
         return tally
 
     def items(self) -> Iterator[tuple[str, int]]:
-        first = 0
-        while True:
-            first, rows = self._table.rows(first, ROWS)
+        for rows in pages(self._table):
             yield from rows
-            if not first:
-                return
 
     def pack(self) -> bytes:
         return self._table.pack()

@@ -67,11 +67,14 @@ def _is_valid_compressed(stored: bytes) -> bool:
     """Return True if the data is compressed and the compressed bytes match their checksum."""
     if not stored.startswith(MAGIC):
         return False
-    checksum, frame = stored[len(MAGIC) : delta.BODY_START], memoryview(stored)[FRAME_START:]
-    return stored[delta.BODY_START : FRAME_START] == _seal(checksum, frame)
+    checksum = stored[len(MAGIC) : delta.BODY_START]
+    stored_seal = stored[delta.BODY_START : FRAME_START]
+    frame = memoryview(stored)[FRAME_START:]
+    return stored_seal == _seal(checksum, frame)
 
 
 def _seal(checksum: bytes, frame: bytes | memoryview) -> bytes:
+    """Return the second checksum, which covers the original checksum and the compressed data."""
     hashed = xxhash.xxh3_64(checksum)
     hashed.update(frame)
     return hashed.digest()

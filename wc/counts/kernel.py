@@ -67,6 +67,9 @@ class Kernel(Protocol):
 
 
 _kernel: Kernel = fastest("wc.counts.c_kernel", python_kernel)
-KERNEL, count, divide = _kernel.KERNEL, _kernel.count, _kernel.divide
-extract, valid_length = _kernel.extract, _kernel.valid_length
+KERNEL = _kernel.KERNEL
+count = _kernel.count
+divide = _kernel.divide
+extract = _kernel.extract
+valid_length = _kernel.valid_length
 release_memory = _kernel.release_memory

@@ -38,20 +38,32 @@ def count(
     """See wc.counts.kernel.Kernel."""
     kind = tokenizers.tokenizer(tokenizer_name)
     if kind.is_csv:
-        counts: Counter[bytes] = Counter()
-        for values in ColumnReader(kind.rules, column, part).read(valid_stream(pieces, errors)):
-            counts.update(b" ".join(values).split(b" ") if values else ())
+        counts = _count_column(ColumnReader(kind.rules, column, part), valid_stream(pieces, errors))
     elif tokenizer_name.startswith("whitespace"):
         counts = _count_whitespace(pieces, errors)
     else:
         words = tokenizers.words(pieces, tokenizer_name, errors)
         return delta.pack(Counter(chain.from_iterable(words)))
-    if kind.rules > 1:
-        for word, replacements in changed_words(b" ".join(counts).decode(), tokenizer_name).items():
-            number = counts.pop(word.encode())
-            for replacement in replacements:
-                counts[replacement.encode()] += number
+
+    if kind.rules > 1:  # the first version of the rules keeps words as they are
+        distinct_words = b" ".join(counts).decode()
+        for word, replacements in changed_words(distinct_words, tokenizer_name).items():
+            _replace_word(counts, word, replacements)
     return delta.pack_encoded(list(counts), list(counts.values()))
+
+
+def _replace_word(counts: Counter[bytes], word: str, replacements: list[str]) -> None:
+    times = counts.pop(word.encode())
+    for replacement in replacements:
+        counts[replacement.encode()] += times
+
+
+def _count_column(reader: ColumnReader, pieces: Iterable[bytes]) -> Counter[bytes]:
+    counts: Counter[bytes] = Counter()
+    for values in reader.read(pieces):
+        if values:
+            counts.update(b" ".join(values).split(b" "))
+    return counts
 
 
 def _count_whitespace(pieces: Iterable[bytes], errors: str) -> Counter[bytes]:
@@ -65,24 +77,28 @@ def _count_whitespace(pieces: Iterable[bytes], errors: str) -> Counter[bytes]:
     for piece in encoded_stream(pieces, errors):
         counts.update(words.feed(piece))
     counts.update(words.finish())
-    text = b"".join(counts).decode()
-    if text.split() != [text]:
+
+    all_words = b"".join(counts).decode()
+    has_unicode_whitespace = all_words.split() != [all_words]
+    if has_unicode_whitespace:
         # Every whitespace character except the space is unprintable. This test also catches a few
         # other words, but splitting them is harmless.
-        distinct = b" ".join(counts).decode().split(" ")
-        for word in [word for word in distinct if not word.isprintable()]:
-            number = counts.pop(word.encode())
-            for part in word.split():
-                counts[part.encode()] += number
+        for word in b" ".join(counts).decode().split(" "):
+            if not word.isprintable():
+                _replace_word(counts, word, word.split())
     return counts
 
 
 def divide(packed: bytes, parts: int) -> list[bytes]:
     """See wc.counts.kernel.Kernel."""
     words, counts = delta.unpack_encoded(packed)
-    numbers = [hashed * parts >> 32 for hashed in delta.word_hashes(words)]
-    edges = [bisect_left(numbers, number) for number in range(parts + 1)]
-    return [delta.pack_encoded(words[a:b], counts[a:b]) for a, b in pairwise(edges)]
+
+    # The words are sorted by their hashes, so each part is a contiguous range.
+    part_numbers = [hashed * parts >> 32 for hashed in delta.word_hashes(words)]
+    edges = [bisect_left(part_numbers, number) for number in range(parts + 1)]
+    return [
+        delta.pack_encoded(words[start:end], counts[start:end]) for start, end in pairwise(edges)
+    ]
 
 
 def release_memory() -> None:

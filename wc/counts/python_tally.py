@@ -22,9 +22,13 @@ class Tally:
 
     def add(self, *packed: bytes) -> None:
         totals = self._counts
-        for words, counts in [delta.unpack_encoded(packed_delta) for packed_delta in packed]:
-            sums = map(add, counts, map(totals.get, words, repeat(0)))
-            totals.update(zip(words, sums, strict=True))
+        # Unpack every delta first, so that an invalid one leaves the tally unchanged.
+        unpacked = [delta.unpack_encoded(packed_delta) for packed_delta in packed]
+        for words, counts in unpacked:
+            # This is `totals[word] = totals.get(word, 0) + count`, with the loop running in C.
+            old_counts = map(totals.get, words, repeat(0))
+            new_counts = map(add, counts, old_counts)
+            totals.update(zip(words, new_counts, strict=True))
             self.total += sum(counts)
 
     def prepare(self, *packed: bytes) -> Callable[[], None]:
@@ -39,6 +43,7 @@ class Tally:
                     f"Cannot subtract {number} from the count for {word.decode()[:80]!r}, "
                     f"which is only {totals.get(word, 0)}."
                 )
+
         for word, number in zip(words, counts, strict=True):
             if totals[word] == number:
                 del totals[word]
@@ -57,7 +62,7 @@ class Tally:
 
     def resp(self, k: int, size: int) -> Iterator[tuple[int, bytes]]:
         pairs = starmap(resp_pair, self._ranking(k))
-        return ((len(some), b"".join(some)) for some in iter(lambda: [*islice(pairs, size)], []))
+        return _joined_batches(pairs, size)
 
     def _ranking(self, k: int) -> list[tuple[int, bytes]]:
         if k < 0:
@@ -79,6 +84,11 @@ class Tally:
 
     def pack(self) -> bytes:
         return delta.pack_encoded(list(self._counts), list(self._counts.values()))
+
+
+def _joined_batches(pairs: Iterator[bytes], size: int) -> Iterator[tuple[int, bytes]]:
+    while batch := list(islice(pairs, size)):
+        yield len(batch), b"".join(batch)
 
 
 def resp_pair(times: int, word: bytes) -> bytes:

@@ -7,6 +7,7 @@ search. A word's byte offset is simply the sum of the preceding word lengths.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 from wc.counts import delta
 
@@ -20,12 +21,19 @@ HASHES = 1 << 32
 Read = Callable[[int, int], bytes]
 
 
+class _Key(NamedTuple):
+    """A word's sort key in a delta."""
+
+    hash: int
+    word: bytes
+
+
 class Lookup:
     """Running totals for a fixed set of words."""
 
     def __init__(self, words: Iterable[str]) -> None:
         self._counts = {word.encode(): 0 for word in words}
-        self._ordered = sorted((delta.word_hash(word), word) for word in self._counts)
+        self._ordered = sorted(_Key(delta.word_hash(word), word) for word in self._counts)
 
     def get(self, word: str) -> int:
         """Return the count for one of the words passed to the constructor."""
@@ -53,15 +61,19 @@ class Lookup:
         self._change(_whole(packed), -1)
 
     def _change(self, words: _Words, sign: int) -> None:
-        index, before = 0, 0
-        counts = []
-        for target in self._ordered:
-            index = words.find(target, index, before)
-            before = target[0]
-            if index < words.number and words.at(index) == target:
-                counts.append((target[1], words.count(index)))
-        for word, number in counts:
-            self._counts[word] += sign * number
+        """Add a delta's counts to the totals, or subtract them if ``sign`` is -1."""
+        # Our words are in the same order as the delta's, so each search resumes from the last one.
+        index = 0
+        previous_hash = 0
+        counts = {}
+        for key in self._ordered:
+            index = words.find(key, index, previous_hash)
+            previous_hash = key.hash
+            if index < words.number and words.at(index) == key:
+                counts[key.word] = words.count(index)
+
+        for word, count in counts.items():
+            self._counts[word] += sign * count
 
 
 def _whole(packed: bytes) -> _Words:
@@ -73,41 +85,52 @@ class _Words:
 
     def __init__(self, head: delta.Header, read: Read) -> None:
         self.number = head.words
-        self._read, self._width = read, head.count_width
-        lengths = delta.HEADER_BYTES + head.words * head.count_width
-        self._index, self._start = 0, lengths + head.words * head.length_width
-        self._lengths = delta.numbers(read(lengths, self._start), head.length_width)
+        self._read = read
+        self._count_width = head.count_width
+        self._lengths = delta.numbers(read(head.lengths_start, head.words_start), head.length_width)
+        # The cursor, which is the index of a word and the byte offset at which it starts.
+        self._index = 0
+        self._start = head.words_start
 
-    def at(self, index: int) -> tuple[int, bytes]:
-        """Return the hash and the bytes of the word at `index`."""
+    def at(self, index: int) -> _Key:
+        """Move the cursor to the word at `index`, and return that word and its hash."""
         if index < self._index:
             self._start -= sum(self._lengths[index : self._index])
         else:
             self._start += sum(self._lengths[self._index : index])
         self._index = index
+
         word = self._read(self._start, self._start + self._lengths[index])
-        return delta.word_hash(word), word
+        return _Key(delta.word_hash(word), word)
 
     def count(self, index: int) -> int:
         """Return the count of the word at `index`."""
-        start = delta.HEADER_BYTES + index * self._width
-        return int.from_bytes(self._read(start, start + self._width), "little")
+        start = delta.HEADER_BYTES + index * self._count_width
+        return int.from_bytes(self._read(start, start + self._count_width), "little")
 
-    def find(self, target: tuple[int, bytes], low: int, before: int) -> int:
+    def find(self, target: _Key, low: int, low_hash: int) -> int:
         """Return the index where ``target`` belongs in the sorted words, like `bisect_left`.
 
-        ``target`` is a (hash, word) pair. The search starts at index ``low``, and ``before`` is the
-        hash of the word at ``low - 1``.
+        The search starts at index ``low``, and ``low_hash`` is a hash from just before that index.
         """
-        high, behind, guesses = self.number, HASHES, GUESSES
+        high = self.number
+        high_hash = HASHES
+        guesses_left = GUESSES
+
         while low < high:
-            middle = low + (high - low) // 2
-            if guesses:
-                guesses -= 1
-                middle = low + (target[0] - before) * (high - low) // (behind - before + 1)
+            if guesses_left:
+                # Guess the position from where the target's hash lies between the two bounds.
+                guesses_left -= 1
+                hash_range = high_hash - low_hash + 1
+                middle = low + (high - low) * (target.hash - low_hash) // hash_range
+            else:
+                middle = (low + high) // 2
+
             candidate = self.at(middle)
             if candidate < target:
-                low, before = middle + 1, candidate[0]
+                low = middle + 1
+                low_hash = candidate.hash
             else:
-                high, behind = middle, candidate[0]
+                high = middle
+                high_hash = candidate.hash
         return low

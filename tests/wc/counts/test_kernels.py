@@ -107,7 +107,7 @@ def test_non_ascii_words_are_lowercased_correctly_across_several_batches(
     monkeypatch.setattr(compiled, "WIDE_BYTES", 100_000)
     letters = [chr(c) for c in range(0x410, 0x450)] * 2 + [chr(c) for c in range(0x4E00, 0x4E20)]
     words = [f"{one}\u00c9{other} " for one in letters for other in letters]
-    assert len(set(words)) > 2 * compiled.ROWS
+    assert len(set(words)) > 2 * compiled.c_tally.ROWS
     data = ["".join(words).encode(), "".join(words[:1000]).encode()]
     assert compiled.count(data, "letters") == python_kernel.count(data, "letters")
 
