@@ -19,10 +19,8 @@ import logging
 import sys
 import threading
 import time
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any
 
 from faultline_common.token_bucket import TokenBucket
 from faultline_common.wording import plural
@@ -30,11 +28,13 @@ from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.batching import slices
 from wc.crdt.read_repair import Repairer, Report
+from wc.crdt.status import JobStatus
 from wc.host import host_program
 from wc.host.config import Config, ConfigError
 from wc.jobs import repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import RepairFigures, RepairStats
 from wc.replication.job_deletion import distinct_jobs, known_jobs
 
 log = logging.getLogger(__name__)
@@ -45,8 +45,6 @@ BURST_SECONDS = 1.0
 #: The maximum fraction of CPU time to spend on rounds that find no differences. These rounds get
 #: slower as the number of jobs grows.
 SHARE = 0.02
-#: The Report fields that the statistics accumulate.
-COUNTS = ("compared", "missing", "copied", "dropped", "bytes")
 
 
 class AntiEntropy:
@@ -60,13 +58,14 @@ class AntiEntropy:
             raise ConfigError("Background repair is disabled because repair_interval_seconds is 0.")
         if config.host not in [address.name for address in config.replicas]:
             raise ConfigError(f"Host {config.host} has no replica to repair.")
+
         rate = config.repair_bytes_per_second
         self.config = config
         self.replicas = ReplicaSet(config, "driver")
         self.bucket = TokenBucket(rate, max(1.0, rate * BURST_SECONDS), time.monotonic)
-        self._own = self.replicas.by_name[config.host]
+        self._local = self.replicas.by_name[config.host]
         self._peers = [name for name in self.replicas.by_name if name != config.host]
-        self._stats = _RepairStats()
+        self._stats = _RepairTotals()
         self._stop = threading.Event()
         self._failing: set[str] = set()
         self._copied: dict[str, int] = {}  # dots copied so far for each job that is catching up
@@ -82,80 +81,102 @@ class AntiEntropy:
         Once the replicas are in sync, rounds are skipped until one of them changes.
         """
         self.replicas.watch("repair")
-        alike: dict[str, Any] = {}  # replica versions when they were last in sync
+        versions_in_sync = None  # the replicas' versions when a round last found nothing to do
+
         while not self._stop.is_set():
-            wait = self.config.repair_interval_seconds
             versions = self.replicas.ask_all(lambda replica: replica.version())
-            if versions != alike or len(versions) < len(self.replicas.all):
-                begun = time.process_time()
-                counts = self.round()
-                if not counts["missing"]:
-                    wait = max(wait, (time.process_time() - begun) / SHARE)
-                alike = {} if counts["missing"] or self._failing else versions
-                wait = min(wait, BURST_SECONDS) if counts["dropped"] else wait
-            self._stop.wait(wait)
+            all_responded = len(versions) == len(self.replicas.all)
+            if all_responded and versions == versions_in_sync:
+                self._stop.wait(self.config.repair_interval_seconds)
+                continue
+
+            cpu_before = time.process_time()
+            figures = self.round()
+            cpu_seconds = time.process_time() - cpu_before
+
+            is_in_sync = not figures["missing"] and not self._failing
+            versions_in_sync = versions if is_in_sync else None
+            self._stop.wait(self._pause_after(figures, cpu_seconds))
+
         self.replicas.close()
 
-    def round(self) -> dict[str, Any]:
+    def _pause_after(self, figures: RepairFigures, cpu_seconds: float) -> float:
+        """Return how many seconds to wait after a round that took ``cpu_seconds``."""
+        pause = self.config.repair_interval_seconds
+        if not figures["missing"]:
+            pause = max(pause, cpu_seconds / SHARE)
+        if figures["dropped"]:  # go on as soon as the rate limit allows
+            pause = min(pause, BURST_SECONDS)
+        return pause
+
+    def round(self) -> RepairFigures:
         """Compare and repair every job once, and return the statistics for this round."""
         started = time.monotonic()
-        reports: list[Report] = []
         specs: list[JobSpec] = []
         with self._attempt("listing jobs"):
             specs = self._jobs()
+
+        reports = []
         for batch in slices(specs, BATCH_JOBS):
-            different = self._different(batch)
-            for spec in batch:
-                if self._stop.is_set():
-                    break
-                with self._attempt(spec.name):
-                    if origins := different[spec.name]:
-                        reports.append(self._repair(spec, origins))
-        counts = self._stats.add(reports, time.monotonic() - started)
-        if self._own.available():
+            reports += self._repair_batch(batch)
+
+        figures = self._stats.add(reports, time.monotonic() - started)
+        if self._local.available():
             with self._attempt("writing statistics"):
                 # This writes only if the stored copy is out of date, for example after a rollback.
-                self._own.registry.store_repair_stats(self.config.host, self._stats.text)
-        return counts
+                self._local.registry.store_repair_stats(self.config.host, self._stats.text)
+        return figures
+
+    def _repair_batch(self, specs: Sequence[JobSpec]) -> list[Report]:
+        """Compare some jobs in one round trip per replica, and repair those that differ."""
+        origins_to_repair = self._origins_to_repair(specs)
+        reports = []
+        for spec in specs:
+            if self._stop.is_set():
+                break
+            with self._attempt(spec.name):
+                if origins := origins_to_repair[spec.name]:
+                    reports.append(self._repair(spec, origins))
+        return reports
 
     def _jobs(self) -> list[JobSpec]:
         """Collect jobs from all reachable replicas and register them locally.
 
         Returns the jobs, oldest first. The list is empty if the local replica is down.
         """
-        answers = known_jobs(self.replicas)
-        for name in self.replicas.by_name:
-            if name in answers:
+        jobs_by_replica = known_jobs(self.replicas)
+        for name, replica in self.replicas.by_name.items():
+            if name in jobs_by_replica:
                 self._succeeded(f"replica {name}")
             else:
-                reason = self.replicas.by_name[name].failure_reason() or "not responding"
-                self._failed(f"replica {name}", reason)
-        if self._own.name not in answers:
+                self._failed(f"replica {name}", replica.failure_reason() or "not responding")
+        if self._local.name not in jobs_by_replica:
             return []
-        jobs = distinct_jobs(answers)
-        registered = {spec.name for spec in answers[self._own.name]}
-        if new := [spec for spec in jobs if spec.name not in registered]:
-            self._own.registry.register(new)
+
+        jobs = distinct_jobs(jobs_by_replica)
+        registered = {spec.name for spec in jobs_by_replica[self._local.name]}
+        if new_jobs := [spec for spec in jobs if spec.name not in registered]:
+            self._local.registry.register(new_jobs)
         return jobs
 
-    def _different(self, specs: Sequence[JobSpec]) -> dict[str, Sequence[str]]:
+    def _origins_to_repair(self, specs: Sequence[JobSpec]) -> dict[str, Sequence[str]]:
         """Compare the reachable replicas to find out which parts of each job need repair.
 
         Returns {job: hosts whose splits need repair}. If the replicas cannot be compared, every
         host in the job is listed. Jobs that are back in sync are logged.
         """
         peers = self.replicas.ask_all(lambda replica: replica.statuses(specs))
-        own = peers.pop(self._own.name, {})
-        different: dict[str, Sequence[str]] = {spec.name: spec.origins for spec in specs}
-        for job, status in own.items() if peers else ():
-            rows = set(status.comparable)
-            alike = rows.intersection(*(peer[job].comparable for peer in peers.values()))
-            names = {row[0] for row in rows - alike}
-            different[job] = [n for n, o in status.origins.items() if n in names or o.lost]
-            if not different[job]:
-                self._log(job, Report())
-                self._settle_disputes(job, Report())
-        return different
+        local = peers.pop(self._local.name, None)
+        if not local or not peers:
+            return {spec.name: spec.origins for spec in specs}
+
+        origins: dict[str, Sequence[str]] = {}
+        for job, local_status in local.items():
+            peer_statuses = [statuses[job] for statuses in peers.values()]
+            origins[job] = _differing_origins(local_status, peer_statuses)
+            if not origins[job]:
+                self._note_outcome(job, Report())
+        return origins
 
     def _repair(self, spec: JobSpec, origins: Sequence[str]) -> Report:
         """Copy the missing splits of these origins into the local replica."""
@@ -163,17 +184,24 @@ class AntiEntropy:
             self.replicas.counter(spec.name),
             origins,
             sources=self._peers,
-            targets=[self._own.name],
+            targets=[self._local.name],
             bucket=self.bucket,
             copies=not spec.manual_repair,
         )
         report = repair.run()
-        repair_logs.note_losses(self.config.jobs / spec.name, "repair", copied=report.copied)
-        repair_logs.note_repair(self.config.jobs / spec.name, "repair", report.copies)
-        if report.reached.intersection(self._peers):
-            self._log(spec.name, report)
-            self._settle_disputes(spec.name, report)
+
+        folder = self.config.jobs / spec.name
+        repair_logs.note_losses(folder, "repair", copied=report.copied)
+        repair_logs.note_repair(folder, "repair", report.copies)
+
+        has_reached_a_peer = not report.reached.isdisjoint(self._peers)
+        if has_reached_a_peer:
+            self._note_outcome(spec.name, report)
         return report
+
+    def _note_outcome(self, job: str, report: Report) -> None:
+        self._log(job, report)
+        self._settle_disputes(job, report)
 
     def _settle_disputes(self, job: str, report: Report) -> None:
         """Log splits with conflicting counts and arrange for them to be recounted.
@@ -181,18 +209,18 @@ class AntiEntropy:
         If any of these splits belong to this host and the job has already finished, the job is
         reopened so that the driver can queue them again.
         """
-        task, disputed = f"checking {job}", report.disputed
-        bases = [f"the compacted splits from {origin}" for origin in report.disputed_bases]
-        if not disputed and not bases:
+        task = f"checking {job}"
+        if not report.disputed and not report.disputed_bases:
             self._succeeded(task)
             return
-        advice = " (run `fab read-repair` for instructions)" if bases else ""
-        named = ", ".join([*disputed, *bases])
-        self._failed(task, f"replicas disagree on the counts for {named}{advice}")
-        folder = JobFolder(self.config.jobs / job)
-        is_responsible = any(dot.rpartition("/")[0] == self.config.host for dot in disputed)
-        if is_responsible and folder.path.exists() and folder.outcome() is not None:
-            folder.reopen()
+        self._failed(task, _describe_disputes(report))
+
+        disputed_origins = {dot.rpartition("/")[0] for dot in report.disputed}
+        if self.config.host in disputed_origins:
+            folder = JobFolder(self.config.jobs / job)
+            has_finished = folder.path.exists() and folder.outcome() is not None
+            if has_finished:
+                folder.reopen()
 
     def _log(self, job: str, report: Report) -> None:
         """Log once when the local replica falls behind on a job, and again when it catches up."""
@@ -227,12 +255,28 @@ class AntiEntropy:
             log.info("%s: recovered", task)
 
 
-class _RepairStats:
+def _differing_origins(local: JobStatus, peers: list[JobStatus]) -> list[str]:
+    """Return the origins on which a peer differs from the local replica, or it has lost counts."""
+    peer_summaries = [peer.comparable for peer in peers]
+    origins = []
+    for summary in local.comparable:
+        all_peers_agree = all(summary in summaries for summaries in peer_summaries)
+        if summary.lost or not all_peers_agree:
+            origins.append(summary.origin)
+    return origins
+
+
+def _describe_disputes(report: Report) -> str:
+    bases = [f"the compacted splits from {origin}" for origin in report.disputed_bases]
+    subjects = ", ".join(report.disputed + bases)
+    advice = " (run `fab read-repair` for instructions)" if bases else ""
+    return f"replicas disagree on the counts for {subjects}{advice}"
+
+
+class _RepairTotals:
     """Running totals for a host's background repair rounds, which `fab status` shows.
 
-    They are saved on the host's replica as a JSON object. The keys "rounds", "compared", "missing",
-    "copied", "dropped", "bytes" and "seconds" hold totals since the daemon started. "at" is the
-    Unix timestamp of the last saved round, and "last" holds the figures for that round.
+    ``text`` has them as JSON (see RepairStats), ready to be saved on the host's replica.
 
     Any write causes Redis to save its entire dataset at the next checkpoint. A round that finds
     nothing missing therefore does not trigger a write. Its figures are included the next time the
@@ -240,24 +284,47 @@ class _RepairStats:
     """
 
     def __init__(self) -> None:
+        self._rounds = 0
         self._seconds = 0.0
-        self._totals = Counter[str]()
+        self._total = Report()
         self.text = ""
 
-    def add(self, reports: list[Report], seconds: float) -> dict[str, Any]:
+    def add(self, reports: list[Report], seconds: float) -> RepairFigures:
         """Add a repair round to the running totals, and return the statistics for that round."""
-        counts = {name: sum(getattr(report, name) for report in reports) for name in COUNTS}
+        this_round = _add_up(reports)
+        self._total = _add_up([self._total, this_round])
+        self._rounds += 1
         self._seconds += seconds
-        self._totals.update({"rounds": 1, **counts})
-        if counts["missing"] or not self.text:
-            stats = {
-                "at": round(time.time(), 3),
-                **self._totals,
-                "seconds": round(self._seconds, 3),
-                "last": counts | {"seconds": round(seconds, 3)},
-            }
+
+        figures = _figures(this_round, seconds)
+        if this_round.missing or not self.text:
+            totals = _figures(self._total, self._seconds)
+            now = round(time.time(), 3)
+            stats = RepairStats(at=now, rounds=self._rounds, **totals, last=figures)
             self.text = json.dumps(stats)
-        return counts
+        return figures
+
+
+def _add_up(reports: list[Report]) -> Report:
+    """Return a report with the sums of the figures that the statistics show."""
+    return Report(
+        compared=sum(report.compared for report in reports),
+        missing=sum(report.missing for report in reports),
+        copied=sum(report.copied for report in reports),
+        dropped=sum(report.dropped for report in reports),
+        bytes=sum(report.bytes for report in reports),
+    )
+
+
+def _figures(report: Report, seconds: float) -> RepairFigures:
+    return RepairFigures(
+        compared=report.compared,
+        missing=report.missing,
+        copied=report.copied,
+        dropped=report.dropped,
+        bytes=report.bytes,
+        seconds=round(seconds, 3),
+    )
 
 
 def main(argv: list[str] | None = None) -> int:

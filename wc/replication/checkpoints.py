@@ -35,8 +35,10 @@ from wc.protocol.replies import CheckpointFacts
 log = logging.getLogger(__name__)
 
 NAME = ".checkpoints.json"
-#: How many checkpoints to keep (an hour's worth by default), and how many ``history`` returns.
-KEPT, SHOWN = 360, 20
+#: How many checkpoints to keep, which is an hour's worth by default.
+KEPT = 360
+#: How many of them `history` returns.
+SHOWN = 20
 #: How far file timestamps can lag behind the system clock, in seconds.
 TICK_SECONDS = 0.02
 #: Captures the role (C for the saving child, M for the server) and message of a Redis log warning.
@@ -52,9 +54,10 @@ PUBLISHING_SECONDS = 60.0
 #: The fraction of time to spend on checkpoints when they are scheduled by cost. It is reduced in
 #: large clusters, where replicas may share a machine and can restore each other's data.
 TIME_FRACTION = 0.03
-#: The estimated time to save one byte, used until a checkpoint of at least MEASURED_BYTES has been
-#: timed. Smaller checkpoints are dominated by fixed costs.
-BYTE_SECONDS, MEASURED_BYTES = 5e-9, 32 << 20
+#: The estimated time to save one byte, until a checkpoint has been timed.
+BYTE_SECONDS = 5e-9
+#: The smallest checkpoint that is timed. Smaller ones are dominated by fixed costs.
+MEASURED_BYTES = 32 << 20
 
 
 @decodable
@@ -80,34 +83,46 @@ class CheckpointLoop(threading.Thread):
         self, config: Config, stop: threading.Event, is_publishing: Callable[[], bool]
     ) -> None:
         super().__init__(name="checkpoints", daemon=True)
-        self._config, self._stop_event = config, stop
+        self._config = config
+        self._stop_event = stop
         self._is_publishing = is_publishing
         self._byte_seconds = BYTE_SECONDS
+        self._interval = config.checkpoint_seconds
+        self._unsaved_since: float | None = None  # when the first unsaved change was noticed
         # Use a separate client so that checkpoint errors are not attributed to a job.
         self._server = own_server(config, "driver")
 
     def run(self) -> None:
-        seconds = self._config.checkpoint_seconds
         if self._config.checkpoint_by_cost:
-            seconds = host_speed.scaled(seconds)
-        changed: float | None = None  # when the first unsaved change was noticed
-        while not self._stop_event.wait(seconds / POLLS_PER_INTERVAL):
-            now = time.monotonic()
+            self._interval = host_speed.scaled(self._interval)
+
+        while not self._stop_event.wait(self._interval / POLLS_PER_INTERVAL):
             with suppress(Unavailable):
-                if not background_save.unsaved_changes(self._server.client):
-                    changed = None
-                    continue
-                changed = changed or now
-                wait = seconds + (PUBLISHING_SECONDS if self._is_publishing() else 0.0)
-                if now < changed + wait:
-                    continue
-                memory = self._server.server().used_memory
-                cost = memory * self._byte_seconds if self._config.checkpoint_by_cost else 0.0
-                spacing = pacing.interval(cost / TIME_FRACTION, len(self._config.replicas))
-                if spacing <= now - changed:
-                    changed = now  # later changes may not make it into this checkpoint
-                    self._take(memory)
+                self._take_if_due()
         self._server.close()
+
+    def _take_if_due(self) -> None:
+        now = time.monotonic()
+        if not background_save.unsaved_changes(self._server.client):
+            self._unsaved_since = None
+            return
+
+        if self._unsaved_since is None:
+            self._unsaved_since = now
+        unsaved_seconds = now - self._unsaved_since
+        postponement = PUBLISHING_SECONDS if self._is_publishing() else 0.0
+        if unsaved_seconds < self._interval + postponement:
+            return
+
+        memory = self._server.server().used_memory
+        if unsaved_seconds >= self._affordable_interval(memory):
+            self._unsaved_since = now  # later changes may not make it into this checkpoint
+            self._take(memory)
+
+    def _affordable_interval(self, memory: int) -> float:
+        """Return the shortest time between checkpoints of this size, given what they cost."""
+        cost_seconds = memory * self._byte_seconds if self._config.checkpoint_by_cost else 0.0
+        return pacing.interval(cost_seconds / TIME_FRACTION, len(self._config.replicas))
 
     def _take(self, memory: int) -> None:
         checkpoint = take(self._server, self._config)
@@ -122,26 +137,35 @@ class CheckpointLoop(threading.Thread):
 
 def take(server: Replica, config: Config) -> Checkpoint:
     """Take a checkpoint of this host's Redis, and log and return the result even if it fails."""
-    redis_log = config.data and config.data / "log" / "redis.log"
-    begun, log_size = time.time(), _size(redis_log)
-    try:
-        saved = background_save.save(server.client)
-    except Unavailable as error:
-        reason = _warning(redis_log, log_size) or error.reason
-        checkpoint = Checkpoint(begun, _milliseconds(time.time() - begun), 0.0, 0, reason)
-    else:
-        fork = _milliseconds(saved.fork_seconds)
-        if saved.saved:
-            seconds, size = _file(config, saved)
-            checkpoint = Checkpoint(saved.at, _milliseconds(seconds), fork, size)
-        else:
-            reason = _warning(redis_log, log_size) or "See the Redis log for details."
-            checkpoint = Checkpoint(saved.at, _milliseconds(saved.seconds), fork, 0, reason)
+    checkpoint = _save(server, config)
+
     # A full disk only costs us the log entry. The slash stops `locked` from creating a file.
     with suppress(OSError), locked(f"{config.jobs}/"):
         record = _latest([*_read(config.jobs), checkpoint], KEPT)
         atomic_file.write(config.jobs / NAME, msgspec.json.encode(record), durable=False)
     return checkpoint
+
+
+def _save(server: Replica, config: Config) -> Checkpoint:
+    """Make Redis save its data, and describe the result. Redis only logs the cause of a failure."""
+    redis_log = config.data / "log" / "redis.log" if config.data else None
+    started = time.time()
+    log_start = _size(redis_log)
+
+    try:
+        save = background_save.save(server.client)
+    except Unavailable as error:
+        reason = _warning(redis_log, log_start) or error.reason
+        duration = _milliseconds(time.time() - started)
+        return Checkpoint(started, duration, fork_milliseconds=0.0, bytes=0, error=reason)
+
+    fork = _milliseconds(save.fork_seconds)
+    if not save.saved:
+        reason = _warning(redis_log, log_start) or "See the Redis log for details."
+        return Checkpoint(save.at, _milliseconds(save.seconds), fork, bytes=0, error=reason)
+
+    seconds, size = _duration_and_size(config, save)
+    return Checkpoint(save.at, _milliseconds(seconds), fork, bytes=size)
 
 
 def facts(checkpoint: Checkpoint) -> CheckpointFacts:
@@ -175,23 +199,31 @@ def _latest(checkpoints: list[Checkpoint], limit: int) -> list[Checkpoint]:
     Checkpoints that were cut short by a shutdown are left out.
     """
     checkpoints = [checkpoint for checkpoint in checkpoints if checkpoint.error != SHUTDOWN]
-    successful = [checkpoint for checkpoint in checkpoints if not checkpoint.error][-1:]
+    successful = [checkpoint for checkpoint in checkpoints if not checkpoint.error]
+
     latest = checkpoints[-limit:]
-    return latest if not successful or successful[0] in latest else [*successful, *latest[1:]]
+    if successful and successful[-1] not in latest:
+        latest[0] = successful[-1]
+    return latest
 
 
-def _file(config: Config, saved: background_save.BackgroundSave) -> tuple[float, int]:
+def _duration_and_size(config: Config, save: background_save.BackgroundSave) -> tuple[float, int]:
     """Return how long the checkpoint took, in seconds, and the size of the dump file.
 
     The end time is taken from the moment the dump file was renamed into place, because Redis can
     take up to 0.1 s to notice that the checkpoint has finished.
     """
-    with suppress(OSError):
-        if config.data:
-            status = (config.data / "redis" / "dump.rdb").stat()
-            seconds = status.st_ctime - saved.at
-            return (max(0.0, seconds) if seconds > -TICK_SECONDS else saved.seconds), status.st_size
-    return saved.seconds, 0
+    if not config.data:
+        return save.seconds, 0
+    try:
+        dump = (config.data / "redis" / "dump.rdb").stat()
+    except OSError:
+        return save.seconds, 0
+
+    seconds = dump.st_ctime - save.at
+    if seconds <= -TICK_SECONDS:  # the file's timestamp is from before the checkpoint
+        return save.seconds, dump.st_size
+    return max(0.0, seconds), dump.st_size
 
 
 def _size(redis_log: Path | None) -> int:
@@ -210,12 +242,18 @@ def _warning(redis_log: Path | None, start: int) -> str:
         text = redis_log.read_bytes() if redis_log else b""
     except OSError:
         return ""
-    # If the log has shrunk, it was rotated.
-    recent = text[start if start <= len(text) else 0 :].decode(errors="replace")
+
+    was_rotated = len(text) < start
+    new_text = text if was_rotated else text[start:]
+    recent = new_text.decode(errors="replace")
     if SHUTDOWN in recent:
         return SHUTDOWN
-    warnings = sorted(WARNING.findall(recent), key=lambda warning: warning[0])
-    return warnings[0][1] if warnings else ""
+
+    warnings = WARNING.findall(recent)
+    from_child: list[str] = [message for role, message in warnings if role == "C"]
+    from_server = [message for role, message in warnings if role == "M"]
+    messages = from_child + from_server
+    return messages[0] if messages else ""
 
 
 def _milliseconds(seconds: float) -> float:

@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 PURGE_SECONDS = 10.0
 
 
-def delete(own: Replica, jobs: Path, tombstones: Tombstones) -> None:
+def delete(replica: Replica, jobs: Path, tombstones: Tombstones) -> None:
     """Delete jobs on this host. This is safe to call more than once.
 
     Raises Unavailable if the local replica is unreachable, in which case the driver finishes the
@@ -46,25 +46,34 @@ def delete(own: Replica, jobs: Path, tombstones: Tombstones) -> None:
         for name in tombstones:
             _remove(jobs, name)
         on_disk.add(jobs, tombstones)
+
     for name in tombstones:
         # Do this first, because the driver only retries while the replica has no tombstone.
         _remove(jobs, name)
-    own.registry.delete(tombstones)
+    replica.registry.delete(tombstones)
 
 
 def known_jobs(replicas: ReplicaSet) -> dict[str, list[JobSpec]]:
     """Return the jobs on each reachable replica, except those that any of them has deleted."""
-    answers = replicas.ask_all(lambda r: (r.registry.jobs(), r.registry.deleted()))
-    deleted = {name for _, tombstones in answers.values() for name in tombstones}
-    return {
-        replica: [spec for spec in specs if spec.name not in deleted]
-        for replica, (specs, _) in answers.items()
-    }
+    answers = replicas.ask_all(_jobs_and_tombstones)
+
+    deleted: set[str] = set()
+    for _, tombstones in answers.values():
+        deleted.update(tombstones)
+
+    jobs_by_replica = {}
+    for replica, (specs, _) in answers.items():
+        jobs_by_replica[replica] = [spec for spec in specs if spec.name not in deleted]
+    return jobs_by_replica
 
 
-def distinct_jobs(known: dict[str, list[JobSpec]]) -> list[JobSpec]:
+def _jobs_and_tombstones(replica: Replica) -> tuple[list[JobSpec], Tombstones]:
+    return replica.registry.jobs(), replica.registry.deleted()
+
+
+def distinct_jobs(jobs_by_replica: dict[str, list[JobSpec]]) -> list[JobSpec]:
     """Combine the lists from ``known_jobs`` into one, oldest first."""
-    jobs = {spec.name: spec for specs in known.values() for spec in specs}
+    jobs = {spec.name: spec for specs in jobs_by_replica.values() for spec in specs}
     return sorted(jobs.values(), key=lambda spec: (spec.created, spec.name))
 
 
@@ -73,23 +82,35 @@ class JobDeletion:
 
     def __init__(self, replicas: ReplicaSet) -> None:
         self._replicas = replicas
+        self._local = replicas.all[0]
         self._purge_at = 0.0
 
     def run(self) -> None:
         """Apply the tombstones on this host's disk and on the reachable replicas."""
-        own, jobs = self._replicas.all[0], self._replicas.jobs
-        answers = self._replicas.ask_all(lambda replica: replica.registry.deleted())
-        disk = on_disk.read(jobs)
-        tombstones = {n: o for part in (disk, *answers.values()) for n, o in part.items()}
-        done = disk.keys() & answers.get(own.name, disk).keys()
-        new = {name: origins for name, origins in tombstones.items() if name not in done}
+        on_replicas = self._replicas.ask_all(lambda replica: replica.registry.deleted())
+        on_this_disk = on_disk.read(self._replicas.jobs)
+        tombstones = dict(on_this_disk)
+        for replica_tombstones in on_replicas.values():
+            tombstones.update(replica_tombstones)
+
+        # A deletion is complete once the disk and the local replica both have its tombstone. While
+        # the replica is unreachable, only the disk counts.
+        completed = set(on_this_disk)
+        if self._local.name in on_replicas:
+            completed.intersection_update(on_replicas[self._local.name])
+        pending = {name: origins for name, origins in tombstones.items() if name not in completed}
+
         with suppress(Unavailable):
-            if new:
-                log.info("deleted: %s", ", ".join(sorted(new)))
-                delete(own, jobs, new)
-            if own.name in answers and time.monotonic() >= self._purge_at:
-                own.registry.purge(tombstones)
-                self._purge_at = time.monotonic() + PURGE_SECONDS
+            if pending:
+                log.info("deleted: %s", ", ".join(sorted(pending)))
+                delete(self._local, self._replicas.jobs, pending)
+            if self._local.name in on_replicas:
+                self._purge_if_due(tombstones)
+
+    def _purge_if_due(self, tombstones: Tombstones) -> None:
+        if time.monotonic() >= self._purge_at:
+            self._local.registry.purge(tombstones)
+            self._purge_at = time.monotonic() + PURGE_SECONDS
 
 
 def _remove(jobs: Path, name: str) -> None:
@@ -100,12 +121,13 @@ def _remove(jobs: Path, name: str) -> None:
     saved = holdings.saved_path(jobs, name)
     for path in (saved, Path(f"{saved}.damaged")):
         path.unlink(missing_ok=True)
-    gone = jobs / f".deleted-{name}"
-    _remove_tree(gone)  # an earlier removal may have been interrupted
+
+    renamed = jobs / f".deleted-{name}"
+    _remove_tree(renamed)  # an earlier removal may have been interrupted
     with suppress(FileNotFoundError):
-        os.rename(jobs / name, gone)
+        os.rename(jobs / name, renamed)
         atomic_file.sync(jobs)
-    _remove_tree(gone)
+    _remove_tree(renamed)
 
 
 def _remove_tree(path: Path) -> None:

@@ -19,9 +19,10 @@ class ProgressReader:
         self._origin = origin
         self._manifest = manifest
         self._retracted = bitmap.from_members(manifest.retracted())
-        self._applied = b""
+        self._measured = b""  # the splits whose sizes have been added to the totals
         #: The number of bytes and inputs counted as of the last ``read``.
-        self.counted = self.inputs = 0
+        self.counted = 0
+        self.inputs = 0
         #: The dots applied as of the last ``read``, excluding retracted files.
         self.applied = b""
 
@@ -36,26 +37,27 @@ class ProgressReader:
         """Read the current progress from a replica. Raises Unavailable if that fails."""
         status = store.status([self._origin]).origins[self._origin]
         dots = store.dot_sets(self._origin)
+
         # Splits dropped by a stream are retracted on the replica but not in the manifest.
-        applied = bitmap.difference(dots.applied, bitmap.union([self._retracted, dots.retracted]))
-        self.applied = applied
-        self._count(applied)
-        publishing = status.settled and store.is_publishing(self._origin)
+        self.applied = bitmap.difference(dots.live, self._retracted)
+        self._add_sizes_of_new_splits()
+
+        is_publishing = status.settled and store.is_publishing(self._origin)
         return self.size | {
-            "phase": "publishing" if publishing else _phase(status),
-            "applied": bitmap.count(applied),
+            "phase": "publishing" if is_publishing else _phase(status),
+            "applied": bitmap.count(self.applied),
             "dead": status.dead,
             "counted": self.counted,
             "inputs": self.inputs,
         }
 
-    def _count(self, applied: bytes) -> None:
+    def _add_sizes_of_new_splits(self) -> None:
         manifest = self._manifest
-        for seq in bitmap.members(bitmap.difference(applied, self._applied)):
+        for seq in bitmap.members(bitmap.difference(self.applied, self._measured)):
             if seq <= manifest.total:
                 self.counted += manifest.split(seq).length
                 self.inputs += manifest.inputs_in(seq)
-        self._applied = bitmap.union([self._applied, applied])
+        self._measured = bitmap.union([self._measured, self.applied])
 
 
 def _phase(status: OriginStatus) -> Phase:

@@ -30,7 +30,7 @@ _DECODER = msgspec.json.Decoder(RecordNotes)
 
 def keep(store: ResultStore, origin: str, notes: Mapping[int, RecordNotes]) -> None:
     """Store the notes of some of a host's splits, which are given by sequence number."""
-    store.keep_notes({f"{origin}/{seq}": msgspec.json.encode(one) for seq, one in notes.items()})
+    store.keep_notes({f"{origin}/{seq}": msgspec.json.encode(notes[seq]) for seq in notes})
 
 
 def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> OutcomeNotes:
@@ -40,18 +40,36 @@ def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> OutcomeNot
     """
     if not spec.reading.has_records:
         return {}
-    live = [f"{o}/{seq}" for o in spec.origins for seq in bitmap.members(store.dot_sets(o).live)]
+
+    live_dots = _live_dots(spec, store)
     stored = store.notes()
-    if lacking := [dot for dot in live if dot not in stored]:
-        answers = replicas.ask_all(lambda replica: replica.job(spec.name).notes()).values()
-        if copied := {dot: notes[dot] for notes in answers for dot in lacking if dot in notes}:
-            stored |= copied
-            with suppress(Unavailable):
-                store.keep_notes(copied)
+    if missing_dots := [dot for dot in live_dots if dot not in stored]:
+        stored |= _copy_from_peers(missing_dots, store, replicas)
+
     combined = RecordNotes()
-    for dot in live:
+    for dot in live_dots:
         if dot in stored:
             combined.add(_DECODER.decode(stored[dot]))
         elif spec.by_field:  # other jobs only store warnings
             return {}
     return {"notes": msgspec.to_builtins(combined)}
+
+
+def _live_dots(spec: JobSpec, store: ResultStore) -> list[str]:
+    """Return the splits that make up the result, each as "ORIGIN/seq"."""
+    dots = []
+    for origin in spec.origins:
+        dots += [f"{origin}/{seq}" for seq in bitmap.members(store.dot_sets(origin).live)]
+    return dots
+
+
+def _copy_from_peers(dots: list[str], store: ResultStore, replicas: ReplicaSet) -> dict[str, bytes]:
+    """Fetch the notes of these splits from any replica that has them, and add them to ``store``."""
+    copied: dict[str, bytes] = {}
+    for notes in replicas.ask_all(lambda replica: replica.job(store.job).notes()).values():
+        copied |= {dot: notes[dot] for dot in dots if dot in notes}
+
+    if copied:
+        with suppress(Unavailable):
+            store.keep_notes(copied)
+    return copied

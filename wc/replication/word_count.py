@@ -6,7 +6,7 @@ A replica's row in the dashboard and its count therefore describe the same momen
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import islice
 
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
@@ -18,8 +18,19 @@ from wc.errors import Unavailable
 from wc.jobs.spec import JobSpec
 from wc.text.tokenizers import compose
 
-#: How many bytes of counts and how many splits a paced count adds up per reading, at most.
-STEP_BYTES, STEP_SPLITS = 4 << 20, 600
+#: The maximum number of bytes of counts that a paced count adds up per reading.
+STEP_BYTES = 4 << 20
+#: The maximum number of splits that it adds up per reading.
+STEP_SPLITS = 600
+
+
+@dataclass(frozen=True)
+class _JobVersion:
+    """What a sum belongs to. A recount can change a split's counts, so it needs a new sum."""
+
+    name: str
+    created: float
+    recounted: int
 
 
 class WordCount:
@@ -30,8 +41,9 @@ class WordCount:
     """
 
     def __init__(self, word: str, *, is_paced: bool = False) -> None:
-        self.word, self._is_paced = word, is_paced
-        self._sum_of: tuple[str, float, int] | None = None
+        self.word = word
+        self._is_paced = is_paced
+        self._sum_of: _JobVersion | None = None
 
     def stored_word(self, spec: JobSpec) -> str:
         """Return the word as the job stores it. Pass this to `ResultStore.read`."""
@@ -42,35 +54,61 @@ class WordCount:
 
         Returns None if the replica no longer has those counts, or if a paced count is still behind.
         """
-        status, word = reading.status, self.stored_word(spec)
-        if not status.applied:
+        if not reading.status.applied:
             return 0
-        if status.lost:
+        if reading.status.lost:
             return None
-        is_published = status.published == status.digest
-        is_listed = word in reading.published or (reading.extent and reading.extent.complete)
-        if not spec.has_deltas or (is_published and is_listed):
+
+        word = self.stored_word(spec)
+        if not spec.has_deltas or _has_published_count(reading, word):
             return reading.published.get(word, 0)
-        # A recount can change a split's counts, so it needs a new sum.
-        if self._sum_of != (job := (spec.name, spec.created, status.stats.get("recounted", 0))):
-            self._sum_of, self._view = job, WordsView(spec.origins, [word])
-            self._summed = dict.fromkeys(spec.origins, b"")
+
+        version = _JobVersion(spec.name, spec.created, reading.status.recounted)
+        if version != self._sum_of:
+            self._start_sum(version, spec)
+        return self._add_up(store, reading.dots, word)
+
+    def _start_sum(self, version: _JobVersion, spec: JobSpec) -> None:
+        self._sum_of = version
+        self._view = WordsView(spec.origins, [self.stored_word(spec)])
+        self._summed = dict.fromkeys(spec.origins, b"")
+
+    def _add_up(self, store: ResultStore, dots: dict[str, DotSets], word: str) -> int | None:
+        """Bring the sum closer to ``dots``, and return the word's count if it has reached them."""
         with suppress(Unavailable, DeltaError):
-            dots = self._next_step(store, reading.dots) if self._is_paced else reading.dots
-            if self._view.refresh_to(store, dots) and dots == reading.dots:
+            step = self._next_step(store, dots) if self._is_paced else dots
+            if self._view.refresh_to(store, step) and step == dots:
                 return self._view.tally.get(word)
         return None
 
     def _next_step(self, store: ResultStore, dots: dict[str, DotSets]) -> dict[str, DotSets]:
         """Return ``dots`` without the splits that must wait for a later reading."""
-        step, sizes = {}, store.delta_bytes(list(dots))
-        for origin, held in dots.items():
-            separate = bitmap.difference(held.live, bitmap.bits_up_to(held.through))
-            new = bitmap.difference(separate, self._summed[origin])
-            affordable = STEP_BYTES * bitmap.count(separate) // max(1, sizes[origin])
-            limit = max(1, min(STEP_SPLITS, affordable) // len(dots))
-            first_left = next(islice(bitmap.members(new), limit, None), 8 * len(new))
-            left = bitmap.difference(new, bitmap.truncated(new, first_left - 1))
-            step[origin] = replace(held, applied=bitmap.difference(held.applied, left))
-            self._summed[origin] = step[origin].applied
+        delta_bytes = store.delta_bytes(list(dots))
+        step = {}
+        for origin, origin_dots in dots.items():
+            uncompacted = bitmap.difference(origin_dots.live, origin_dots.in_base)
+            limit = _splits_per_step(bitmap.count(uncompacted), delta_bytes[origin], len(dots))
+
+            not_summed = bitmap.difference(uncompacted, self._summed[origin])
+            postponed = _without_first(not_summed, limit)
+
+            self._summed[origin] = bitmap.difference(origin_dots.applied, postponed)
+            step[origin] = replace(origin_dots, applied=self._summed[origin])
         return step
+
+
+def _has_published_count(reading: ReplicaReading, word: str) -> bool:
+    """Return True if the published counts are current, and either have the word or all words."""
+    has_all_words = reading.extent is not None and reading.extent.complete
+    return reading.status.is_published and (word in reading.published or has_all_words)
+
+
+def _splits_per_step(splits: int, size: int, origins: int) -> int:
+    """Return one origin's share of a step, given the number and total size of its splits."""
+    splits_that_fit = STEP_BYTES * splits // max(1, size)
+    return max(1, min(STEP_SPLITS, splits_that_fit) // origins)
+
+
+def _without_first(splits: bytes, number: int) -> bytes:
+    first_splits = bitmap.from_members(islice(bitmap.members(splits), number))
+    return bitmap.difference(splits, first_splits)

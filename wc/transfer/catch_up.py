@@ -6,6 +6,7 @@ This is the host's side of provision/stored_results/.
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from wc.backends.redis.job_registry import BATCH_JOBS
@@ -14,6 +15,7 @@ from wc.backends.replica_set import ReplicaSet
 from wc.crdt.batching import slices
 from wc.crdt.damaged_counts import remove_damaged
 from wc.crdt.read_repair import Repairer
+from wc.crdt.status import JobStatus
 from wc.errors import Unavailable
 from wc.host.config import Config
 from wc.jobs import job_folder, repair_logs, tombstones
@@ -31,27 +33,48 @@ def report(config: Config, replica: Replica | None) -> Holdings:
     """List the results on this host's disk and, unless ``replica`` is None, in its replica."""
     held = holdings.empty()
     held["deleted"] = tombstones.read(config.jobs)
-    for name, saved in saved_jobs(config.jobs).items():
-        held["jobs"][name] = saved.version[0]
-        held["saved"][name] = saved.version
-        if json.loads(saved.spec).get("commit", "delta") != "delta":
-            held["unmergeable"].append(name)
+    _read_saved_results(config, held)
+
     # If the replica cannot be read, the disk must show which results it may have.
-    ended = _damaged_files(config, held) | _read_folders(config, held)
-    try:
-        if replica:
+    presumed = _damaged_files(config, held) | _read_folders(config, held)
+    if replica:
+        try:
             _read_replica(config, replica, held)
-            ended = {}  # the replica's own report is more accurate
-    except Unavailable as error:
-        held["errors"].append(str(error))
-    has_server = config.host in (server.name for server in config.servers or config.replicas)
-    # A server in the other modes can be made to replace its data with another server's.
-    is_independent = has_server and config.replication in ("crdt", "single")
-    held["copies"] = holdings.newest([held["saved"], held["served"] if is_independent else {}])
-    held["at_risk"] = holdings.newest(
-        [held["saved"], *((held["served"], ended) if has_server else ())]
-    )
+        except Unavailable as error:
+            held["errors"].append(str(error))
+        else:
+            presumed = {}  # the replica's own report is more accurate
+
+    _add_copies_and_risks(config, held, presumed)
     return held
+
+
+def _add_copies_and_risks(config: Config, held: Holdings, presumed: Versions) -> None:
+    """Record which results this host can be trusted to keep, and which would be lost with it.
+
+    ``presumed`` has the results that its replica may hold, although it could not be asked.
+    """
+    servers = config.servers or config.replicas
+    has_server = any(server.name == config.host for server in servers)
+
+    copies = [held["saved"]]
+    at_risk = [held["saved"]]
+    if has_server:
+        at_risk += [held["served"], presumed]
+        # A server in the other modes can be made to replace its data with another server's.
+        if config.replication in ("crdt", "single"):
+            copies.append(held["served"])
+
+    held["copies"] = holdings.newest(copies)
+    held["at_risk"] = holdings.newest(at_risk)
+
+
+def _read_saved_results(config: Config, held: Holdings) -> None:
+    for name, saved in saved_jobs(config.jobs).items():
+        held["jobs"][name] = saved.revision
+        held["saved"][name] = saved.version
+        if not saved.has_deltas:
+            held["unmergeable"].append(name)
 
 
 def _damaged_files(config: Config, held: Holdings) -> Versions:
@@ -81,23 +104,38 @@ def _read_replica(config: Config, replica: Replica, held: Holdings) -> None:
     held["deleted"] |= replica.registry.deleted()
     for name in replica.registry.unreadable():
         held["jobs"].setdefault(name, 0)
+
+    for spec, status in _job_statuses(replica):
+        revision = max(origin.revision for origin in status.origins.values())
+        held["jobs"][spec.name] = max(revision, held["jobs"].get(spec.name, 0))
+        if not spec.has_deltas:
+            held["unmergeable"].append(spec.name)
+
+        if version := version_of(spec, status):
+            held["served"][spec.name] = version
+            if _is_unpublished(config, spec, status):
+                held["unpublished"].append(spec.name)
+
+
+def _job_statuses(replica: Replica) -> Iterator[tuple[JobSpec, JobStatus]]:
     for specs in slices(replica.registry.jobs(), BATCH_JOBS):
         statuses = replica.statuses(specs)
         for spec in specs:
-            name = spec.name
-            status = statuses[name]
-            revisions = (origin.revision for origin in status.origins.values())
-            held["jobs"][name] = max(held["jobs"].get(name, 0), *revisions)
-            if not spec.has_deltas:
-                held["unmergeable"].append(name)
-            if version := version_of(spec, status):
-                held["served"][name] = version
-                outcome = JobFolder(config.jobs / name).outcome()
-                ended_with = outcome.get("state") if outcome else None
-                has_ended = config.host not in spec.origins or ended_with == status.digest
-                is_done = has_ended and status.published == status.digest
-                if config.host in config.origins and not is_done:
-                    held["unpublished"].append(name)
+            yield spec, statuses[spec.name]
+
+
+def _is_unpublished(config: Config, spec: JobSpec, status: JobStatus) -> bool:
+    """Return True if this host's driver has yet to publish a complete result, or to end its job."""
+    has_driver = config.host in config.origins
+    if not has_driver:
+        return False
+    if not status.is_published:
+        return True
+    if config.host not in spec.origins:
+        return False  # this host took no part in the job, so it has no outcome to record
+
+    outcome = JobFolder(config.jobs / spec.name).outcome()
+    return not outcome or outcome.get("state") != status.digest
 
 
 def check_unsaved(config: Config, replica: Replica) -> None:
@@ -107,13 +145,10 @@ def check_unsaved(config: Config, replica: Replica) -> None:
     if the replica does not respond.
     """
     intact = saved_jobs(config.jobs)
-    for specs in slices(replica.registry.jobs(), BATCH_JOBS):
-        statuses = replica.statuses(specs)
-        for spec in specs:
-            status = statuses[spec.name]
-            has_file = spec.name in intact and is_saved(config.jobs, spec, status)
-            if version_of(spec, status) and not has_file:
-                remove_damaged(replica.job(spec.name), spec.origins)
+    for spec, status in _job_statuses(replica):
+        has_file = spec.name in intact and is_saved(config.jobs, spec, status)
+        if version_of(spec, status) and not has_file:
+            remove_damaged(replica.job(spec.name), spec.origins)
 
 
 def copy_from_peers(config: Config, replicas: ReplicaSet, *, running: bool) -> None:
@@ -127,18 +162,31 @@ def copy_from_peers(config: Config, replicas: ReplicaSet, *, running: bool) -> N
     specs = distinct_jobs(known_jobs(replicas)) if peers else []
     registered = {spec.name for spec in local.registry.jobs()}
     local.registry.register(spec for spec in specs if spec.name not in registered)
+
     for batch in slices(specs, BATCH_JOBS):
-        answers = replicas.ask_all(lambda replica, batch=batch: replica.statuses(batch))  # type: ignore[misc]
-        for spec in batch if local.name in answers else ():
-            mine = answers[local.name][spec.name].comparable
-            others = (statuses[spec.name] for statuses in answers.values())
-            different = [status for status in others if status.comparable != mine]
-            if any(running or version_of(spec, status) for status in different):
-                folder = config.jobs / spec.name
-                repair = Repairer(replicas.counter(spec.name), spec.origins, targets=[local.name])
-                repair_logs.note_repair(folder, "provision", repair.run().copies)
-            if spec.stream and spec.stream.window:
-                _copy_windows(replicas, spec)
+        _copy_jobs(config, replicas, batch, running=running)
+
+
+def _copy_jobs(
+    config: Config, replicas: ReplicaSet, specs: Sequence[JobSpec], *, running: bool
+) -> None:
+    local = replicas.all[0]
+    answers = replicas.ask_all(lambda replica: replica.statuses(specs))
+    if local.name not in answers:
+        return
+
+    for spec in specs:
+        statuses = {replica: jobs[spec.name] for replica, jobs in answers.items()}
+        local_summary = statuses[local.name].comparable
+        differing = [status for status in statuses.values() if status.comparable != local_summary]
+        if not running:
+            differing = [status for status in differing if version_of(spec, status)]
+
+        if differing:
+            repairer = Repairer(replicas.counter(spec.name), spec.origins, targets=[local.name])
+            repair_logs.note_repair(config.jobs / spec.name, "provision", repairer.run().copies)
+        if spec.stream and spec.stream.window:
+            _copy_windows(replicas, spec)
 
 
 def _copy_windows(replicas: ReplicaSet, spec: JobSpec) -> None:

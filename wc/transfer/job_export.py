@@ -28,45 +28,55 @@ def export(replica: Replica, job: str, out: Path) -> ExportReply:
     """
     matching = _specs(replica, job)
     specs = [spec for spec in matching if spec.has_deltas]
-    without = [spec.name for spec in matching if not spec.has_deltas]
-    if job and without:
+    without_deltas = [spec.name for spec in matching if not spec.has_deltas]
+    if job and without_deltas:
         raise StateError(
             f"Cannot export job {job} because it was started with --commit {matching[0].commit}. "
             "That mode only stores totals, which cannot be merged. Nothing was written."
         )
+
     partial = [name for name, status in replica.statuses(specs).items() if not status.is_final]
     try:
-        if out.is_symlink() or (out.exists() and not out.is_file()):
-            raise StateError(f"Cannot write {out} because it is a symlink or not a regular file.")
-        with atomic_file.replacing(out, mode=0o600) as file:
-            with closing(Writer(Path(file.name))) as writer:
-                dots = sum(write_job(writer, replica, spec) for spec in specs)
-                writer.finish()
-            size = os.fstat(file.fileno()).st_size
-    except (OSError, sqlite3.Error) as error:
-        reason = error.strerror if isinstance(error, OSError) else error
-        raise StateError(f"Cannot write {out}: {reason}") from None
+        splits, size = _write_file(replica, specs, out)
+    except OSError as error:
+        raise StateError(f"Cannot write {out}: {error.strerror}") from None
+    except sqlite3.Error as error:
+        raise StateError(f"Cannot write {out}: {error}") from None
+
     return {
         "replica": replica.name,
         "jobs": [spec.name for spec in specs],
-        "dots": dots,
+        "dots": splits,
         "bytes": size,
-        "without_deltas": without,
+        "without_deltas": without_deltas,
         "partial": partial,
     }
 
 
+def _write_file(replica: Replica, specs: list[JobSpec], out: Path) -> tuple[int, int]:
+    """Write jobs to a state file, and return the number of splits and the file's size in bytes."""
+    if out.is_symlink() or (out.exists() and not out.is_file()):
+        raise StateError(f"Cannot write {out} because it is a symlink or not a regular file.")
+
+    with atomic_file.replacing(out, mode=0o600) as file:
+        with closing(Writer(Path(file.name))) as writer:
+            splits = sum(write_job(writer, replica, spec) for spec in specs)
+            writer.finish()
+        return splits, os.fstat(file.fileno()).st_size
+
+
 def _specs(replica: Replica, job: str) -> list[JobSpec]:
     specs = replica.registry.jobs()
-    matching = [spec for spec in specs if job in ("", spec.name)]
-    if not matching and (reason := replica.registry.unreadable().get(job)):
+    matching = [spec for spec in specs if not job or spec.name == job]
+    if matching:
+        return matching
+
+    if reason := replica.registry.unreadable().get(job):
         raise StateError(reason)
     if not specs:
         raise StateError(f"Replica {replica.name} has no jobs to export.")
-    if not matching:
-        latest = ", ".join(spec.name for spec in specs[-5:])
-        raise StateError(f"Replica {replica.name} has no job named {job!r}. Recent jobs: {latest}.")
-    return matching
+    latest = ", ".join(spec.name for spec in specs[-5:])
+    raise StateError(f"Replica {replica.name} has no job named {job!r}. Recent jobs: {latest}.")
 
 
 def write_job(writer: Writer, replica: Replica, spec: JobSpec) -> int:
@@ -86,7 +96,7 @@ def write_job(writer: Writer, replica: Replica, spec: JobSpec) -> int:
 def _check_manifest(store: CounterStore, origin: str) -> None:
     if copy := store.manifest_copy(origin):
         try:
-            manifest_file.unpack(copy[1])
+            manifest_file.unpack(copy.packed)
         except ManifestError:
             raise StateError(
                 f"The replica's list of {origin}'s files in job {store.job} is corrupt, so nothing "

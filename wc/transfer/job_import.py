@@ -20,12 +20,13 @@ from wc.crdt import bitmap, state_file
 from wc.crdt.file_replica import FileReplica
 from wc.crdt.read_repair import Repairer
 from wc.crdt.state_file import Location, Record, StateError
+from wc.crdt.status import OriginStatus
 from wc.errors import Rejected
 from wc.jobs import repair_logs
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import ManifestError
 from wc.jobs.spec import JobSpec, SpecError
-from wc.protocol.replies import ImportReply
+from wc.protocol.replies import ImportedSplits, ImportReply
 
 #: The file's name among the replicas. The space keeps it apart from the names of hosts.
 FILE = "state file"
@@ -64,22 +65,25 @@ def merge_file(
     with open_jobs(path) as jobs:
         for name in _select(list(jobs), job):
             merges = [_Merge(replicas, replicas.by_name[target], jobs[name]) for target in targets]
-            if reasons := [reason for merge in merges if (reason := merge.refusal())]:
-                refusals.append(f"Cannot merge job {name} because {reasons[0]}")
+            if reason := _first_refusal(merges):
+                refusals.append(f"Cannot merge job {name} because {reason}")
                 continue
 
             for target, merge in zip(targets, merges, strict=True):
                 copied = merge.run()
                 repair_logs.note_copied(replicas.jobs / name, process, {target: copied})
-                totals = reply["targets"][target]
-                totals["copied"] += copied
-                totals["left"] += merge.left()
-                totals["digests"][name] = merge.digest()
+                merge.add_to(reply["targets"][target], copied)
             reply["jobs"].append(name)
 
     if refusals:
         raise StateError(_describe_refusals(refusals, merged=len(reply["jobs"])))
     return reply
+
+
+def _first_refusal(merges: list[_Merge]) -> str:
+    """Check a job against every target, and return the first reason not to merge it, if any."""
+    reasons = [merge.refusal() for merge in merges]
+    return next((reason for reason in reasons if reason), "")
 
 
 def _select(names: list[str], job: str) -> list[str]:
@@ -177,7 +181,7 @@ class _Merge:
 
         # In both of these cases, the same dots would stand for different text.
         replica = f"replica {self._target.name}"
-        if registered not in (None, spec):
+        if registered and registered != spec:
             return f"{replica} already has a different job with the same name. {elsewhere}"
         if registered and self._has_diverged():
             return f"{replica} has different counts for the same revision. {elsewhere}"
@@ -185,24 +189,19 @@ class _Merge:
 
     def _absent_hosts(self) -> list[str]:
         """Return the hosts that have work left in the job, but no replica in this cluster."""
-        revision = max(status.revision for status in self._in_file.values())
-        return [
-            origin
-            for origin, status in self._in_file.items()
-            if origin not in self._replicas.by_name
-            and not (status.settled and status.revision == revision)
-        ]
+        latest_revision = max(status.revision for status in self._in_file.values())
+        absent = []
+        for origin, status in self._in_file.items():
+            has_finished = status.settled and status.revision == latest_revision
+            if not has_finished and origin not in self._replicas.by_name:
+                absent.append(origin)
+        return absent
 
     def _has_diverged(self) -> bool:
         """Return True if the job was updated in one way here, and in another way in the file."""
-        for origin, ours in self._store.status(self._origins).origins.items():
-            theirs = self._in_file[origin]
-            are_sealed = ours.total is not None and theirs.total is not None
-            if not are_sealed or ours.revision != theirs.revision:
-                continue
-            if ours.total != theirs.total:
-                return True
-            if ours.settled and theirs.settled and self._retractions_differ(origin):
+        on_replica = self._store.status(self._origins).origins
+        for origin, status in on_replica.items():
+            if self._has_different_splits(origin, status):
                 return True
 
         report = self._repair.run(check=True)
@@ -212,10 +211,21 @@ class _Merge:
             report = self._repair.run(check=True)
         return bool(report.disputed or report.disputed_bases)
 
-    def _retractions_differ(self, origin: str) -> bool:
-        ours = self._store.dot_sets(origin).retracted
-        theirs = self._job.replica.dot_sets(origin).retracted
-        return any(bitmap.difference(ours, theirs)) and any(bitmap.difference(theirs, ours))
+    def _has_different_splits(self, origin: str, on_replica: OriginStatus) -> bool:
+        """Return True if the same revision has other splits on the replica than in the file."""
+        in_file = self._in_file[origin]
+        are_sealed = on_replica.total is not None and in_file.total is not None
+        if not are_sealed or on_replica.revision != in_file.revision:
+            return False
+        if on_replica.total != in_file.total:
+            return True
+        return on_replica.settled and in_file.settled and self._retractions_conflict(origin)
+
+    def _retractions_conflict(self, origin: str) -> bool:
+        """Return True if the replica and the file each have a retraction that the other lacks."""
+        on_replica = self._store.dot_sets(origin).retracted
+        in_file = self._job.replica.dot_sets(origin).retracted
+        return not (bitmap.is_subset(on_replica, in_file) or bitmap.is_subset(in_file, on_replica))
 
     def run(self) -> int:
         """Copy what the replica lacks, and return the number of splits and retractions copied."""
@@ -239,14 +249,20 @@ class _Merge:
         if notes := json.loads(extras.get("notes", b"{}")):
             self._store.keep_notes(notes)
         if "totals" in extras:  # the job has no counts per split, so these are the result
-            self._store.publish(self._target.name, tally_of(extras["totals"]), self.digest())
+            self._store.publish(self._target.name, tally_of(extras["totals"]), self._digest())
 
-    def left(self) -> int:
+    def add_to(self, totals: ImportedSplits, copied: int) -> None:
+        """Add the outcome of this merge to the target's totals."""
+        totals["copied"] += copied
+        totals["left"] += self._still_missing()
+        totals["digests"][self._job.spec.name] = self._digest()
+
+    def _still_missing(self) -> int:
         """Return how many of the file's splits and retractions the replica still lacks."""
         return sum(
             self._job.replica.dot_sets(origin).missing_from(self._store.dot_sets(origin))
             for origin in self._origins
         )
 
-    def digest(self) -> str:
+    def _digest(self) -> str:
         return self._store.status(self._origins).digest

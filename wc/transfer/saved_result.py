@@ -58,20 +58,35 @@ class Summary(msgspec.Struct, frozen=True):
     recounted: int  # how many splits the replica had discarded in order to recount them
     windows: int  # the number of a stream's time windows
 
+    @property
+    def revision(self) -> int:
+        return self.version[0]
+
+    @property
+    def has_deltas(self) -> bool:
+        """Like `JobSpec.has_deltas`, but it also works for a job that needs a newer version."""
+        return bool(json.loads(self.spec).get("commit", "delta") == "delta")
+
 
 def version_of(spec: JobSpec, status: JobStatus) -> Version | None:
     """Return the version of the result on a replica, or None if it only has part of one."""
-    revisions = {origin.revision for origin in status.origins.values()}
-    has_counts = spec.has_deltas or status.published == status.digest
-    if not (status.is_final and has_counts):
+    has_counts = spec.has_deltas or status.is_published
+    if not status.is_final or not has_counts:
         return None
-    return [*revisions, -sum(origin.dead for origin in status.origins.values())]
+
+    (revision,) = {origin.revision for origin in status.origins.values()}
+    failed_splits = sum(origin.dead for origin in status.origins.values())
+    return [revision, -failed_splits]  # negated, so that fewer failures compare as newer
 
 
 def saved_jobs(jobs: Path, only: str = "") -> dict[str, Summary]:
     """Return the intact results on this host by job name, or just that of the job ``only``."""
-    paths = sorted((jobs / holdings.FOLDER).glob(f"{only or '*'}{holdings.SUFFIX}"))
-    return {path.stem: saved for path in paths if (saved := verified_summary(jobs, path.stem))}
+    pattern = (only or "*") + holdings.SUFFIX
+    summaries = {}
+    for path in sorted((jobs / holdings.FOLDER).glob(pattern)):
+        if summary := verified_summary(jobs, path.stem):
+            summaries[path.stem] = summary
+    return summaries
 
 
 def verified_summary(jobs: Path, job: str) -> Summary | None:
@@ -96,6 +111,7 @@ def verified_summary(jobs: Path, job: str) -> Summary | None:
 
 @lru_cache(16384)
 def _verify(path: Path, *_identity: int) -> None:
+    """Verify a file. ``_identity`` is part of the cache's key, so a changed file is read again."""
     state_file.Reader(path).close()
 
 
@@ -116,7 +132,9 @@ def _read_summary(path: Path, *_identity: int) -> Summary:
 def is_saved(jobs: Path, spec: JobSpec, status: JobStatus) -> bool:
     """Return True if this host has saved exactly the result that ``status`` describes."""
     saved = summary_of(jobs, spec.name)
-    return bool(saved and (saved.state, saved.version) == (status.digest, version_of(spec, status)))
+    if saved is None:
+        return False
+    return saved.state == status.digest and saved.version == version_of(spec, status)
 
 
 def _set_aside(path: Path) -> None:
@@ -133,9 +151,11 @@ class SavedResult:
     """
 
     def __init__(self, replicas: ReplicaSet, spec: JobSpec) -> None:
-        self._replicas, self._jobs, self._spec = replicas, replicas.jobs, spec
-        self._own = replicas.all[0]
-        self._store = self._own.job(spec.name)
+        self._replicas = replicas
+        self._jobs = replicas.jobs
+        self._spec = spec
+        self._local = replicas.all[0]
+        self._store = self._local.job(spec.name)
         self._path = holdings.saved_path(self._jobs, spec.name)
         self._retry_at = 0.0  # monotonic seconds
         self.error = ""
@@ -146,46 +166,68 @@ class SavedResult:
         ``status`` is the replica's status. Returns True if the replica may have changed.
         """
         saved = summary_of(self._jobs, self._spec.name)
-        if not saved or time.monotonic() < self._retry_at or not self._is_behind(saved, status):
+        if saved is None or self._is_waiting_to_retry():
+            return False
+        if not self._is_behind(saved, status):
             return False
         # Splits that were discarded because the replicas disagreed on them must be recounted.
-        if status.stats.get("recounted", 0) > saved.recounted:
+        if status.recounted > saved.recounted:
             return False
+
         with self._attempt("restore"):
-            job = self._spec.name
-            target = self._own.name
-            try:
-                reply = job_import.merge_file(self._replicas, [target], self._path, job, "restore")
-            except state_file.CorruptFile:
-                _set_aside(self._path)
-                raise
-            copied = reply["targets"][target]["copied"]
-            log.warning("%s: restored %s from disk", job, plural(copied, "split"))
+            self._merge_file()
             if self._is_behind(saved, self._store.status(self._spec.origins)):
                 raise StateError("The replica did not accept all of the saved splits.")
         return True
 
+    def _merge_file(self) -> None:
+        job = self._spec.name
+        target = self._local.name
+        try:
+            reply = job_import.merge_file(self._replicas, [target], self._path, job, "restore")
+        except state_file.CorruptFile:
+            _set_aside(self._path)
+            raise
+
+        copied = reply["targets"][target]["copied"]
+        log.warning("%s: restored %s from disk", job, plural(copied, "split"))
+
     def save(self, status: JobStatus) -> None:
         """Save the result that ``status`` describes, unless it is unfinished or already saved."""
         version = version_of(self._spec, status)
-        if version is None or time.monotonic() < self._retry_at:
+        if version is None or self._is_waiting_to_retry():
             return
+
         saved = verified_summary(self._jobs, self._spec.name)
-        if saved and (self._is_current(saved, status) or self._is_behind(saved, status)):
+        if saved and self._is_current(saved, status):
             return
+        if saved and self._is_behind(saved, status):
+            return  # the file has splits that a new one would lack
+
         hold_points.at("before-save")
         with self._attempt("save"):
-            atomic_file.make_folder(self._path.parent)
-            # Commands can save too, so the temporary name must be unique.
-            partial = self._path.with_suffix(f".{secrets.token_hex(4)}{PARTIAL}")
-            try:
-                partial.touch(0o600)  # inputs may include signed URLs
-                if self._write(partial, status, version):
-                    atomic_file.sync(partial)
-                    if self._store.status(self._spec.origins).comparable == status.comparable:
-                        atomic_file.rename(partial, self._path)
-            finally:
-                partial.unlink(missing_ok=True)
+            self._replace_file(status, version)
+
+    def _replace_file(self, status: JobStatus, version: Version) -> None:
+        """Save the result atomically, unless the replica changes while it is being written."""
+        atomic_file.make_folder(self._path.parent)
+        # Commands can save too, so the temporary name must be unique.
+        partial = self._path.with_suffix(f".{secrets.token_hex(4)}{PARTIAL}")
+        try:
+            partial.touch(0o600)  # inputs may include signed URLs
+            written_splits = self._write(partial, status, version)
+            if written_splits != status.applied:
+                return
+
+            atomic_file.sync(partial)
+            status_now = self._store.status(self._spec.origins)
+            if status_now.comparable == status.comparable:
+                atomic_file.rename(partial, self._path)
+        finally:
+            partial.unlink(missing_ok=True)
+
+    def _is_waiting_to_retry(self) -> bool:
+        return time.monotonic() < self._retry_at
 
     def _is_current(self, saved: Summary, status: JobStatus) -> bool:
         """Return False if the result has changed since it was saved."""
@@ -193,17 +235,24 @@ class SavedResult:
 
     def _is_behind(self, saved: Summary, status: JobStatus) -> bool:
         """Return True if the replica is missing anything that the file has."""
-        revision, origins = saved.version[0], status.origins.values()
-        if status.lost or any(o.total is None or o.revision < revision for o in origins):
+        has_older_revision = any(
+            origin.sealed_revision < saved.revision for origin in status.origins.values()
+        )
+        if status.lost or has_older_revision or self._windows() < saved.windows:
             return True
-        if saved.windows > self._windows():
-            return True
-        if status.digest == saved.state:
-            return not self._spec.has_deltas and status.published != saved.state
+
+        if status.digest != saved.state:
+            return self._lacks_dots(saved)
+        # The splits are the same. For a job without deltas, the counts are the published totals.
+        return not self._spec.has_deltas and not status.is_published
+
+    def _lacks_dots(self, saved: Summary) -> bool:
+        """Return True if the file has a split or a retraction that the replica lacks."""
         for origin, (applied, retracted) in saved.dots.items():
-            held = self._store.dot_sets(origin)
-            missing = bitmap.difference(applied, bitmap.union([held.applied, held.retracted]))
-            if any(missing) or any(bitmap.difference(retracted, held.retracted)):
+            on_replica = self._store.dot_sets(origin)
+            if not bitmap.is_subset(applied, on_replica.settled):
+                return True
+            if not bitmap.is_subset(retracted, on_replica.retracted):
                 return True
         return False
 
@@ -211,43 +260,54 @@ class SavedResult:
         stream = self._spec.stream
         return len(self._store.window_numbers()) if stream and stream.window else 0
 
-    def _write(self, path: Path, status: JobStatus, version: Version) -> bool:
-        """Write the result to ``path``. Return False if the replica has changed in the meantime."""
-        spec, store = self._spec, self._store
-        dots = {origin: store.dot_sets(origin) for origin in spec.origins}
-        windows = store.windows()
+    def _write(self, path: Path, status: JobStatus, version: Version) -> int:
+        """Write the result to ``path``, and return the number of splits that were written."""
+        extras = self._extras(status, version)
+        with closing(state_file.Writer(path, state_file.SAVED)) as writer:
+            splits = job_export.write_job(writer, self._local, self._spec)
+            for name, value in extras.items():
+                writer.write(Extra(self._spec.name, name, value))
+            writer.finish()
+        return splits
+
+    def _extras(self, status: JobStatus, version: Version) -> dict[str, bytes]:
+        """Return the parts of the result other than its splits, by their names in the file."""
+        dots = {origin: self._store.dot_sets(origin) for origin in self._spec.origins}
+        windows = self._store.windows()
+        notes = {dot: text.decode() for dot, text in self._store.notes().items()}
         summary = Summary(
-            spec=spec.to_json(),
+            spec=self._spec.to_json(),
             version=version,
             state=status.digest,
             dots={origin: (sets.applied, sets.retracted) for origin, sets in dots.items()},
-            is_compacted=all(o.through == o.applied for o in status.origins.values()),
-            recounted=status.stats.get("recounted", 0),
+            is_compacted=all(
+                origin.through == origin.applied for origin in status.origins.values()
+            ),
+            recounted=status.recounted,
             windows=len(windows),
         )
+
         extras = {
             "summary": msgspec.json.encode(summary),
             "windows": json.dumps(windows).encode(),
-            "notes": json.dumps({dot: one.decode() for dot, one in store.notes().items()}).encode(),
+            "notes": json.dumps(notes).encode(),
         }
-        if not spec.has_deltas:
-            totals = ((word, int(count)) for word, count in store.published())
-            extras["totals"] = pack(dict(totals))
-        with closing(state_file.Writer(path, state_file.SAVED)) as writer:
-            written = job_export.write_job(writer, self._own, spec)
-            for name, value in extras.items():
-                writer.write(Extra(spec.name, name, value))
-            writer.finish()
-        return written == status.applied
+        if not self._spec.has_deltas:
+            totals = {word: int(count) for word, count in self._store.published()}
+            extras["totals"] = pack(totals)
+        return extras
 
     @contextmanager
     def _attempt(self, verb: str) -> Iterator[None]:
+        """Log a failure in the block, and postpone the next attempt."""
         self.error = ""
         try:
             yield
         except (OSError, sqlite3.Error, StateError, Unavailable) as error:
-            if isinstance(error, Unavailable) and not isinstance(error, Rejected):
+            is_unreachable = isinstance(error, Unavailable) and not isinstance(error, Rejected)
+            if is_unreachable:
                 raise
+
             self._retry_at = time.monotonic() + RETRY_SECONDS
             self.error = f"Cannot {verb} the result of job {self._spec.name}: {sentence(error)}"
             log.error("%s", self.error)

@@ -11,13 +11,13 @@ import logging
 import sys
 import threading
 import time
-from collections.abc import Container
+from collections.abc import Container, Hashable
 from contextlib import suppress
-from typing import Any
 
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.batching import slices
+from wc.crdt.status import JobStatus
 from wc.errors import Unavailable
 from wc.host import host_program
 from wc.host.config import Config
@@ -41,12 +41,16 @@ class Saver:
     """Saves and restores the results of all jobs, except those that are in ``running``."""
 
     def __init__(self, config: Config, replicas: ReplicaSet, running: Container[str] = ()) -> None:
-        self._config, self._replicas, self._running = config, replicas, running
-        self._own = replicas.all[0]
+        self._config = config
+        self._replicas = replicas
+        self._running = running
+        self._local = replicas.all[0]
         self._results: dict[str, SavedResult] = {}
         self._stop = threading.Event()
         self._compared_seconds = 0.0
         self._is_waiting = False  # the latest round left a job for later
+        # The state of the replica and of the files before the last round that left nothing to do.
+        self._settled_state: tuple[Hashable, int] | None = None
 
     @property
     def errors(self) -> list[str]:
@@ -58,65 +62,87 @@ class Saver:
 
     def serve(self) -> None:
         """Run a round whenever the replica or the files have changed, until ``end`` is called."""
-        seen: tuple[Any, ...] | None = None
         deletion = JobDeletion(self._replicas)
+        has_driver = self._config.host in self._config.origins
+
         while not self._stop.wait(max(ROUND_SECONDS, self._compared_seconds / CPU_FRACTION)):
             try:
-                if self._config.host not in self._config.origins:  # otherwise, the driver does it
+                if not has_driver:  # a driver would take care of deletions
                     deletion.run()
-                if (marker := (*self._own.version(), self._folder_marker())) != seen:
-                    self.round(save=self._config.saves_results)
-                    seen = None if self._is_waiting or self.errors else marker
+                self._round_if_changed()
             except Unavailable:
                 continue
             except Exception:
                 log.exception("cannot compare the saved results with the replica")
+
+    def _round_if_changed(self) -> None:
+        state = (self._local.version(), self._folder_changed_at())
+        if state == self._settled_state:
+            return
+
+        self.round(save=self._config.saves_results)
+        has_more_to_do = self._is_waiting or self.errors
+        self._settled_state = None if has_more_to_do else state
 
     def round(self, *, save: bool, job: str = "") -> None:
         """Restore what the replica has lost and, if ``save`` is true, save what it has finished.
 
         ``job`` limits the round to one job. Raises Unavailable if the replica does not respond.
         """
-        begun, worked = time.thread_time(), 0.0
-        specs = [spec for spec in self._specs(job) if job in ("", spec.name)]
+        started = time.thread_time()
+        specs = [spec for spec in self._specs(job) if not job or spec.name == job]
         self._results = {
             spec.name: self._results.get(spec.name) or SavedResult(self._replicas, spec)
             for spec in specs
         }
         self._is_waiting = False
+
+        # Only the time spent on comparing affects how often rounds run, so saving is timed apart.
+        saving_seconds = 0.0
         for batch in slices(specs, BATCH_JOBS):
-            statuses = self._own.statuses(batch)
-            worked -= time.thread_time()
+            statuses = self._local.statuses(batch)
+            saving_started = time.thread_time()
             for spec in batch:
-                result, status = self._results[spec.name], statuses[spec.name]
-                if spec.name in self._running or self._stop.is_set():
-                    self._is_waiting = True
-                    continue
-                if result.restore(status):
-                    status = self._own.job(spec.name).status(spec.origins)
-                if save:
-                    result.save(status)
-            worked += time.thread_time()
-        self._compared_seconds = time.thread_time() - begun - worked
+                self._restore_and_save(spec, statuses[spec.name], save=save)
+            saving_seconds += time.thread_time() - saving_started
+
+        self._compared_seconds = time.thread_time() - started - saving_seconds
+
+    def _restore_and_save(self, spec: JobSpec, status: JobStatus, *, save: bool) -> None:
+        if spec.name in self._running or self._stop.is_set():
+            self._is_waiting = True
+            return
+
+        result = self._results[spec.name]
+        if result.restore(status):
+            status = self._local.job(spec.name).status(spec.origins)
+        if save:
+            result.save(status)
 
     def _specs(self, job: str) -> list[JobSpec]:
         """Return the jobs that are registered or saved, and remove the files of any others."""
-        jobs, registry = self._config.jobs, self._own.registry
-        deleted = tombstones.read(jobs).keys() | registry.deleted().keys()
+        jobs_folder = self._config.jobs
+        registry = self._local.registry
+        deleted = tombstones.read(jobs_folder).keys() | registry.deleted().keys()
         specs = {spec.name: spec for spec in registry.jobs()}
-        for name, saved in saved_jobs(jobs, only=job).items():
+
+        for name, saved in saved_jobs(jobs_folder, only=job).items():
             if name in deleted:  # it was being saved while it was deleted
-                holdings.saved_path(jobs, name).unlink(missing_ok=True)
+                holdings.saved_path(jobs_folder, name).unlink(missing_ok=True)
             elif name not in specs:
                 with suppress(SpecError):  # it needs a newer version
                     specs[name] = JobSpec.from_json(saved.spec)
-        for path in (jobs / holdings.FOLDER).glob(f"*{PARTIAL}"):
+
+        self._remove_abandoned_files()
+        return [spec for name, spec in specs.items() if name not in deleted]
+
+    def _remove_abandoned_files(self) -> None:
+        for path in (self._config.jobs / holdings.FOLDER).glob(f"*{PARTIAL}"):
             with suppress(FileNotFoundError):
                 if time.time() - path.stat().st_mtime > ABANDONED_SECONDS:
                     path.unlink()
-        return [spec for name, spec in specs.items() if name not in deleted]
 
-    def _folder_marker(self) -> int:
+    def _folder_changed_at(self) -> int:
         with suppress(OSError):
             return (self._config.jobs / holdings.FOLDER).stat().st_mtime_ns
         return 0

@@ -4,7 +4,7 @@ import pytest
 
 from tests.wc.support.replicated_job import ReplicatedJob
 from tests.wc.support.reused_cluster import make_stepped, module_cluster  # noqa: F401
-from wc.replication import repair_jobs
+from wc.replication import side_by_side
 
 
 @pytest.fixture
@@ -17,4 +17,4 @@ def job(stepped, tmp_path):
 @pytest.fixture(autouse=True)
 def _no_wait_for_commits(monkeypatch):
     """Speed up these tests by skipping read repair's wait for commits that are in flight."""
-    monkeypatch.setattr(repair_jobs, "QUIET_SECONDS", 0)
+    monkeypatch.setattr(side_by_side, "QUIET_SECONDS", 0)

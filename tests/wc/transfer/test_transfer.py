@@ -21,7 +21,7 @@ from wc.errors import Rejected, Unavailable
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.spec import JobSpec
-from wc.replication import repair_jobs
+from wc.replication import side_by_side
 from wc.transfer.job_export import export
 from wc.transfer.job_import import merge_file
 
@@ -61,7 +61,7 @@ class ExportableJob(ReplicatedJob):
 
 @pytest.fixture
 def job(stepped, tmp_path, monkeypatch):
-    monkeypatch.setattr(repair_jobs, "QUIET_SECONDS", 0)  # there are no commits to wait for
+    monkeypatch.setattr(side_by_side, "QUIET_SECONDS", 0)  # there are no commits to wait for
     with closing(ExportableJob(stepped, tmp_path)) as job:
         yield job
 
