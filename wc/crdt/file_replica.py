@@ -10,7 +10,7 @@ import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, NamedTuple, NoReturn
+from typing import NamedTuple, NoReturn
 
 from wc.counts import delta
 from wc.crdt import bitmap, state_file
@@ -18,6 +18,7 @@ from wc.crdt.dot_sets import DotSets, checksum_digest, mark_digest, xor
 from wc.crdt.state_file import Location, Record, Seal
 from wc.crdt.status import NO_DIGEST, JobStatus, OriginStatus
 from wc.crdt.store import StoredManifest, expanded
+from wc.protocol.replies import SplitError
 
 
 class _StoredDelta(NamedTuple):
@@ -37,7 +38,7 @@ class _OriginIndex:
     base_dots: DotSets = field(default_factory=DotSets)
     deltas: dict[int, _StoredDelta] = field(default_factory=dict)
     retracted: bytearray = field(default_factory=bytearray)
-    dead: dict[int, Any] = field(default_factory=dict)
+    dead: dict[int, SplitError] = field(default_factory=dict)
 
     @cached_property
     def dots(self) -> DotSets:
@@ -152,7 +153,7 @@ class FileReplica:
             return None
         return StoredManifest(index.manifest_revision, self._reader.blob(index.manifest))
 
-    def dead(self) -> dict[str, Any]:
+    def dead(self) -> dict[str, SplitError]:
         return {
             f"{origin}/{seq}": error
             for origin, index in self._origins.items()

@@ -14,11 +14,11 @@ from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
 from operator import methodcaller
-from typing import Any
 
 from wc.crdt.replicated_counter import AnyCounter
 from wc.crdt.status import OriginStatus
 from wc.errors import Unavailable
+from wc.protocol.replies import SplitError
 
 #: One origin's status on each reachable replica, by replica name.
 Statuses = dict[str, OriginStatus]
@@ -78,9 +78,9 @@ def _compare(revisions: dict[str, int]) -> tuple[str, set[str]]:
     return newest, {name for name in revisions if revisions[name] < revisions[newest]}
 
 
-def _dead_splits(counter: AnyCounter, replicas: set[str]) -> dict[str, dict[int, Any]]:
+def _dead_splits(counter: AnyCounter, replicas: set[str]) -> dict[str, dict[int, SplitError]]:
     """Return each dead split's latest error, by origin and sequence number."""
-    dead: dict[str, dict[int, Any]] = defaultdict(dict)
+    dead: dict[str, dict[int, SplitError]] = defaultdict(dict)
     for errors in counter.read_all(lambda source: source.dead(), replicas).values():
         for dot, error in errors.items():
             origin, _, seq = dot.rpartition("/")

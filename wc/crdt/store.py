@@ -22,6 +22,7 @@ from wc.crdt.counter_keys import CounterKeys
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import NO_DIGEST, JobStatus
 from wc.errors import Rejected, Unavailable
+from wc.protocol.replies import SplitError
 
 #: The number of compacted deltas to delete per call.
 TRIM_DOTS = 200
@@ -298,12 +299,12 @@ class CounterStore:
         packed, revision = self._redis.hmget(self.keys.files, [origin, f"{origin}/revision"])
         return None if packed is None else StoredManifest(int(revision), packed)
 
-    def dead(self) -> dict[str, Any]:
+    def dead(self) -> dict[str, SplitError]:
         """Return the error for each failed split, keyed by "ORIGIN/seq"."""
         raw = self._redis.hgetall(self.keys.dead)
         return {dot.decode(): json.loads(error) for dot, error in raw.items()}
 
-    def mark_dead(self, origin: str, dead: dict[int, Any]) -> None:
+    def mark_dead(self, origin: str, dead: dict[int, SplitError]) -> None:
         """Record the errors of failed splits, unless they have been applied or retracted here."""
         keys = self.keys
         errors = chain.from_iterable((seq, json.dumps(error)) for seq, error in dead.items())

@@ -28,7 +28,8 @@ class SplitError(TypedDict, total=False):
     """Why a split failed. Only ``error`` is always present.
 
     ``path``, ``offset`` and ``length`` locate the input. ``worker`` reported the error at the Unix
-    time ``at``.
+    time ``at``. If no worker reported one, Redis gives the split's ``origin``, ``seq`` and ``task``
+    instead. ``attempt`` is the number of times that the failed splits had been retried, if any.
     """
 
     error: Required[str]
@@ -37,6 +38,10 @@ class SplitError(TypedDict, total=False):
     length: int
     worker: str
     at: float
+    origin: str
+    seq: int
+    task: str
+    attempt: int
 
 
 class RepairTotal(TypedDict):
