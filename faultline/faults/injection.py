@@ -305,9 +305,10 @@ def report_vanished(
             reason = fault["vanished"]["reason"]
             gone = answers.Disappeared(id=fault["id"], host=host, reason=reason)
             report.answer.setdefault("vanished", []).append(gone)
+            last_seen = fault["ended"] or fault["began"]
             report.listener.warn(
                 f"{host}: {fault['id']} ({fault['text']}) ended early, after"
-                f" {max(0, fault['ended'] - fault['began']):.0f} s, because {reason}."
+                f" {max(0, last_seen - fault['began']):.0f} s, because {reason}."
             )
 
 

@@ -88,7 +88,7 @@ def history(connector: Connector, folder: str, since: float) -> list[dict[str, A
     Raises ConnectorError if the records cannot be fetched from the host.
     """
     lines = _read(connector, folder, "faults")
-    return [fault | {"host": connector.host.name} for fault in faults_since(lines, since)]
+    return [{**fault, "host": connector.host.name} for fault in faults_since(lines, since)]
 
 
 def checked_history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:

@@ -37,6 +37,7 @@ from faultline_common.files import file_locks
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.waiting import wait_until
 from provision import own_namespaces
+from provision.agent import socket_tables
 from provision.agent.programs.process_tree import descendants
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
@@ -49,8 +50,6 @@ from provision.named_inventory import open_inventory
 
 #: Absolute paths in the directories where programs usually keep their state.
 STATE_PATH = re.compile(r"(?<![\w.}~])/(?:tmp|var|run|srv|mnt|dev/shm)/[^\s'\",;:]+")
-#: The socket tables in /proc/net, each with the state of a socket that is waiting for clients.
-LISTENING = {"tcp": "0A", "tcp6": "0A", "udp": "07", "udp6": "07"}
 #: The suffix of the lock files for extra copies of a cluster.
 COPY = ".copy"
 #: The watchdog retries, because a command that pytest started may still be shutting down.
@@ -180,20 +179,26 @@ def _uses_shared_ports(inventory: Inventory, pids: Iterable[int]) -> bool:
 
     This only matters for plain processes. `pids` are the processes that supervisord started.
     """
-    packed = (IPv4Address(host.address).packed for host in inventory.hosts)
-    own = tuple(f"{int.from_bytes(address, sys.byteorder):08X}" for address in packed)
-    owners = {}
-    for table, listening in LISTENING.items():
-        with suppress(FileNotFoundError), open(f"/proc/net/{table}") as lines:
-            for _, local, _, state, _, _, _, user, _, inode, *_ in map(str.split, lines):
-                if state == listening and not local.partition(":")[0].endswith(own):
-                    owners[f"socket:[{inode}]"] = int(user)
+    servers = socket_tables.read(socket_tables.TCP_TABLES, [socket_tables.LISTEN])
+    servers += socket_tables.read(socket_tables.UDP_TABLES, [socket_tables.UNCONNECTED])
+
+    host_addresses = {IPv4Address(host.address) for host in inventory.hosts}
+    shared = [server for server in servers if server.local.unmapped().address not in host_addresses]
+
     if not inventory.cluster.one_user:  # in a container, root cannot see other users' open files
-        return pwd.getpwnam(inventory.worker_user).pw_uid in owners.values()
-    for process in (child for pid in pids for child in descendants(pid)):
+        worker_uid = pwd.getpwnam(inventory.worker_user).pw_uid
+        return any(server.uid == worker_uid for server in shared)
+
+    link_targets = {server.link_target for server in shared}
+    return any(_has_open_file(pid, link_targets) for pid in pids)
+
+
+def _has_open_file(pid: int, link_targets: set[str]) -> bool:
+    """Return True if a descendant of a process has one of these files or sockets open."""
+    for process in descendants(pid):
         for link in Path(f"/proc/{process.pid}/fd").glob("*"):
             with suppress(FileNotFoundError):  # it has since been closed
-                if os.readlink(link) in owners:
+                if os.readlink(link) in link_targets:
                     return True
     return False
 

@@ -15,15 +15,24 @@ from provision.agent.protocol import RequestError, decode
 
 def main(folder: str) -> None:
     try:
-        result = decode(json.load(sys.stdin)).run(folder)
-        for item in result if isinstance(result, Iterator) else [result]:
-            print(json.dumps({"result": item}), flush=True)
+        request = decode(json.load(sys.stdin))
+        outcome = request.run(folder)
+
+        results = outcome if isinstance(outcome, Iterator) else [outcome]
+        for result in results:
+            print(json.dumps({"result": result}), flush=True)
     except Exception as error:
-        kind = error.kind if isinstance(error, RequestError) else "failed"
-        message = str(error) if isinstance(error, RequestError | OSError) else repr(error)
-        print(json.dumps({"error": {"kind": kind, "message": message}}), flush=True)
-        print(message, file=sys.stderr)
+        _report(error)
         sys.exit(1)
+
+
+def _report(error: Exception) -> None:
+    kind = error.kind if isinstance(error, RequestError) else "failed"
+    is_expected = isinstance(error, RequestError | OSError)
+    message = str(error) if is_expected else repr(error)
+
+    print(json.dumps({"error": {"kind": kind, "message": message}}), flush=True)
+    print(message, file=sys.stderr)
 
 
 if __name__ == "__main__":

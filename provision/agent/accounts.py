@@ -17,16 +17,19 @@ def ids(user: str) -> tuple[int, int]:
     if user == "root":
         return os.getuid(), os.getgid()
     try:
-        return pwd.getpwnam(user)[2:4]
+        account = pwd.getpwnam(user)
     except KeyError:
         raise RequestError("not_provisioned", f"The user {user} does not exist.") from None
+    return account.pw_uid, account.pw_gid
 
 
 @contextmanager
 def acting_as(uid: int, gid: int) -> Iterator[None]:
+    """Run the block with a user's permissions, and without our supplementary groups."""
     if uid == os.geteuid():
         yield
         return
+
     groups = os.getgroups()
     os.setgroups([])
     try:

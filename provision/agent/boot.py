@@ -9,7 +9,7 @@ rebooted or is shutting down.
 import subprocess
 import sys
 
-from provision.agent.dedicated_disk import Disk
+from provision.agent.dedicated_disk import locked_disk
 from provision.agent.faults.engine import EndFaults, end_earlier_boots
 
 
@@ -18,9 +18,10 @@ def start(folder: str) -> None:
 
     With a mount unit instead, systemd would stop supervisord whenever `power-cut` swaps the image.
     """
-    with (disk := Disk(folder)).lock():
+    with locked_disk(folder) as disk:
         if disk.image.exists():
             disk.mount()
+
     try:
         end_earlier_boots(folder)
     except OSError as error:  # a damaged record must not keep the host down
@@ -38,7 +39,9 @@ def stop(folder: str) -> None:
 
 
 if __name__ == "__main__":
+    steps = {"start": start, "stop": stop}
+    step = steps[sys.argv[1]]
     try:
-        {"start": start, "stop": stop}[sys.argv[1]](sys.argv[2])
+        step(sys.argv[2])
     except OSError as error:
         sys.exit(str(error))

@@ -26,9 +26,12 @@ OPTIONS = "loop,nosuid,nodev,discard,noinit_itable"
 #: The fraction of a new image that is available for data, allowing for ext4's overhead.
 ROOM = 0.8
 RELEASE_SECONDS = 30.0
+MIB = 1 << 20
 #: Copying can take arbitrarily long, and a command that outlives us must keep holding the disk
 #: lock.
 run = partial(system_commands.run, limited=False, close_fds=False)
+
+DiskStep = Literal["check", "make", "mount", "move", "remove"]
 
 
 class ManageDisk(Request[None]):
@@ -37,12 +40,16 @@ class ManageDisk(Request[None]):
     `size` is the disk size in bytes, and is passed to `Disk.make` and `Disk.move`.
     """
 
-    step: Literal["check", "make", "mount", "move", "remove"]
+    step: DiskStep
     size: int | None = None
 
     def run(self, folder: str) -> None:
-        with (disk := Disk(folder)).lock():
-            getattr(disk, self.step)(*[] if self.size is None else [self.size])
+        with locked_disk(folder) as disk:
+            method = getattr(disk, self.step)
+            if self.size is None:
+                method()
+            else:
+                method(self.size)
 
 
 class Disk:
@@ -50,8 +57,14 @@ class Disk:
 
     def __init__(self, folder: str) -> None:
         self.folder = Path(os.path.realpath(folder))
-        self.image, self.point = self.folder / "disk.img", self.folder / "disk"
-        self.copy, self._aside = self.folder / "disk.new", self.folder / "disk.tmp"
+        self.image = self.folder / "disk.img"
+        self.point = self.folder / "disk"
+        #: A new image that is not in place yet.
+        self.copy = self.folder / "disk.new"
+        #: A temporary directory for data that is moving into or out of the image.
+        self._aside = self.folder / "disk.tmp"
+        #: The data directories, which are symlinks while their data is in the image.
+        self._data_paths = [self.folder / name for name in ON_DISK]
 
     @contextmanager
     def lock(self) -> Iterator[None]:
@@ -77,31 +90,45 @@ class Disk:
 
     def check(self) -> None:
         """Raise OSError unless the image is mounted and holds all of the host's data."""
-        if not (self.device() and all((self.folder / name).is_symlink() for name in ON_DISK)):
+        if not self.device() or not all(path.is_symlink() for path in self._data_paths):
             raise OSError("This host's data is not on a dedicated disk. Run `fab provision`.")
 
     def make(self, size: int) -> None:
         """Check that the data fits in `size` bytes, then create and mount the image if needed."""
-        there = [f"{self.folder / name}/" for name in ON_DISK if (self.folder / name).exists()]
-        used = int(run("du", "-scxB1", *there).split()[-2]) if there else 0
-        if self._size() != size and used > size * ROOM:
-            raise OSError(
-                f"The disk is too small for this host's {used >> 20} MiB of data. Set disk ="
-                f' "{int(used / ROOM) // 2**20 + 1}MiB" or more under [cluster].'
-            )
+        self._require_room(size)
         if self._exists():
             return
+
         self.copy.unlink(missing_ok=True)
         self.copy.touch(0o600)
         os.truncate(self.copy, size)
         run("mkfs.ext4", "-q", "-F", "-b", "4096", "-m", "0", "-E", "lazy_journal_init", self.copy)
         self.take_copy()
+
         try:
             self._attach()
-        except OSError:
+        except OSError:  # this host cannot mount images, so leave none behind
             self.image.unlink()
             self.point.rmdir()
             raise
+
+    def _require_room(self, size: int) -> None:
+        """Raise OSError if the data would have to move to an image that is too small for it."""
+        used = self._data_bytes()
+        if self._size() != size and used > size * ROOM:
+            needed_mib = int(used / ROOM) // MIB + 1
+            raise OSError(
+                f"The disk is too small for this host's {used // MIB} MiB of data. Set disk ="
+                f' "{needed_mib}MiB" or more under [cluster].'
+            )
+
+    def _data_bytes(self) -> int:
+        # The trailing slash makes du follow a symlink.
+        directories = [f"{path}/" for path in self._data_paths if path.exists()]
+        if not directories:
+            return 0
+        *_, total, _label = run("du", "-scxB1", *directories).split()
+        return int(total)
 
     def take_copy(self) -> None:
         """Atomically replace the disk image with the copy at `self.copy`."""
@@ -110,13 +137,13 @@ class Disk:
         sync(self.folder)
 
     def mount(self) -> None:
+        """Mount the image, and create any missing data directories in it, with their symlinks."""
         self._attach()
-        for name in ON_DISK:
-            link = self.folder / name
+        for link in self._data_paths:
             if not link.exists():  # the link or its target is missing
-                (self.point / name).mkdir(exist_ok=True)
+                (self.point / link.name).mkdir(exist_ok=True)
             if not os.path.lexists(link):
-                link.symlink_to(f"{self.point.name}/{name}")
+                link.symlink_to(f"{self.point.name}/{link.name}")
 
     def unmount(self) -> None:
         if self.device():
@@ -144,35 +171,41 @@ class Disk:
         """Unmount the image, and wait until its device is free."""
         self.unmount()
         for _ in attempts(RELEASE_SECONDS, every=0.02):
-            used = [path.name for path in Path("/sys/block").iterdir() if self._is_ours(path)]
-            if not used:
+            devices = [path.name for path in Path("/sys/block").iterdir() if self._is_ours(path)]
+            if not devices:
                 return
         raise OSError(
-            f"The disk is still in use. Run `fuser -vm /dev/{used[0]}` to find the process."
+            f"The disk is still in use. Run `fuser -vm /dev/{devices[0]}` to find the process."
         )
 
     def _move_in(self) -> None:
+        """Replace each real data directory with a symlink to a copy in the image."""
         self.mount()
         self._clear(self._aside)
         self._aside.mkdir()
-        for path in (self.folder / name for name in ON_DISK):
+
+        for path in self._data_paths:
             if not path.is_symlink():
                 self._copy(path, self.point / path.name)
                 path.rename(self._aside / path.name)
-                self.mount()
+                self.mount()  # creates the symlink
+
+        # Delete the originals only when the copies and the symlinks would survive a crash.
         run("sync", "-f", self.point)
         sync(self.folder)
         self._clear(self._aside)
 
     def _move_out(self) -> None:
+        """Replace each symlink with a real copy of its directory, and delete the image."""
         self.mount()
-        for path in (self.folder / name for name in ON_DISK):
+        for path in self._data_paths:
             if path.is_symlink():
                 self._copy(self.point / path.name, self._aside)
                 path.unlink()
                 self._aside.rename(path)
         sync(self.folder)
         self._clear(self._aside)
+
         self.unmount()
         self.point.symlink_to(".")  # programs may have saved the resolved path to their data
         self.copy.unlink(missing_ok=True)
@@ -206,3 +239,11 @@ class Disk:
             file = (device / "loop/backing_file").read_text().removesuffix("\n")
             return file.removesuffix(" (deleted)") == str(self.image)
         return False
+
+
+@contextmanager
+def locked_disk(folder: str) -> Iterator[Disk]:
+    """Yield a host's disk, once no other process is changing it."""
+    disk = Disk(folder)
+    with disk.lock():
+        yield disk

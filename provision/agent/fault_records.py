@@ -12,7 +12,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict, Unpack
 
 from cgroups import processes
 from cgroups.processes import Process
@@ -21,6 +21,7 @@ from faultline_common.files.file_locks import try_lock
 from faultline_common.waiting import wait_until
 from provision.agent import history
 from provision.agent.legacy_records import upgrade_record
+from provision.agent.protocol import EncodedMessage
 
 # After this long, proceed without the lock. Healing is idempotent and must not be late.
 LOCK_SECONDS = 5.0
@@ -47,7 +48,7 @@ class Record(NamedTuple):
     boot: str
     until: float
     before: Any
-    effect: dict[str, Any]
+    effect: EncodedMessage
 
     @property
     def predates_boot(self) -> bool:
@@ -59,6 +60,27 @@ class Record(NamedTuple):
         """The number of seconds until the fault expires, or 0 after expiry or a reboot."""
         return 0.0 if self.predates_boot else max(0.0, self.until - since_boot())
 
+    @property
+    def has_expired(self) -> bool:
+        """True after the deadline or a reboot, even if the fault has not been healed yet."""
+        return self.seconds_left == 0
+
+
+class Counters(TypedDict, total=False):
+    """How much a fault has affected, if it keeps count."""
+
+    packets: int
+
+
+class EntryDetails(Counters, total=False):
+    """The keys of a `history.FaultEntry` that can differ between the entries of one fault."""
+
+    began: float
+    ended: float
+    stage: str
+    lost: history.Lost
+    vanished: history.Vanished
+
 
 class CorruptRecordError(OSError):
     """A fault record is damaged and cannot be parsed."""
@@ -68,7 +90,8 @@ class Records:
     """The directory of fault records. Methods raise OSError, including CorruptRecordError."""
 
     def __init__(self, data: str) -> None:
-        self._data, self.folder = data, Path(data, "run", "faults")
+        self._data = data
+        self.folder = Path(data, "run", "faults")
 
     def write(self, record: Record) -> None:
         self.folder.mkdir(mode=0o700, exist_ok=True)
@@ -88,17 +111,17 @@ class Records:
         records = filter(None, map(self._read, self.folder.glob("*.json")))
         return sorted(records, key=lambda record: (record.started, record.id))
 
-    def timer(self, fault: str) -> Process | None:
+    def timer(self, fault_id: str) -> Process | None:
         """Return a fault's timer, or None if it is not running."""
         with suppress(FileNotFoundError, ValueError):  # a power cut may leave the file empty
-            content = json.loads(self._file(fault, "timer").read_text())
+            content = json.loads(self._file(fault_id, "timer").read_text())
             timer = processes.find(content["pid"], content["start"])
             if timer.is_alive and content["boot"] == boot_id():
                 return timer
         return None
 
-    def exists(self, fault: str) -> bool:
-        return self._file(fault, "json").exists()
+    def exists(self, fault_id: str) -> bool:
+        return self._file(fault_id, "json").exists()
 
     def watch(self, record: Record) -> None:
         with suppress(OSError):  # the disk may be full
@@ -118,25 +141,39 @@ class Records:
             return self._file(record.id, "seen").stat().st_mtime
         return None
 
-    def _file(self, fault: str, suffix: str) -> Path:
-        return self.folder / f"{fault}.{suffix}"
+    def _file(self, fault_id: str, suffix: str) -> Path:
+        return self.folder / f"{fault_id}.{suffix}"
 
-    def note(self, record: Record, **fields: Any) -> None:
+    def note(self, record: Record, **details: Unpack[EntryDetails]) -> None:
         """Append an entry to the fault history log."""
-        names = {key: getattr(record, key) for key in ("id", "fault", "target", "text")}
-        history.add(self._data, names | {"began": record.started, "ended": None} | fields)
+        entry: history.FaultEntry = {
+            "id": record.id,
+            "fault": record.fault,
+            "target": record.target,
+            "text": record.text,
+            "began": record.started,
+            "ended": None,
+            **details,
+        }
+        history.add(self._data, entry)
 
-    def close(self, record: Record, **fields: Any) -> None:
+    def close(self, record: Record, **details: Unpack[EntryDetails]) -> None:
         """Log the end of a fault, kill its timer, and remove its record."""
-        booted = max(record.started, time.time() - since_boot())
-        self.note(record, ended=booted if record.predates_boot else time.time(), **fields)
-        while (timer := self.timer(record.id)) and timer.pid != os.getpid():
-            timer.send(signal.SIGKILL)
-            time.sleep(POLL_SECONDS)
+        details = {"ended": _end_time(record), **details}
+        self.note(record, **details)
+
+        self._kill_timer(record)
         self.unwatch(record)
+
         # Remove the record last, because a timer file without a record would never be found.
         self._file(record.id, "timer").unlink(missing_ok=True)
         self._file(record.id, "json").unlink(missing_ok=True)
+
+    def _kill_timer(self, record: Record) -> None:
+        """Kill a fault's timer and wait for it to exit, unless this process is the timer."""
+        while (timer := self.timer(record.id)) and timer.pid != os.getpid():
+            timer.send(signal.SIGKILL)
+            time.sleep(POLL_SECONDS)
 
     @contextmanager
     def lock(self) -> Iterator[None]:
@@ -147,11 +184,13 @@ class Records:
             yield
 
     def _read(self, path: Path) -> Record | None:
+        """Read a record that any version wrote. Return None if its file is gone."""
         try:
             content = json.loads(path.read_text())
             content |= upgrade_record(content)
             # Ignore extra fields from newer versions, which are never needed for healing.
-            return Record(*(content[name] for name in Record._fields))
+            fields = {name: content[name] for name in Record._fields}
+            return Record(**fields)
         except FileNotFoundError:  # the fault has just been healed
             return None
         except (ValueError, TypeError, KeyError, AttributeError) as error:
@@ -160,6 +199,14 @@ class Records:
                 f"The fault record {path} is damaged. Undo the fault by hand, then remove the"
                 f" file. The error was: {reason}"
             ) from None
+
+
+def _end_time(record: Record) -> float:
+    """Return the Unix time at which a fault ended: now, unless a reboot ended it earlier."""
+    if not record.predates_boot:
+        return time.time()
+    booted_at = time.time() - since_boot()
+    return max(record.started, booted_at)
 
 
 def boot_id() -> str:

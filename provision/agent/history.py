@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 #: The size in bytes at which the log is rotated. Only one old file is kept.
 LARGEST = 1 << 18
@@ -37,26 +37,50 @@ class Vanished(TypedDict):
     until: float
 
 
+class FaultEntry(TypedDict):
+    """A line in the log of faults. The times are Unix timestamps."""
+
+    id: str
+    #: The kind of fault, such as "partition".
+    fault: str
+    target: str
+    text: str
+    began: float
+    #: None while the fault is active. If it vanished, this is when it was last seen in place.
+    ended: float | None
+    #: "pending" before the injection, or "refused" if the injection failed.
+    stage: NotRequired[str]
+    #: What a completed power cut lost.
+    lost: NotRequired[Lost]
+    vanished: NotRequired[Vanished]
+    #: The number of packets that a healed partition affected.
+    packets: NotRequired[int]
+
+
+class ExitEntry(TypedDict):
+    """A line in the log of unexpected exits. `text` says how the program ended."""
+
+    process: str
+    at: float
+    text: str
+
+
 def summarize_losses(shortened: dict[str, int]) -> Lost:
-    largest = sorted(shortened.items(), key=lambda item: -item[1])[:NAMED_FILES]
-    return Lost(files=len(shortened), largest=dict(largest))
+    """Summarize a power cut, given the number of bytes that each file lost."""
+    worst_first = sorted(shortened, key=lambda path: shortened[path], reverse=True)
+    largest = {path: shortened[path] for path in worst_first[:NAMED_FILES]}
+    return Lost(files=len(shortened), largest=largest)
 
 
-def add(folder: str, entry: dict[str, Any], name: str = "faults") -> None:
-    """Append an entry to a history log. `folder` is the host's data directory.
-
-    A fault entry is {"id", "fault", "target", "text", "began", "ended"}. The times are Unix
-    timestamps, and "ended" is None while the fault is active. An optional "stage" marks the fault
-    as "pending" or "refused", and a completed power cut has "lost" (see `Lost`). If a fault has
-    "vanished" (see `Vanished`), "ended" is when it was last seen in place. A healed partition has
-    "packets", the number that it affected. An exit entry is {"process", "at", "text"}.
-    """
-    path, earlier = _files(folder, name)
+def add(folder: str, entry: FaultEntry | ExitEntry, name: str = "faults") -> None:
+    """Append an entry to a history log. `folder` is the host's data directory."""
+    current, rotated = _files(folder, name)
     with suppress(OSError):
-        if path.exists() and path.stat().st_size >= LARGEST:
-            path.replace(earlier)
-        file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
-        with open(file, "wb", buffering=0) as log:
+        if current.exists() and current.stat().st_size >= LARGEST:
+            current.replace(rotated)
+
+        descriptor = os.open(current, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
+        with open(descriptor, "wb", buffering=0) as log:
             log.write(json.dumps(entry).encode() + b"\n")
 
 
@@ -64,7 +88,8 @@ def add_losses(folder: str, fault_id: str, shortened: dict[str, int]) -> None:
     """Log what a power cut lost. This works even if the fault has already expired."""
     for fault in since(read(folder), 0):
         if fault["id"] == fault_id:
-            add(folder, fault | {"lost": summarize_losses(shortened)})
+            fault["lost"] = summarize_losses(shortened)
+            add(folder, fault)
 
 
 def read(folder: str, name: str = "faults") -> str:
@@ -76,26 +101,37 @@ def read(folder: str, name: str = "faults") -> str:
     return text
 
 
-def since(lines: str, start: float) -> list[dict[str, Any]]:
+def since(lines: str, start: float) -> list[FaultEntry]:
     """Parse a log and return the faults that should have been active at or after `start`.
 
-    The oldest fault comes first. See `add` for the format of each fault.
+    Each fault is listed once, and the oldest comes first.
     """
-    faults: dict[str, dict[str, Any]] = {}
-    for fault in parse(lines):
-        earlier = faults.get(fault["id"], fault)
-        if "lost" in earlier:
-            fault.setdefault("lost", earlier["lost"])
-        if "vanished" in earlier and "vanished" not in fault:  # its remains were cleaned up
-            continue
-        # The entry that follows a pending entry records when the fault actually took effect.
-        faults[fault["id"]] = fault | {"began": (fault if "stage" in earlier else earlier)["began"]}
-    active = [
-        fault
-        for fault in faults.values()
-        if fault.pop("stage", "") != "refused" and intended_end(fault) >= start
-    ]
+    faults: dict[str, FaultEntry] = {}
+    for entry in parse(lines):
+        earlier = faults.get(entry["id"])
+        faults[entry["id"]] = _combine(earlier, entry) if earlier else entry
+
+    active = []
+    for fault in faults.values():
+        stage = fault.pop("stage", "")
+        if stage != "refused" and intended_end(fault) >= start:
+            active.append(fault)
     return sorted(active, key=lambda fault: float(fault["began"]))
+
+
+def _combine(earlier: FaultEntry, later: FaultEntry) -> FaultEntry:
+    """Return what is known about a fault from two of its log entries."""
+    if "vanished" in earlier and "vanished" not in later:
+        return earlier  # the later entry only says that the fault's remains were cleaned up
+
+    combined = later.copy()
+    if "lost" in earlier:
+        combined.setdefault("lost", earlier["lost"])
+
+    # An entry with a stage was logged before the fault took effect, so its time is too early.
+    if "stage" not in earlier:
+        combined["began"] = earlier["began"]
+    return combined
 
 
 def intended_end(fault: Mapping[str, Any]) -> float:
@@ -105,10 +141,12 @@ def intended_end(fault: Mapping[str, Any]) -> float:
     return float("inf") if fault["ended"] is None else float(fault["ended"])
 
 
-def parse(lines: str) -> Iterator[dict[str, Any]]:
+def parse(lines: str) -> Iterator[Any]:
+    """Yield the entries of either log, and skip any damaged lines."""
     for line in lines.splitlines():
+        _, _, text = line.rpartition("\0")  # a hard reset can leave zeros before an entry
         with suppress(ValueError):  # a full disk may have cut the line short
-            yield json.loads(line.rpartition("\0")[2])  # a hard reset can leave zeros
+            yield json.loads(text)
 
 
 def _files(folder: str, name: str) -> tuple[Path, Path]:

@@ -14,6 +14,7 @@ from typing import NoReturn, TypedDict
 
 from cgroups import dispositions, processes, scopes
 from faultline_common.files import file_locks
+from provision.agent.programs import supervisord
 from provision.agent.protocol import Request
 
 
@@ -32,20 +33,26 @@ class LogoutRisks(TypedDict):
 
 class CheckLogout(Request[LogoutRisks]):
     def run(self, folder: str) -> LogoutRisks:
+        # Start a harmless process in the way that we start daemons, and see where it ends up.
         with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as trial:
             leave_login(folder, "doctor", trial.pid)
             login = killed_by(trial.pid)
-        pid = _supervisord(folder)
-        return LogoutRisks(
-            user=login.user if login else "",
-            lingers=bool(login and login.lingers()),
-            supervisord=pid if pid and killed_by(pid) else 0,
-        )
+
+        risks = LogoutRisks(user="", lingers=False, supervisord=0)
+        if login:
+            risks["user"] = login.user
+            risks["lingers"] = login.lingers()
+
+        supervisord_pid = _supervisord_pid(folder)
+        if supervisord_pid and killed_by(supervisord_pid):
+            risks["supervisord"] = supervisord_pid
+        return risks
 
 
 def leave_login(folder: str, purpose: str, pid: int = 0) -> None:
     """Move a process (by default, this one) to a scope named after the cluster and the host."""
-    scopes.leave_login(pid or os.getpid(), *Path(folder).parts[-2:], purpose)
+    cluster_and_host = Path(folder).parts[-2:]
+    scopes.leave_login(pid or os.getpid(), *cluster_and_host, purpose)
 
 
 def killed_by(pid: int) -> scopes.Login | None:
@@ -54,9 +61,10 @@ def killed_by(pid: int) -> scopes.Login | None:
     return login if login and login.kills_at_logout() else None
 
 
-def _supervisord(folder: str) -> int:
+def _supervisord_pid(folder: str) -> int:
+    """Return the PID of this host's supervisord, or 0 if it is not running."""
     with suppress(OSError, ValueError):
-        pid = int(Path(folder, "run/supervisord.pid").read_text())
+        pid = supervisord.recorded_pid(folder)
         if f"{folder}/etc/supervisord.conf" in processes.command_line(pid):
             return pid
     return 0

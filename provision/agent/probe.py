@@ -6,13 +6,16 @@ import selectors
 import socket
 import struct
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from functools import partial
 
 from provision.agent import accounts
 from provision.agent.protocol import Request
 
-#: The number of handshakes per measurement, and the interval between them. They may overlap.
-TRIES, PAUSE_SECONDS = 7, 0.02
+#: The number of handshakes per measurement.
+TRIES = 7
+#: The interval between the starts of these handshakes, which may overlap.
+PAUSE_SECONDS = 0.02
 
 
 class Probe(Request[dict[str, str]]):
@@ -33,8 +36,15 @@ class Probe(Request[dict[str, str]]):
 
     def run(self, folder: str) -> dict[str, str]:
         with accounts.acting_as(*accounts.ids(self.user)):
-            codes = _connect(self.targets, self.seconds, self.cuts)
-        return {to: errno.errorcode.get(codes.get(to, errno.ETIMEDOUT), "") for to in self.targets}
+            blocked = _blocked_targets(self.cuts)
+            unblocked = [target for target in self.targets if target not in blocked]
+            codes = _connect(unblocked, self.seconds)
+
+        errors = {}
+        for target in self.targets:
+            code = codes.get(target, errno.ETIMEDOUT)
+            errors[target] = errno.errorcode.get(code, "")  # success, which is 0, has no name
+        return errors
 
 
 def describe(error: str) -> str:
@@ -55,34 +65,50 @@ def _quiet_socket() -> socket.socket:
     return connection
 
 
-def _connect(targets: Sequence[str], seconds: float, cuts: str) -> dict[str, int]:
+def _blocked_targets(cuts: str) -> set[str]:
+    """Return the targets that have a file in the directory `cuts`, named TARGET_SUFFIX."""
+    if not os.path.isdir(cuts):
+        return set()
+    return {name.partition("_")[0] for name in os.listdir(cuts)}
+
+
+def _connect(targets: Sequence[str], seconds: float) -> dict[str, int]:
     """Try to connect to each target, and map it to 0 on success or an errno on failure.
 
     Targets that do not respond in time are omitted.
     """
-    codes: dict[str, int] = {}
-    waiting = selectors.DefaultSelector()
-    cut = {name.partition("_")[0] for name in (os.listdir(cuts) if os.path.isdir(cuts) else ())}
-    for target in (target for target in targets if target not in cut):
+    codes = {}
+    pending = selectors.DefaultSelector()
+    for target in targets:
         address, _, port = target.rpartition(":")
         connection = _quiet_socket()
         connection.setblocking(False)
+
         code = connection.connect_ex((address, int(port)))
         if code in (0, errno.EINPROGRESS):
-            waiting.register(connection, selectors.EVENT_WRITE, target)
+            pending.register(connection, selectors.EVENT_WRITE, data=(target, connection))
         else:
             codes[target] = code
             connection.close()
-    end = time.monotonic() + seconds
-    has_ended = False
-    while waiting.get_map() and not has_ended:
-        # After the time limit, check once more: a busy machine may have delayed this process.
-        has_ended = (remaining := end - time.monotonic()) <= 0
-        for key, _ in waiting.select(max(0.0, remaining)):
-            assert isinstance(key.fileobj, socket.socket)  # noqa: S101 - as registered
-            codes[key.data] = key.fileobj.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-            waiting.unregister(key.fileobj)
-            key.fileobj.close()
+
+    return codes | _await_handshakes(pending, seconds)
+
+
+def _await_handshakes(pending: selectors.BaseSelector, seconds: float) -> dict[str, int]:
+    """Return the errno, or 0, of each connection attempt that finishes within `seconds`."""
+    codes = {}
+    deadline = time.monotonic() + seconds
+    while pending.get_map():
+        remaining = max(0.0, deadline - time.monotonic())
+        for key, _ in pending.select(remaining):
+            target, connection = key.data
+            codes[target] = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+            pending.unregister(connection)
+            connection.close()
+
+        # Stop only after a look that began past the deadline, in case a busy machine delayed us.
+        if remaining == 0:
+            break
     return codes
 
 
@@ -99,18 +125,30 @@ class MeasureRoundTrips(Request[dict[str, float | None]]):
 
     def run(self, folder: str) -> dict[str, float | None]:
         from concurrent.futures import ThreadPoolExecutor  # noqa: PLC0415 - Probe does not need it
-        from statistics import median  # noqa: PLC0415
 
         with ThreadPoolExecutor(TRIES * len(self.targets)) as pool:
-            tries = {to: pool.map(self._time, [to] * TRIES, range(TRIES)) for to in self.targets}
-        answered = {to: list(filter(None, times)) for to, times in tries.items()}
-        return {to: round(1000 * median(ts), 2) if ts else None for to, ts in answered.items()}
+            timings = {
+                target: pool.map(partial(self._time_handshake, target), range(TRIES))
+                for target in self.targets
+            }
+        return {target: _median_milliseconds(seconds) for target, seconds in timings.items()}
 
-    def _time(self, target: str, number: int) -> float | None:
-        time.sleep(PAUSE_SECONDS * (number + 1))
+    def _time_handshake(self, target: str, attempt: int) -> float | None:
+        """Return the seconds that a target takes to accept or refuse, or None if it is silent."""
+        time.sleep(PAUSE_SECONDS * (attempt + 1))  # spread the attempts out
+
         address, _, port = target.rpartition(":")
         with _quiet_socket() as connection:
             connection.settimeout(self.seconds)
             began = time.monotonic()
             code = connection.connect_ex((address.encode(), int(port)))
-            return time.monotonic() - began if code in (0, errno.ECONNREFUSED) else None
+            elapsed = time.monotonic() - began
+        return elapsed if code in (0, errno.ECONNREFUSED) else None
+
+
+def _median_milliseconds(timings: Iterable[float | None]) -> float | None:
+    """Return the median of the handshakes that were answered, or None if none were."""
+    from statistics import median  # noqa: PLC0415 - Probe does not need it
+
+    answered = [seconds for seconds in timings if seconds]
+    return round(1000 * median(answered), 2) if answered else None

@@ -7,7 +7,7 @@ Each request is a class. The controller creates an instance, and the agent calls
 """
 
 from importlib import import_module
-from typing import Any, ClassVar, Generic, Literal, TypeVar, dataclass_transform
+from typing import Any, ClassVar, Generic, Literal, TypedDict, TypeVar, dataclass_transform
 
 #: Increase this when an existing message changes its meaning.
 VERSION = 1
@@ -78,7 +78,15 @@ class Request(Message, Generic[R]):
         return 90
 
 
-def encode(message: Message) -> dict[str, Any]:
+class EncodedMessage(TypedDict):
+    """A message as it is sent and stored. `action` is the name of its class."""
+
+    version: int
+    action: str
+    arguments: dict[str, Any]
+
+
+def encode(message: Message) -> EncodedMessage:
     arguments = {
         name: encode(value) if isinstance(value, Message) else value
         for name, value in vars(message).items()
@@ -86,16 +94,30 @@ def encode(message: Message) -> dict[str, Any]:
     return {"version": VERSION, "action": type(message).__name__, "arguments": arguments}
 
 
-def decode(encoded: dict[str, Any]) -> Any:
+def decode(encoded: EncodedMessage) -> Any:
     """Decode a message produced by `encode`. Raises RequestError if it is not supported."""
-    action, arguments = encoded["action"], encoded["arguments"]
-    module = next((module for module, names in MESSAGES.items() if action in names), None)
-    kind = getattr(import_module(f"provision.agent.{module}"), action) if module else None
-    if not kind or encoded["version"] != VERSION or arguments.keys() - kind.__annotations__.keys():
+    message_class = _message_class(encoded["action"])
+    arguments = dict(encoded["arguments"])
+
+    unknown_arguments = arguments.keys() - message_class.__annotations__.keys()
+    if encoded["version"] != VERSION or unknown_arguments:
         raise RequestError("outdated", OUTDATED)
-    nested = {
-        name: decode(value)
-        for name, value in arguments.items()
-        if isinstance(value, dict) and "action" in value
-    }
-    return kind(**arguments | nested)
+
+    for name, value in arguments.items():
+        if _is_encoded_message(value):
+            arguments[name] = decode(value)
+    return message_class(**arguments)
+
+
+def _is_encoded_message(value: object) -> bool:
+    return isinstance(value, dict) and "action" in value
+
+
+def _message_class(name: str) -> type[Message]:
+    """Import the class of a message. Raises RequestError if this version does not have it."""
+    for module_name, message_names in MESSAGES.items():
+        if name in message_names:
+            module = import_module(f"provision.agent.{module_name}")
+            message_class: type[Message] = getattr(module, name)
+            return message_class
+    raise RequestError("outdated", OUTDATED)

@@ -13,11 +13,11 @@ import re
 import sys
 import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, cast
 
 from provision.agent import accounts, history
 from provision.agent.faults.engine import CheckFaults, ListFaults
@@ -30,11 +30,20 @@ from provision.agent.protocol import Request
 
 if TYPE_CHECKING:
     from provision.agent.solution import AskDriver
+    from wc.backends.redis.replica import Replica
+    from wc.host.config import Config
+    from wc.host.work_log import Work
     from wc.protocol.replies import HostState, JobFacts, Snapshot
+    from wc.replication.word_count import WordCount
 
-#: The minimum time between two readings of a running job, and how far back to report faults.
-BETWEEN_SECONDS, PAST_SECONDS = 0.25, 300
-LOG_LINES, LOG_BYTES = 20, 1 << 16
+#: The minimum time between two readings of a running job.
+BETWEEN_SECONDS = 0.25
+#: How far back to report faults.
+PAST_SECONDS = 300
+#: How many new log lines a snapshot includes.
+LOG_LINES = 20
+#: How much to read from the end of a log or of a job's measurements.
+TAIL_BYTES = 1 << 16
 #: What Redis logs during every successful checkpoint. These lines would drown out the others.
 ROUTINE = re.compile(
     r" \* (Background saving (started|terminated with success)|DB saved on disk|Fork CoW for RDB)"
@@ -42,6 +51,27 @@ ROUTINE = re.compile(
 #: The supervisord log lines that are used to count restarts, and how many of them to keep.
 MARKS = ("supervisord started with pid", "spawned: ", "stopped: ")
 STARTS = 100_000
+
+
+class Usage(TypedDict, total=False):
+    """What a process uses. This is empty if the process has exited."""
+
+    #: The percentage of a core since the last reading, or None for the first reading.
+    cpu: float | None
+    cpu_seconds: float
+    #: The resident memory in bytes.
+    memory: int
+
+
+class ProgramReport(supervisord.ProgramInfo):
+    """supervisord's information about a program, with the PID and usage of its main process."""
+
+    usage: Usage
+
+
+class CpuReading(NamedTuple):
+    at: float
+    cpu_seconds: float
 
 
 class TakeSnapshots(Request[Any]):
@@ -68,6 +98,7 @@ class TakeSnapshots(Request[Any]):
             with suppress(OSError):  # the status is needed most when something is broken
                 CheckFaults().run(folder)
             crash_loops.settle(folder)
+
         observer = Observer(self, folder)
         yield observer.snapshot()
         while self.every:
@@ -79,133 +110,166 @@ class TakeSnapshots(Request[Any]):
 
 
 class Observer:
+    """Takes a series of snapshots, each of which reports what has changed since the last one."""
+
     def __init__(self, request: TakeSnapshots, folder: str) -> None:
-        self._request, self._folder = request, Path(folder)
+        self._request = request
+        self._folder = folder
         # The firewall rules for --links apply to the worker user, so read Redis as that user.
-        self._worker = accounts.ids(request.probe.user)
-        self._read = {log: log.stat().st_size for log in self._logs()}
-        # Read supervisord's log from its beginning, to count all restarts.
-        self._read[self._folder / "log/supervisord.log"] = 0
-        self._starts: deque[str] = deque(maxlen=STARTS)
-        self._log()  # count the restarts so far, without reporting their lines as new
-        self._used: dict[int, tuple[float, float]] = {}  # process id -> time, CPU seconds
-        # The client of the last reading, and the configuration that it was opened with.
-        self._replica: Any = None
-        self._config: Any = None
+        self._worker_ids = accounts.ids(request.probe.user)
+        self._replica = StateReader(request, Path(folder), self._worker_ids)
+        self._logs = LogFollower(Path(folder, "log"))
+        self._cpu_readings: dict[int, CpuReading] = {}
 
     def snapshot(self) -> Snapshot:
-        request = self._request
-        folder = str(self._folder)
-        state = self._state()
+        is_series = bool(self._request.every)
+        state = self._replica.read()
         # CPU usage is measured between two listings, so a single snapshot needs an extra one.
-        processes = [] if request.every else self._processes()
-        again_at = time.time() + BETWEEN_SECONDS
-        reaches = request.probe.run(folder)
-        has_sentinels = bool(state.get("servers"))  # slow to read, and there is only one replica
-        if (job := state["job"]) and not job["published"] and not has_sentinels:
-            # Hosts are not read at exactly the same time, so a split only counts as missing if it
-            # is in one replica's first reading but not in another's second.
-            time.sleep(max(0.0, again_at - time.time()))
-            if request.every:  # otherwise, the controller takes the second reading if it needs one
-                state = self._second_reading(job)
-            processes = []
-        processes = processes or self._processes()
-        log = self._log()
-        not_ready = request.ready.run(folder) if processes else {}
-        reasons = {name: why["reason"] for name, why in not_ready.items()}
-        loops = crash_loops.find(folder, cast("list[supervisord.ProgramInfo]", processes))
-        for process in processes:
-            if loop := loops.get(process["name"]):
-                reason = f"keeps exiting ({loop.status}). Run `fab logs` to see why."
-                process |= {"statename": "BACKOFF", "description": f"keeps exiting ({loop.status})"}
-                reasons.setdefault(process["name"], reason)
-        with accounts.acting_as(*self._worker):
-            work, row = self._work(), self._row(state["job"])
+        programs = [] if is_series else self._programs()
+        second_reading_at = time.time() + BETWEEN_SECONDS
+        reaches = self._request.probe.run(self._folder)
+
+        if job := _job_to_read_twice(state):
+            time.sleep(max(0.0, second_reading_at - time.time()))
+            if is_series:  # otherwise, the controller takes the second reading if it needs one
+                state = self._replica.read_again(job)
+            programs = self._programs()
+        elif not programs:
+            programs = self._programs()
+
+        return self._complete(state, programs, reaches)
+
+    def _complete(
+        self, state: HostState, programs: list[ProgramReport], reaches: dict[str, str]
+    ) -> Snapshot:
+        """Build a snapshot from the readings whose timing matters, and read everything else."""
+        log_lines = self._logs.new_lines()
+        not_ready = self._diagnose(programs)
+        with accounts.acting_as(*self._worker_ids):
+            work = _work_logs(self._folder)
+            measurement = _latest_measurement(self._folder, state["job"])
+
         return {
             "at": time.time(),
-            "processes": processes,
-            "starts": list(self._starts),
-            "not_ready": reasons,
-            "faults": [dict(fault) for fault in ListFaults().run(folder)],
-            "past_faults": history.since(history.read(folder), time.time() - PAST_SECONDS),
+            "processes": [dict(program) for program in programs],
+            "starts": list(self._logs.starts),
+            "not_ready": not_ready,
+            "faults": [dict(fault) for fault in ListFaults().run(self._folder)],
+            "past_faults": [dict(fault) for fault in _recent_faults(self._folder)],
             "reaches": reaches,
             "state": state,
             "work": work,
-            "row": row,
-            "log": log,
+            "row": measurement,
+            "log": log_lines,
         }
 
-    def _second_reading(self, earlier: JobFacts) -> HostState:
-        """Read the replica again, and include the splits that it had in the `earlier` reading."""
-        time.sleep(-time.time() % BETWEEN_SECONDS)  # usually aligns the readings across hosts
-        state = self._state()
-        if state["job"] and state["job"]["name"] == earlier["name"]:
-            state["job"]["earlier_dots"] = earlier.get("dots", {})
-        return state
+    def _diagnose(self, programs: list[ProgramReport]) -> dict[str, str]:
+        """Return why each unready program is not ready, and mark the crash loops in `programs`."""
+        if not programs:
+            return {}
+        not_ready = self._request.ready.run(self._folder)
+        reasons = {name: problem["reason"] for name, problem in not_ready.items()}
 
-    def _processes(self) -> list[dict[str, Any]]:
-        """Return supervisord's list of programs, adding a "usage" key to each entry.
+        loops = crash_loops.find(self._folder, programs)
+        for program in programs:
+            if loop := loops.get(program["name"]):
+                description = f"keeps exiting ({loop.status})"
+                program["statename"] = "BACKOFF"
+                program["description"] = description
+                reasons.setdefault(program["name"], f"{description}. Run `fab logs` to see why.")
+        return reasons
 
-        Return [] if supervisord is not responding.
-        """
+    def _programs(self) -> list[ProgramReport]:
+        """Return a report on each program, or [] if supervisord is not responding."""
         try:
-            infos = supervisord.programs(str(self._folder))
+            programs = supervisord.programs(self._folder)
         except OSError:
             return []
-        for info in infos:
-            info["pid"] = process_tree.main_process(info["pid"]).pid
-        return [info | {"usage": self._usage(info["pid"])} for info in infos]
 
-    def _usage(self, pid: int) -> dict[str, float | None]:
-        """Return a process's resident memory in bytes and its CPU usage since the last reading."""
+        for program in programs:  # report the program's own process, rather than its reaper
+            program["pid"] = process_tree.main_process(program["pid"]).pid
+        return [{**program, "usage": self._usage(program["pid"])} for program in programs]
+
+    def _usage(self, pid: int) -> Usage:
+        """Return a process's resident memory, and its CPU usage since the last reading."""
         import psutil
 
         try:
             process = psutil.Process(pid)
-            seconds, memory = sum(process.cpu_times()[:2]), process.memory_info().rss
+            cpu_times = process.cpu_times()
+            memory = process.memory_info().rss
         except psutil.Error:
             return {}
-        now, before = time.monotonic(), self._used.get(pid)
-        self._used[pid] = now, seconds
-        cpu = round(100 * (seconds - before[1]) / (now - before[0]), 1) if before else None
-        return {"cpu": cpu, "cpu_seconds": round(seconds, 2), "memory": memory}
 
-    def _state(self) -> HostState:
-        if ask := self._request.state:
-            ask.values = {"word": self._request.word}
-            return cast("HostState", {"reachable": False, "job": None} | ask.run(str(self._folder)))
+        current = CpuReading(at=time.monotonic(), cpu_seconds=cpu_times.user + cpu_times.system)
+        previous = self._cpu_readings.get(pid)
+        self._cpu_readings[pid] = current
+
+        percent = _cpu_percent(previous, current) if previous else None
+        return Usage(cpu=percent, cpu_seconds=round(current.cpu_seconds, 2), memory=memory)
+
+
+class StateReader:
+    """Reads the state of this host's replica, with whichever word count the host has."""
+
+    def __init__(self, request: TakeSnapshots, folder: Path, worker_ids: tuple[int, int]) -> None:
+        self._request = request
+        self._folder = folder
+        self._uid, self._gid = worker_ids
+        # The client of the last reading, and the configuration that it was opened with.
+        self._client: Replica | None = None
+        self._config: Config | None = None
+
+    def read(self) -> HostState:
+        """Return the replica's state. If it cannot be read, the state says so."""
+        if self._request.state:
+            return self._ask_solution(self._request.state)
         if not self._request.counting:
             return cast("HostState", {"reachable": False, "job": None})
-        path = self._folder / "etc/wc.json"
+
         try:
-            if mismatch := import_installed("wc.protocol.versions").controller_mismatch():
-                raise ValueError(mismatch)
-            with accounts.acting_as(*self._worker):
-                # For a single snapshot, the fork server is faster than importing the Redis client.
-                if not self._request.every and (line := self._ask_fork_server(path)):
-                    return cast("HostState", json.loads(line))
-                config = import_installed("wc.host.config").load(path)
-                return self._read_replica(config)
+            return self._read_word_count()
         except Exception as error:  # still report the processes, which may show what is wrong
             return cast("HostState", {"reachable": False, "error": str(error), "job": None})
 
-    def _read_replica(self, config: Any) -> HostState:
+    def read_again(self, earlier: JobFacts) -> HostState:
+        """Read the replica again, and include the splits that it had in the `earlier` reading."""
+        # Wait for the next multiple of BETWEEN_SECONDS, so that the hosts usually read together.
+        time.sleep(-time.time() % BETWEEN_SECONDS)
+        state = self.read()
+
+        job = state["job"]
+        if job and job["name"] == earlier["name"]:
+            job["earlier_dots"] = earlier.get("dots", {})
+        return state
+
+    def _ask_solution(self, request: AskDriver) -> HostState:
+        request.values = {"word": self._request.word}
+        reply = request.run(str(self._folder))
+        return cast("HostState", {"reachable": False, "job": None} | reply)
+
+    def _read_word_count(self) -> HostState:
+        if mismatch := import_installed("wc.protocol.versions").controller_mismatch():
+            raise ValueError(mismatch)
+
+        config_file = self._folder / "etc/wc.json"
+        with accounts.acting_as(self._uid, self._gid):
+            # For a single snapshot, the fork server is faster than importing the Redis client.
+            if not self._request.every and (reply := self._ask_fork_server(config_file)):
+                return cast("HostState", json.loads(reply))
+
+            config = import_installed("wc.host.config").load(config_file)
+            return self._read_replica(config)
+
+    def _read_replica(self, config: Config) -> HostState:
         """Read the replica's state, and keep a Raft or Sentinel client for as long as it works.
 
         A new client starts at the first host, and would time out each time if that host is cut off.
         """
-        from wc.backends.modes import own_replica
-
-        status = import_installed("wc.queries.host_status").status
-        if config != self._config:
-            self._disconnect()
-            self._config = config
-        if self._replica is None:
-            self._replica = own_replica(config)
-
+        client = self._connect(config)
         is_reusable = False
         try:
-            state: HostState = status(config, self._replica, self._request.job, *self._word_count)
+            state = self._status(config, client)
             is_healthy = not (state.get("error") or state.get("refuses"))
             is_reusable = is_healthy and config.replication in ("raft", "wait")
             return state
@@ -213,69 +277,147 @@ class Observer:
             if not is_reusable:
                 self._disconnect()
 
+    def _status(self, config: Config, client: Replica) -> HostState:
+        status: Callable[..., HostState] = import_installed("wc.queries.host_status").status
+        if self._word_count is None:  # older versions do not accept a fourth argument
+            return status(config, client, self._request.job)
+        return status(config, client, self._request.job, self._word_count)
+
+    def _connect(self, config: Config) -> Replica:
+        """Return the client that we kept, unless the configuration has changed, or a new one."""
+        from wc.backends.modes import own_replica
+
+        if config != self._config:
+            self._disconnect()
+            self._config = config
+        if self._client is None:
+            self._client = own_replica(config)
+        return self._client
+
     def _disconnect(self) -> None:
-        if self._replica is not None:
-            self._replica.close()
-            self._replica = None
+        if self._client is not None:
+            self._client.close()
+            self._client = None
 
     @cached_property
-    def _word_count(self) -> list[Any]:
-        """The counter for the requested word, in a list that is empty if there is none."""
-        if self._request.word is not None:
-            with suppress(ImportError):
-                from wc.replication.word_count import WordCount
+    def _word_count(self) -> WordCount | None:
+        """The counter for the requested word, if there is one and the host supports it."""
+        if self._request.word is None:
+            return None
+        with suppress(ImportError):
+            from wc.replication.word_count import WordCount
 
-                return [WordCount(self._request.word, is_paced=True)]
-        return []
+            return WordCount(self._request.word, is_paced=True)
+        return None
 
-    def _ask_fork_server(self, config: Path) -> bytes:
+    def _ask_fork_server(self, config_file: Path) -> bytes:
         """Fetch the host's state from the fork server. Return empty bytes if the server is down."""
         from wc.cli import fork_client
 
         if not hasattr(fork_client, "begin"):  # an older version
             return b""
-        words = ["state", "--config", str(config), "--job", self._request.job]
-        identity = fork_client.identity(self._worker[0], sys.prefix)
-        reading, writing = os.pipe()
-        with open(reading, "rb") as answer:
-            with open(writing, "wb"), open(os.devnull, "r+b") as null:
-                server = fork_client.begin(words, (null.fileno(), writing, null.fileno()), identity)
-            if server is None:
+        command = ["state", "--config", str(config_file), "--job", self._request.job]
+        identity = fork_client.identity(self._uid, sys.prefix)
+
+        read_end, write_end = os.pipe()
+        with open(read_end, "rb") as output:
+            # Close our write end once the server has it, or reading could block forever.
+            with open(write_end, "wb"), open(os.devnull, "r+b") as null:
+                standard_streams = (null.fileno(), write_end, null.fileno())
+                connection = fork_client.begin(command, standard_streams, identity)
+
+            if connection is None:
                 return b""
-            with server:
-                return answer.readline()
+            with connection:
+                return output.readline()
 
-    def _work(self) -> dict[str, Any] | None:
-        """Return the workers' activity logs, or None on older hosts, which do not keep them."""
-        with suppress(ImportError):
-            return dict(import_installed("wc.host.work_log").read(self._folder / "jobs"))
+
+class LogFollower:
+    """Follows the logs in a directory. `starts` has supervisord's lines about restarts."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._supervisord_log = directory / "supervisord.log"
+        self.starts: deque[str] = deque(maxlen=STARTS)
+
+        self._offsets = {path: path.stat().st_size for path in self._paths()}
+        # Read supervisord's log from its beginning, to count the restarts so far. Those lines are
+        # not new, so discard them.
+        self._offsets[self._supervisord_log] = 0
+        self.new_lines()
+
+    def new_lines(self) -> list[str]:
+        """Return the new log lines since the last call, up to a maximum of LOG_LINES."""
+        labelled_lines: list[str] = []
+        for path in self._paths():
+            lines = unstamped(self._read_new_text(path)).splitlines()
+            if path == self._supervisord_log:
+                self.starts.extend(filter(_is_about_a_restart, lines))
+
+            notable = [line for line in lines if line and not ROUTINE.search(line)]
+            labelled_lines += [f"{path.stem}: {line}" for line in notable[-LOG_LINES:]]
+        return labelled_lines[-LOG_LINES:]
+
+    def _paths(self) -> list[Path]:
+        return sorted(self._directory.glob("*.log"))
+
+    def _read_new_text(self, path: Path) -> str:
+        """Return what has been added to a log since the last call."""
+        with suppress(FileNotFoundError), path.open("rb") as log:  # it is being rotated
+            end = os.fstat(log.fileno()).st_size
+            start = min(self._offsets.get(path, 0), end)
+            self._offsets[path] = end
+
+            # Only supervisord's log is needed in full, to count the restarts.
+            if path != self._supervisord_log:
+                start = max(start, end - TAIL_BYTES)
+
+            log.seek(start)
+            return log.read(end - start).decode(errors="replace")
+        return ""
+
+
+def _is_about_a_restart(line: str) -> bool:
+    return any(mark in line for mark in MARKS)
+
+
+def _job_to_read_twice(state: HostState) -> JobFacts | None:
+    """Return the state's job if a second reading is needed to compare the replicas.
+
+    Hosts are not read at exactly the same time, so a split of a running job only counts as missing
+    if it is in one replica's first reading but not in another's second.
+    """
+    if state.get("servers"):  # with Sentinel, there is only one replica, and it is slow to read
         return None
+    job = state["job"]
+    return job if job and not job["published"] else None
 
-    def _row(self, job: JobFacts | None) -> dict[str, Any]:
-        """Return the driver's latest measurement of a job (wc/driver/recorder.py), or {}."""
-        if job is None or job["published"]:
-            return {}
-        path = self._folder / "jobs" / job["name"] / "samples.jsonl"
-        with suppress(OSError, ValueError), path.open("rb") as rows:
-            rows.seek(max(0, os.fstat(rows.fileno()).st_size - (1 << 16)))
-            *_, last, _unfinished = rows.read().split(b"\n")
-            return cast("dict[str, Any]", json.loads(last))
+
+def _cpu_percent(previous: CpuReading, current: CpuReading) -> float:
+    cpu_seconds = current.cpu_seconds - previous.cpu_seconds
+    return round(100 * cpu_seconds / (current.at - previous.at), 1)
+
+
+def _recent_faults(folder: str) -> list[history.FaultEntry]:
+    return history.since(history.read(folder), time.time() - PAST_SECONDS)
+
+
+def _work_logs(folder: str) -> dict[str, list[Work]] | None:
+    """Return the workers' activity logs, or None on older hosts, which do not keep them."""
+    with suppress(ImportError):
+        return dict(import_installed("wc.host.work_log").read(Path(folder, "jobs")))
+    return None
+
+
+def _latest_measurement(folder: str, job: JobFacts | None) -> dict[str, Any]:
+    """Return the driver's latest measurement of a running job (wc/driver/recorder.py), or {}."""
+    if job is None or job["published"]:
         return {}
 
-    def _logs(self) -> list[Path]:
-        return sorted((self._folder / "log").glob("*.log"))
-
-    def _log(self) -> list[str]:
-        """Return the new log lines since the last call, up to a maximum of LOG_LINES."""
-        lines: list[str] = []
-        for path in self._logs():
-            with suppress(FileNotFoundError), path.open("rb") as log:  # it is being rotated
-                size, start = os.fstat(log.fileno()).st_size, self._read.get(path, 0)
-                self._read[path], has_starts = size, path.stem == "supervisord"
-                log.seek(min(size, start if has_starts else max(start, size - LOG_BYTES)))
-                new = unstamped(log.read(size - log.tell()).decode(errors="replace")).splitlines()
-                if has_starts:
-                    self._starts.extend(line for line in new if any(mark in line for mark in MARKS))
-                notable = [line for line in new if line and not ROUTINE.search(line)]
-                lines += [f"{path.stem}: {line}" for line in notable[-LOG_LINES:]]
-        return lines[-LOG_LINES:]
+    path = Path(folder, "jobs", job["name"], "samples.jsonl")
+    with suppress(OSError, ValueError), path.open("rb") as samples:
+        size = os.fstat(samples.fileno()).st_size
+        samples.seek(max(0, size - TAIL_BYTES))
+        *_, last_line, _unfinished_line = samples.read().split(b"\n")
+        return dict(json.loads(last_line))
+    return {}

@@ -25,14 +25,20 @@ class AskDriver(Request[dict[str, Any]]):
 
     def run(self, folder: str) -> dict[str, Any]:
         try:
-            with accounts.acting_as(*accounts.ids(self.user)), socket.socket(socket.AF_UNIX) as ask:
-                ask.settimeout(self.seconds + GRACE_SECONDS)
-                with chdir(f"{folder}/programs/driver"):  # the whole path may be too long
-                    ask.connect("driver.sock")
-                ask.sendall(json.dumps([self.call, self.values, self.seconds]).encode() + b"\n")
-                reply: dict[str, Any] = json.loads(ask.makefile("rb").readline())
+            return dict(json.loads(self._ask(folder)))
         except (FileNotFoundError, ConnectionRefusedError):
             return {"error": "The driver is not running. Run `fab provision`."}
         except (OSError, ValueError):
             return {"error": "The driver did not answer. Run `fab logs --process driver`."}
-        return reply
+
+    def _ask(self, folder: str) -> bytes:
+        """Send the call to the driver as a line of JSON, and return the line that it sends back."""
+        message = json.dumps([self.call, self.values, self.seconds]) + "\n"
+        uid, gid = accounts.ids(self.user)
+        with accounts.acting_as(uid, gid), socket.socket(socket.AF_UNIX) as driver:
+            driver.settimeout(self.seconds + GRACE_SECONDS)
+            with chdir(f"{folder}/programs/driver"):  # the full path may be too long for a socket
+                driver.connect("driver.sock")
+
+            driver.sendall(message.encode())
+            return driver.makefile("rb").readline()

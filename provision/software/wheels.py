@@ -34,7 +34,7 @@ from provision.software.extension import extension, kernel_sources
 
 #: The packages that run on hosts.
 HOST_PACKAGES = ("wc", "cgroups", "faultline_common", "provision/agent")
-#: The `faults.host` modules that older versions ran on hosts. See provision/agent/legacy.py.
+#: The `faults.host` modules of older versions. See provision/agent/legacy_commands.py.
 LEGACY_MODULES = (
     "__main__", "delay", "disk", "filler", "halt", "power", "prepare", "probe", "ready", "reaper",
     "restart", "round_trip", "view",
@@ -126,7 +126,7 @@ def _sources() -> dict[str, bytes]:
         for pattern in SOURCES
         for path in sorted((PACKAGES / package).rglob(pattern))
     }
-    stub = "from provision.agent.legacy import main\nmain({!r})\n"
+    stub = "from provision.agent.legacy_commands import main\nmain({!r})\n"
     sources |= {f"faults/host/{name}.py": stub.format(name).encode() for name in LEGACY_MODULES}
     sources["wc/driver/scaler.py"] = stub.format("scaler").encode()
     for name, old_name in OLD_NAMES.items():

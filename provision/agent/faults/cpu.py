@@ -7,6 +7,7 @@ from typing import ClassVar, NotRequired, TypedDict
 from cgroups import processes
 from cgroups.cpu_share import probe
 from cgroups.detect import hierarchy
+from cgroups.hierarchy import Hierarchy
 from provision.agent.fault_records import Record
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import process_tree, supervisord
@@ -40,25 +41,37 @@ class LimitCpu(Fault):
 
     def check(self, folder: str, record: Record) -> str:
         groups = hierarchy()
-        if (limit := groups.limit(self.group)) is None or not groups.is_enforced(self.group):
+        limit = groups.limit(self.group)
+        if limit is None or not groups.is_enforced(self.group):
             return "its CPU limit was removed"
         if not math.isclose(limit, self.percent, rel_tol=0.01):
             return f"its CPU limit was changed to {limit:g}%"
-        if not all(map(process_tree.is_reaper, groups.pids(self.group))):
-            return ""
-        main = supervisord.main_process(folder, record.target)
-        if not _has_started(main) or main.pid in groups.pids(self.group):
-            return ""
-        # Like an exited process, one that is still exiting has no command line.
-        return "the process left its cgroup" if _has_started(main) else ""
+        if self._has_left_group(groups, folder, record.target):
+            return "the process left its cgroup"
+        return ""
+
+    def _has_left_group(self, groups: Hierarchy, folder: str, program: str) -> bool:
+        """Return True if a program is running, but none of its processes are in the cgroup."""
+        if any(not process_tree.is_reaper(pid) for pid in groups.pids(self.group)):
+            return False
+
+        main = supervisord.main_process(folder, program)
+        if not _runs_its_program(main) or main.pid in groups.pids(self.group):
+            return False
+
+        # Look again, because the process may be missing from the cgroup only because it is exiting.
+        return _runs_its_program(main)
 
 
-def _has_started(main: processes.Process) -> bool:
-    """Return True if a process runs its program, rather than the steps that join the cgroup."""
+def _runs_its_program(main: processes.Process) -> bool:
+    """Return True if a process is past the steps that join the cgroup, and is not exiting."""
     words = processes.command_line(main.pid)
-    is_fork = words == processes.command_line(main.parent)
+    if not any(words):  # a process loses its command line as soon as it starts to exit
+        return False
+
+    is_fresh_fork = words == processes.command_line(main.parent)
     is_launcher = any(word == "cgroups" or word.startswith("provision.agent.") for word in words)
-    return any(words) and not (is_fork or is_launcher or process_tree.is_reaper(main.pid))
+    return not (is_fresh_fork or is_launcher or process_tree.is_reaper(main.pid))
 
 
 class CpuShare(TypedDict):
@@ -85,14 +98,22 @@ class MeasureCpu(Request[CpuShare]):
     def run(self, folder: str) -> CpuShare:
         members = []
         with suppress(OSError):  # a group can be limited while supervisord is down
-            members = process_tree.of(supervisord.main_process(folder, self.program)).members()
+            main = supervisord.main_process(folder, self.program)
+            members = process_tree.of(main).members()
+
         groups = hierarchy()
-        found = probe(groups, self.group)
-        inside = {*found.pids, *groups.pids(self.group)}
-        # A process may be absent from the cgroup simply because it has exited.
-        outside = [one for one in members if one.pid not in inside]
-        escaped = [one for one in outside if processes.find(one.pid, one.start).is_alive]
+        measurement = probe(groups, self.group)
+
+        pids_in_group = {*measurement.pids, *groups.pids(self.group)}
+        outside = [member for member in members if member.pid not in pids_in_group]
+        escaped = process_tree.still_alive(outside)  # the others have simply exited
+
         return CpuShare(
-            seconds=found.seconds, share=found.share, others=found.others, limit=found.limit,
-            throttled=found.throttled, escaped=process_tree.named(escaped), idle=found.idle,
-        )  # fmt: skip
+            seconds=measurement.seconds,
+            share=measurement.share,
+            others=measurement.others,
+            limit=measurement.limit,
+            throttled=measurement.throttled,
+            escaped=process_tree.named(escaped),
+            idle=measurement.idle,
+        )

@@ -10,43 +10,58 @@ import os
 import signal
 from collections.abc import Callable
 from contextlib import suppress
+from typing import NoReturn
 
 from cgroups import processes
 from cgroups.processes import Process
 
+STANDARD_STREAMS = (0, 1, 2)
+#: More than the digits of any PID.
+PID_BYTES = 16
+
 
 def start(main: Callable[[], None], keep: int | None = None) -> Process:
     """Fork a daemon that calls `main`. It inherits only the file descriptor given as `keep`."""
-    reading, writing = os.pipe()
-    if (child := os.fork()) == 0:
-        try:
-            os.setsid()
-            if os.fork() == 0:
-                _detach({writing, keep})
-                os.write(writing, b"%d" % os.getpid())
-                os.close(writing)
-                main()
-        finally:
-            os._exit(0)
-    os.close(writing)
+    read_end, write_end = os.pipe()
+    child = os.fork()
+    if child == 0:
+        _fork_daemon(main, pid_pipe=write_end, keep=keep)
+
+    os.close(write_end)
     os.waitpid(child, 0)
-    with open(reading, "rb", buffering=0) as pipe:
-        if not (pid := pipe.read(16)):
-            raise OSError(
-                "The fault was not injected because its background process did not start."
-            )
-    return processes.look(int(pid))
+    with open(read_end, "rb", buffering=0) as pipe:
+        daemon_pid = pipe.read(PID_BYTES)
+
+    if not daemon_pid:
+        raise OSError("The fault was not injected because its background process did not start.")
+    return processes.look(int(daemon_pid))
 
 
-def _detach(kept: set[int | None]) -> None:
+def _fork_daemon(main: Callable[[], None], pid_pipe: int, keep: int | None) -> NoReturn:
+    """Fork again and exit, so that init adopts the daemon. It writes its PID to `pid_pipe`."""
+    try:
+        os.setsid()
+        if os.fork() == 0:
+            _detach(kept_descriptors={pid_pipe, keep})
+            os.write(pid_pipe, b"%d" % os.getpid())
+            os.close(pid_pipe)
+            main()
+    finally:
+        os._exit(0)
+
+
+def _detach(kept_descriptors: set[int | None]) -> None:
+    """Let go of the caller's signals, working directory and open files."""
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE):
         signal.signal(number, signal.SIG_IGN)
     os.chdir("/")
+
     null = os.open(os.devnull, os.O_RDWR)
-    for stream in range(3):
+    for stream in STANDARD_STREAMS:
         os.dup2(null, stream)
+
     # This also closes the lock on the fault records, which our parent could not otherwise release.
     for descriptor in map(int, os.listdir("/proc/self/fd")):
-        if descriptor > 2 and descriptor not in kept:
+        if descriptor not in STANDARD_STREAMS and descriptor not in kept_descriptors:
             with suppress(OSError):  # listdir's own descriptor is already closed
                 os.close(descriptor)

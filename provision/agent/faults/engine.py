@@ -18,9 +18,9 @@ from contextlib import suppress
 from typing import Any, ClassVar, NotRequired, TypedDict
 
 from provision.agent import history, logout
-from provision.agent.fault_records import Record, Records, boot_id, since_boot
+from provision.agent.fault_records import Counters, Record, Records, boot_id, since_boot
 from provision.agent.faults import daemonize
-from provision.agent.faults.fault import Fault
+from provision.agent.faults.fault import Fault, SavedState
 from provision.agent.programs import lifecycle
 from provision.agent.protocol import Request, decode, encode
 
@@ -56,13 +56,15 @@ class ActiveFault(TypedDict):
 class Ending(TypedDict):
     """The result of healing.
 
+    - `ended`: the faults that were healed.
+    - `left`: the faults that are still active.
     - `vanished`: the log entries of faults that were already gone.
     - `restored_chains`: the iptables chains that were removed although no fault was using them.
     """
 
     ended: list[ActiveFault]
     left: list[ActiveFault]
-    vanished: NotRequired[list[dict[str, Any]]]
+    vanished: NotRequired[list[history.FaultEntry]]
     restored_chains: NotRequired[list[str]]
 
 
@@ -85,107 +87,174 @@ class StartFault(Request[Any]):
     seconds: float
     every: float = 0
 
-    def run(self, folder: str) -> Any:
+    def run(self, folder: str) -> SavedState:
         self.fault.validate()
-        records = Records(folder)
         if not self.seconds:
-            record = self._record(self.fault.prepare(folder))
-            self.fault.inject(folder, record)
-            records.note(record, began=(now := time.time()), ended=now)
-            return record.before
-        logout.leave_login(folder, "fault")  # the timer and any other daemons inherit the scope
-        end_earlier_boots(folder)  # their saved state must not be inherited
+            return self._inject_once(folder)
+
+        logout.leave_login(folder, "fault")  # so that a logout does not kill the timer
+        end_earlier_boots(folder)  # the new fault must not inherit state from before a reboot
+
+        records = Records(folder)
         with records.lock():
-            same = (self.kind, self.target)
-            replaced = [other for other in records.all() if (other.fault, other.target) == same]
-            if replaced and type(decode(replaced[0].effect)) is not type(self.fault):
-                _end(folder, replaced.pop(0))  # its saved state has another format
-            inherits = replaced and self.fault.inherits
-            record = self._record(replaced[0].before if inherits else self.fault.prepare(folder))
+            replaced = self._faults_to_replace(folder)
+            if replaced and self.fault.inherits:
+                before: SavedState = replaced[0].before
+            else:
+                before = self.fault.prepare(folder)
+
+            record = self._new_record(before)
             records.write(record)
-            self._inject(folder, record, replaced)
-        return record.before
+            self._inject_with_timer(folder, record, replaced)
+        return before
 
     def timeout(self) -> float:
         return self.fault.timeout
 
-    def _record(self, before: Any) -> Record:
-        now, effect = time.time(), encode(self.fault)
-        times = now, now + self.seconds, boot_id(), since_boot() + self.seconds
-        return Record(self.id, self.kind, self.target, self.text, *times, before, effect)
+    def _inject_once(self, folder: str) -> SavedState:
+        """Inject a fault that needs no healing, and so is only logged."""
+        before = self.fault.prepare(folder)
+        record = self._new_record(before)
+        self.fault.inject(folder, record)
 
-    def _inject(self, folder: str, record: Record, replaced: list[Record]) -> None:
+        now = time.time()
+        Records(folder).note(record, began=now, ended=now)
+        return before
+
+    def _faults_to_replace(self, folder: str) -> list[Record]:
+        """Return the active faults of the same kind on the same target, oldest first.
+
+        If the oldest uses another `Fault` class, it is healed instead, because the new fault
+        could not use its saved state.
+        """
+        replaced = [
+            record
+            for record in Records(folder).all()
+            if record.fault == self.kind and record.target == self.target
+        ]
+        if replaced and type(_fault_of(replaced[0])) is not type(self.fault):
+            oldest = replaced.pop(0)
+            _end(folder, oldest)
+        return replaced
+
+    def _new_record(self, before: SavedState) -> Record:
+        now = time.time()
+        return Record(
+            id=self.id,
+            fault=self.kind,
+            target=self.target,
+            text=self.text,
+            started=now,
+            deadline=now + self.seconds,
+            boot=boot_id(),
+            until=since_boot() + self.seconds,
+            before=before,
+            effect=encode(self.fault),
+        )
+
+    def _inject_with_timer(self, folder: str, record: Record, replaced: list[Record]) -> None:
+        """Start a recorded fault's timer, and inject the fault in place of the `replaced` ones."""
         records = Records(folder)
+        timer = Timer(folder, record, self.fault, repeat_seconds=self.every)
         try:
-            records.write_timer(record, daemonize.start(lambda: self._time(folder, record)))
+            timer_process = daemonize.start(timer.run)
+            records.write_timer(record, timer_process)
             records.note(record, stage="pending")
-            for other in replaced:
-                _stop_if_vanished(folder, other)
-                records.unwatch(other)
-                # Healing the new fault also heals the old one, as long as they saved the same
-                # state.
-                if other.before != record.before:
-                    decode(other.effect).heal(folder, other)
-                records.close(other)
+
+            for old_record in replaced:
+                _end_replaced(folder, old_record, successor=record)
             self.fault.inject(folder, record)
-        except Exception as refusal:
-            try:
-                self.fault.heal(folder, record)
-            except Exception as error:
-                # After a timeout we do not know what has changed, so leave the timer to retry.
-                # Otherwise both steps were rejected, which means that the host does not support
-                # this fault.
-                if isinstance(refusal, TimeoutError) or isinstance(error, TimeoutError):
-                    raise refusal from error
-            records.close(record, stage="refused")
+        except Exception as injection_error:
+            self._roll_back(folder, record, injection_error)
             raise
+
         if records.exists(record.id):
             records.note(record, began=time.time())
             records.watch(record)
-        else:  # the injection was so slow that the fault has already expired
+        else:  # the injection was so slow that the timer has already ended the fault
             self.fault.heal(folder, record)
 
-    def _time(self, folder: str, record: Record) -> None:
-        """Wait until a fault expires, then heal it, retrying on failure."""
-        records, delays = Records(folder), iter(RETRY_SECONDS)
+    def _roll_back(self, folder: str, record: Record, injection_error: Exception) -> None:
+        """Undo whatever a failed injection changed, and remove the fault's record."""
+        try:
+            self.fault.heal(folder, record)
+        except Exception as heal_error:
+            # After a timeout we do not know what has changed, so keep the record and let the timer
+            # retry. Any other pair of errors means that the host does not support this fault.
+            if isinstance(injection_error, TimeoutError) or isinstance(heal_error, TimeoutError):
+                raise injection_error from heal_error
+        Records(folder).close(record, stage="refused")
+
+
+class Timer:
+    """The work of the daemon that watches a fault, and heals it at its deadline.
+
+    If `repeat_seconds` is not 0, the timer also injects the fault again at that interval.
+    """
+
+    def __init__(self, folder: str, record: Record, fault: Fault, repeat_seconds: float) -> None:
+        self._folder = folder
+        self._records = Records(folder)
+        self._record = record
+        self._fault = fault
+        self._repeat_seconds = repeat_seconds
+
+    def run(self) -> None:
+        """Wait until the fault expires, then heal it, retrying on failure."""
         with suppress(Exception):  # it is better to heal early than never
-            self._await_end(folder, record)
-        while records.exists(record.id):
+            self._await_end()
+
+        delays = iter(RETRY_SECONDS)
+        while self._is_recorded():
             try:
-                with records.lock():
-                    _end(folder, record)
+                with self._records.lock():
+                    _end(self._folder, self._record)
             except Exception:  # whatever the error, the fault is still active
                 time.sleep(next(delays, RETRY_SECONDS[-1]))
 
-    def _await_end(self, folder: str, record: Record) -> None:
-        records = Records(folder)
-        next_repeat = since_boot() + (self.every or math.inf)
+    def _is_recorded(self) -> bool:
+        return self._records.exists(self._record.id)
+
+    def _await_end(self) -> None:
+        """Repeat and check the fault on schedule, until it expires, is healed or ends early."""
+        next_repeat = since_boot() + self._repeat_seconds if self._repeat_seconds else math.inf
         next_check = since_boot()
-        while record.seconds_left and records.exists(record.id):
-            if next_repeat <= since_boot():
-                self._repeat(folder, record)
-                next_repeat = max(next_repeat + self.every, since_boot())  # skip any missed ones
-            until_repeat = max(0.0, next_repeat - since_boot())
-            time.sleep(min(record.seconds_left, until_repeat, LONGEST_SLEEP_SECONDS))
 
-            if next_check <= since_boot():
+        while not self._record.has_expired and self._is_recorded():
+            if since_boot() >= next_repeat:
+                self._repeat()
+                # If we have fallen behind, do not make up for the repeats that we missed.
+                next_repeat = max(next_repeat + self._repeat_seconds, since_boot())
+
+            self._sleep_until(next_repeat)
+
+            if since_boot() >= next_check:
                 cpu_before = _cpu_seconds()
-                if self._has_ended_early(folder, record):
+                if self._has_ended_early():
                     return
-                next_check = since_boot() + (_cpu_seconds() - cpu_before) / CHECK_CPU_SHARE
+                # The more CPU time a check takes, the longer we wait before the next one.
+                cpu_used = _cpu_seconds() - cpu_before
+                next_check = since_boot() + cpu_used / CHECK_CPU_SHARE
 
-    def _repeat(self, folder: str, record: Record) -> None:
-        records = Records(folder)
-        with records.lock(), suppress(OSError):  # the target may not have restarted yet
-            if records.exists(record.id):
-                before = self.fault.prepare(folder)
-                self.fault.inject(folder, record._replace(before=before))
+    def _sleep_until(self, moment: float) -> None:
+        """Sleep until a time since boot, but wake early for the deadline or the next check."""
+        seconds = max(0.0, moment - since_boot())
+        time.sleep(min(seconds, self._record.seconds_left, LONGEST_SLEEP_SECONDS))
 
-    def _has_ended_early(self, folder: str, record: Record) -> bool:
-        if not (why_vanished(folder, record) or self.fault.is_over(folder, record)):
+    def _repeat(self) -> None:
+        with self._records.lock(), suppress(OSError):  # the target may not have restarted yet
+            if self._is_recorded():
+                before = self._fault.prepare(self._folder)
+                self._fault.inject(self._folder, self._record._replace(before=before))
+
+    def _has_ended_early(self) -> bool:
+        if not why_vanished(self._folder, self._record) and not self._is_over():
             return False
-        with Records(folder).lock():  # check again, in case the injection was still in progress
-            return _stop_if_vanished(folder, record) or self.fault.is_over(folder, record)
+        with self._records.lock():  # check again, in case the injection was still in progress
+            return _note_if_vanished(self._folder, self._record) or self._is_over()
+
+    def _is_over(self) -> bool:
+        return self._fault.is_over(self._folder, self._record)
 
 
 class ListFaults(Request[list[ActiveFault]]):
@@ -193,18 +262,21 @@ class ListFaults(Request[list[ActiveFault]]):
         return _in_effect(folder, Records(folder).all())
 
 
-class CheckFaults(Request[dict[str, dict[str, int]] | None]):
+class CheckFaults(Request[dict[str, Counters] | None]):
     """End any faults that have vanished, without waiting for their timers to notice.
 
     Return the counters of the remaining faults by ID. Older hosts return None.
     """
 
-    def run(self, folder: str) -> dict[str, dict[str, int]]:
-        for record in (records := Records(folder)).all():
-            if why_vanished(folder, record):
-                with records.lock():
-                    if _stop_if_vanished(folder, record):
-                        _end(folder, record)
+    def run(self, folder: str) -> dict[str, Counters]:
+        records = Records(folder)
+        for record in records.all():
+            if not why_vanished(folder, record):
+                continue
+            with records.lock():  # check again, in case the fault was just being healed
+                if _note_if_vanished(folder, record):
+                    _end(folder, record)
+
         return {record.id: _counters(record) for record in records.all()}
 
 
@@ -220,50 +292,82 @@ class EndFaults(Request[Ending]):
     wait: bool = True
 
     def run(self, folder: str) -> Ending:
-        records, errors = Records(folder), []
-        matching = [record for record in records.all() if self._matches(record._asdict())]
-        ended = _in_effect(folder, matching)
-        for record in matching:
-            try:
-                with records.lock():
-                    _end(folder, record)
-            except OSError as error:
-                errors.append(f"{record.id}: {error}")
-        if errors:
-            raise OSError("\n".join(errors))
-        vanished = self._claim_vanished(folder)
-        ended = [fault for fault in ended if all(one["id"] != fault["id"] for one in vanished)]
-        for name in {fault["keeps_down"] for fault in ended} - {"", lifecycle.ALL_PROGRAMS}:
-            if self.wait:
-                lifecycle.await_start(folder, name)
-        return Ending(ended=ended, left=ListFaults().run(folder), vanished=vanished)
+        matching = [
+            record
+            for record in Records(folder).all()
+            if self._matches(record.id, record.fault, record.target)
+        ]
+        were_active = _in_effect(folder, matching)
+        _end_all(folder, matching)
 
-    def _claim_vanished(self, folder: str) -> list[dict[str, Any]]:
+        # A fault that had already vanished does not count as healed.
+        vanished = self._collect_vanished(folder)
+        vanished_ids = {fault["id"] for fault in vanished}
+        healed = [fault for fault in were_active if fault["id"] not in vanished_ids]
+
+        if self.wait:
+            _await_programs(folder, healed)
+        return Ending(ended=healed, left=ListFaults().run(folder), vanished=vanished)
+
+    def _collect_vanished(self, folder: str) -> list[history.FaultEntry]:
         """Return the matching faults that vanished, and log that they are no longer expected."""
-        now, faults = time.time(), []
-        with suppress(OSError):  # the log must never get in the way of healing
-            faults = history.since(history.read(folder), 0 if self.ids else now)
-        vanished = [fault for fault in faults if "vanished" in fault and self._matches(fault)]
+        now = time.time()
+        # A fault that is named by its ID is reported even if its deadline has passed.
+        start = 0 if self.ids else now
+        try:
+            logged_faults = history.since(history.read(folder), start)
+        except OSError:  # the log must never get in the way of healing
+            return []
+
+        vanished = [
+            fault
+            for fault in logged_faults
+            if "vanished" in fault and self._matches(fault["id"], fault["fault"], fault["target"])
+        ]
         for fault in vanished:
             if fault["vanished"]["until"] > now:
                 fault["vanished"]["until"] = now
                 history.add(folder, fault)
         return vanished
 
-    def _matches(self, fault: dict[str, Any]) -> bool:
-        filters = {"id": self.ids, "fault": self.kinds, "target": self.targets}
-        return all(allowed is None or fault[key] in allowed for key, allowed in filters.items())
+    def _matches(self, fault_id: str, kind: str, target: str) -> bool:
+        if self.ids is not None and fault_id not in self.ids:
+            return False
+        if self.kinds is not None and kind not in self.kinds:
+            return False
+        return self.targets is None or target in self.targets
 
 
 def ended_by_reboot(folder: str) -> list[ActiveFault]:
     """Return the faults that a reboot has ended, but whose records have not been removed yet."""
-    return [_describe(folder, one) for one in Records(folder).all() if _is_ended_by_reboot(one)]
+    records = Records(folder).all()
+    return [_describe(folder, record) for record in records if _is_ended_by_reboot(record)]
 
 
 def end_earlier_boots(folder: str) -> None:
     """Clear all faults that were injected before the machine last booted."""
-    if ids := [record.id for record in Records(folder).all() if record.predates_boot]:
+    ids = [record.id for record in Records(folder).all() if record.predates_boot]
+    if ids:
         EndFaults(ids=ids, wait=False).run(folder)
+
+
+def _fault_of(record: Record) -> Fault:
+    fault: Fault = decode(record.effect)
+    return fault
+
+
+def _end_all(folder: str, records: list[Record]) -> None:
+    """Heal as many of the faults as possible. Raises OSError if any could not be healed."""
+    errors = []
+    for record in records:
+        try:
+            with Records(folder).lock():
+                _end(folder, record)
+        except OSError as error:
+            errors.append(f"{record.id}: {error}")
+
+    if errors:
+        raise OSError("\n".join(errors))
 
 
 def _end(folder: str, record: Record) -> None:
@@ -271,15 +375,39 @@ def _end(folder: str, record: Record) -> None:
 
     The caller must hold the lock on the fault records.
     """
-    if (records := Records(folder)).exists(record.id):
-        _stop_if_vanished(folder, record)
-        records.unwatch(record)
-        counters = _counters(record)
-        if record.predates_boot:
-            decode(record.effect).clean_up_after_reboot(folder, record)
-        else:
-            decode(record.effect).heal(folder, record)
-        records.close(record, **counters)
+    records = Records(folder)
+    if not records.exists(record.id):
+        return
+
+    _note_if_vanished(folder, record)
+    records.unwatch(record)
+    counters = _counters(record)  # healing discards them
+
+    fault = _fault_of(record)
+    if record.predates_boot:
+        fault.clean_up_after_reboot(folder, record)
+    else:
+        fault.heal(folder, record)
+    records.close(record, **counters)
+
+
+def _end_replaced(folder: str, record: Record, successor: Record) -> None:
+    """End a fault that `successor` is about to replace. The caller must hold the records' lock."""
+    records = Records(folder)
+    _note_if_vanished(folder, record)
+    records.unwatch(record)
+
+    # If both faults saved the same state, healing the successor will restore it.
+    if record.before != successor.before:
+        _fault_of(record).heal(folder, record)
+    records.close(record)
+
+
+def _await_programs(folder: str, healed: list[ActiveFault]) -> None:
+    """Wait for the programs that these faults kept down by name to be running again."""
+    for name in {fault["keeps_down"] for fault in healed}:
+        if name and name != lifecycle.ALL_PROGRAMS:
+            lifecycle.await_start(folder, name)
 
 
 def _cpu_seconds() -> float:
@@ -288,67 +416,85 @@ def _cpu_seconds() -> float:
     return time.process_time() + commands.ru_utime + commands.ru_stime
 
 
-def _counters(record: Record) -> dict[str, int]:
-    with suppress(Exception):  # counting must not prevent healing
-        if (packets := decode(record.effect).packets(record)) is not None:
-            return {"packets": packets}
-    return {}
+def _counters(record: Record) -> Counters:
+    try:
+        packets = _fault_of(record).packets(record)
+    except Exception:  # counting must not prevent healing
+        return {}
+    return {} if packets is None else {"packets": packets}
 
 
 def why_vanished(folder: str, record: Record) -> str:
     """Return the reason why a watched fault is no longer in place, or "" if there is none."""
-    records, now = Records(folder), time.time()
-    if records.last_seen(record) is None:
+    records = Records(folder)
+    checked_at = time.time()
+
+    is_watched = records.last_seen(record) is not None
+    if not is_watched:
         return ""
     if _is_ended_by_reboot(record):
         return "the host rebooted"
+
     try:
-        reason: str = decode(record.effect).check(folder, record)
+        reason = _fault_of(record).check(folder, record)
     except Exception:  # a check that cannot run proves nothing, and must not prevent healing
         return ""
+
     if not reason:
-        records.mark_seen(record, now)
+        records.mark_seen(record, checked_at)
     return reason
 
 
-def _stop_if_vanished(folder: str, record: Record) -> bool:
+def _note_if_vanished(folder: str, record: Record) -> bool:
     """If a fault has vanished, log this, stop watching it and return True.
 
     The caller must hold the lock on the fault records.
     """
-    records = Records(folder)
-    if not (reason := why_vanished(folder, record)) or (seen := records.last_seen(record)) is None:
+    reason = why_vanished(folder, record)
+    if not reason:
         return False
+
+    records = Records(folder)
+    last_seen = records.last_seen(record)
+    if last_seen is None:  # another process began to heal the fault during our check
+        return False
+
     vanished = history.Vanished(reason=reason, until=record.deadline)
-    records.note(record, ended=seen, vanished=vanished)
+    records.note(record, ended=last_seen, vanished=vanished)
     records.unwatch(record)
     return True
 
 
 def _is_ended_by_reboot(record: Record) -> bool:
-    return record.predates_boot and not decode(record.effect).survives_reboot
+    return record.predates_boot and not _fault_of(record).survives_reboot
 
 
 def _in_effect(folder: str, records: list[Record]) -> list[ActiveFault]:
+    """Describe the recorded faults, leaving out those that no longer have an effect."""
     return [
         _describe(folder, record)
         for record in records
-        if not (_is_ended_by_reboot(record) or decode(record.effect).is_over(folder, record))
+        if not _is_ended_by_reboot(record) and not _fault_of(record).is_over(folder, record)
     ]
 
 
 def _describe(folder: str, record: Record) -> ActiveFault:
+    is_stale = record.has_expired or Records(folder).timer(record.id) is None
+
+    # Only partitions have ports, resets and rules. Their first rule lists the blocked addresses.
     arguments = record.effect["arguments"]
     rules = arguments.get("rules", [])
+    blocked_addresses = rules[0].get("blocks", []) if rules else []
+
     return ActiveFault(
         id=record.id,
         fault=record.fault,
         target=record.target,
         text=record.text,
         seconds_left=round(record.seconds_left, 1),
-        stale=not (record.seconds_left and Records(folder).timer(record.id)),
+        stale=is_stale,
         keeps_down=lifecycle.kept_down_by(record),
         ports=arguments.get("ports", []),
         resets=arguments.get("resets", []),
-        blocks=rules[0].get("blocks", []) if rules else [],
+        blocks=blocked_addresses,
     )

@@ -1,9 +1,12 @@
 """The interface that every fault implements."""
 
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from provision.agent.fault_records import Record
 from provision.agent.protocol import Message
+
+#: What a fault saves before it is injected, such as the old CPU limit, or a PID and its start time.
+SavedState = list[int] | float | str | None
 
 
 class Fault(Message):
@@ -22,12 +25,12 @@ class Fault(Message):
     def validate(self) -> None:
         """Raise OSError if the host would reject the fault, before it replaces an active one."""
 
-    def prepare(self, folder: str) -> Any:
+    def prepare(self, folder: str) -> SavedState:
         """Return any state that should be saved before the fault is injected.
 
-        The state must be JSON-serializable, and is stored as `record.before`. This method must not
-        disrupt the host.
+        The state is stored as `record.before`. This method must not disrupt the host.
         """
+        return None
 
     def inject(self, folder: str, record: Record) -> None:
         raise NotImplementedError

@@ -5,10 +5,11 @@ The file's blocks are allocated but never written, so they take up no space on t
 
 import errno
 import os
+from pathlib import Path
 from typing import ClassVar
 
 from faultline_common.files.atomic_file import sync
-from provision.agent.dedicated_disk import Disk
+from provision.agent.dedicated_disk import Disk, locked_disk
 from provision.agent.fault_records import Record, Records
 from provision.agent.faults.fault import Fault
 
@@ -23,40 +24,51 @@ class FillDisk(Fault):
     survives_reboot: ClassVar[bool] = True
 
     def prepare(self, folder: str) -> None:
-        with (disk := Disk(folder)).lock():
+        with locked_disk(folder) as disk:
             disk.check()
 
     def inject(self, folder: str, record: Record) -> None:
-        with (disk := Disk(folder)).lock():
+        with locked_disk(folder) as disk:
             fill(disk)
 
     def heal(self, folder: str, record: Record) -> None:
-        others = (one for one in Records(folder).all() if one.id != record.id and one.seconds_left)
-        if not any(other.fault == record.fault for other in others):
-            with (disk := Disk(folder)).lock():
-                remove(disk)
+        for other in Records(folder).all():
+            if other.fault == record.fault and other.id != record.id and not other.has_expired:
+                return  # that fault still needs the disk to be full
+
+        with locked_disk(folder) as disk:
+            remove(disk)
 
     def check(self, folder: str, record: Record) -> str:
-        with (disk := Disk(folder)).lock():
+        with locked_disk(folder) as disk:
             disk.check()
             # After the deadline, healing another fault may delete the file.
-            is_deleted = not (disk.point / NAMES[0]).exists() and record.seconds_left
-        return "the file that filled the disk was deleted" if is_deleted else ""
+            if (disk.point / NAMES[0]).exists() or record.has_expired:
+                return ""
+        return "the file that filled the disk was deleted"
 
 
 def fill(disk: Disk) -> None:
+    """Take every free block of a disk. Raises OSError if some remain."""
     disk.check()
-    for name in NAMES * TRIES:
-        with (disk.point / name).open("ab") as file:
-            try:
-                os.posix_fallocate(file.fileno(), 0, disk.image.stat().st_size)
-            except OSError as error:
-                if error.errno != errno.ENOSPC:
-                    raise
-            os.fsync(file)  # so that the file survives a power cut
-            if not (free := os.fstatvfs(file.fileno()).f_bavail):
+    for _ in range(TRIES):
+        for name in NAMES:
+            free_blocks = _grow(disk.point / name, disk.image.stat().st_size)
+            if not free_blocks:
                 return
-    raise OSError(f"Could not fill the disk completely (free blocks: {free}).")
+    raise OSError(f"Could not fill the disk completely (free blocks: {free_blocks}).")
+
+
+def _grow(path: Path, size: int) -> int:
+    """Grow a file as close to `size` bytes as possible, and return the disk's free blocks."""
+    with path.open("ab") as file:
+        try:
+            os.posix_fallocate(file.fileno(), 0, size)
+        except OSError as error:
+            if error.errno != errno.ENOSPC:  # running out of space is the point
+                raise
+        os.fsync(file)  # so that the file survives a power cut
+        return os.fstatvfs(file.fileno()).f_bavail
 
 
 def remove(disk: Disk) -> None:

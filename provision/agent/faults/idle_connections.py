@@ -8,83 +8,95 @@ the rules reject the acknowledgement, the program gets ECONNRESET. If they do no
 `ss --kill` would be simpler, but many kernels lack it, and programs would get ECONNABORTED instead.
 """
 
-import os
 import socket
 import struct
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from ipaddress import IPv4Address, IPv6Address, ip_address
-from typing import NamedTuple
+from ipaddress import ip_address
 
+from provision.agent import socket_tables
 from provision.agent.faults import daemonize
+from provision.agent.socket_tables import Endpoint
 
-#: ESTABLISHED, FIN_WAIT2 and CLOSE_WAIT. In the other states, TCP retransmits or has finished.
-IDLE_STATES = ("01", "05", "08")
+#: In the other states, TCP retransmits or has finished.
+IDLE_STATES = (socket_tables.ESTABLISHED, socket_tables.FIN_WAIT2, socket_tables.CLOSE_WAIT)
 #: A socket ignores the SYN if it has answered a keepalive probe within the last 0.5 s.
 REPEAT_SECONDS = 0.6
 #: Connection tracking could take a plain SYN for a new connection, and lose track of the real one.
 SYN_ACK = 0x12
 TTL = 64
-
-
-class Endpoint(NamedTuple):
-    address: IPv4Address | IPv6Address
-    port: int
+#: The first byte of an IP header without options.
+IPV4_START = 0x45
+IPV6_START = 0x60
+#: The byte of a TCP header that gives its length, which is five words without options.
+TCP_DATA_OFFSET = 5 << 4
+TCP_CHECKSUM = slice(16, 18)
 
 
 def wake(peers: Sequence[str], ports: Sequence[int]) -> None:
     """Wake every connection with the addresses in `peers`, or only those that use `ports`."""
-    addresses = set(map(ip_address, peers))
 
-    def send_syns() -> bool:
-        found = False
-        for local, remote in list(_connections()):
-            if remote.address in addresses and (not ports or {local.port, remote.port} & {*ports}):
-                _send_syn(remote, local)
-                found = True
-        return found
+    def wake_again() -> None:
+        time.sleep(REPEAT_SECONDS)  # a socket ignores a SYN that comes just after a keepalive probe
+        _send_syns(peers, ports)
 
-    def repeat() -> None:
-        time.sleep(REPEAT_SECONDS)
-        send_syns()
-
-    if send_syns():
-        daemonize.start(repeat)
+    woken_count = _send_syns(peers, ports)
+    if woken_count:
+        daemonize.start(wake_again)
 
 
-def _connections() -> Iterator[tuple[Endpoint, Endpoint]]:
-    """Yield the local and remote endpoints of each TCP connection that may be idle."""
-    for table in filter(os.path.exists, ("/proc/net/tcp", "/proc/net/tcp6")):
-        with open(table) as lines:
-            for _, local, remote, state, *_ in map(str.split, lines):
-                if state in IDLE_STATES:
-                    yield _endpoint(local), _endpoint(remote)
+def _send_syns(peers: Sequence[str], ports: Sequence[int]) -> int:
+    """Send a SYN to our end of each matching connection, and return how many were sent."""
+    peer_addresses = {ip_address(peer) for peer in peers}
+    sent = 0
+    for connection in socket_tables.read(socket_tables.TCP_TABLES, IDLE_STATES):
+        local = connection.local.unmapped()
+        remote = connection.remote.unmapped()
+        if remote.address not in peer_addresses:
+            continue
+        if ports and local.port not in ports and remote.port not in ports:
+            continue
 
-
-def _endpoint(text: str) -> Endpoint:
-    """Parse an endpoint from /proc, which prints addresses as 32-bit words in native byte order."""
-    digits, _, port = text.partition(":")
-    words = [int(digits[start : start + 8], 16) for start in range(0, len(digits), 8)]
-    address = ip_address(struct.pack(f"={len(words)}I", *words))
-    return Endpoint(getattr(address, "ipv4_mapped", None) or address, int(port, 16))
+        _send_syn(source=remote, target=local)
+        sent += 1
+    return sent
 
 
 def _send_syn(source: Endpoint, target: Endpoint) -> None:
-    addresses, tcp = source.address.packed + target.address.packed, socket.IPPROTO_TCP
-    segment = bytearray(struct.pack("!HH8xBB6x", source.port, target.port, 5 << 4, SYN_ACK))
-    checksum = -(int.from_bytes(addresses + segment) + tcp + len(segment)) % 0xFFFF
-    segment[16:18] = checksum.to_bytes(2)
-    if target.address.version == 4:  # the kernel fills in the length and the checksum
-        family, header = socket.AF_INET, struct.pack("!B7xBB2x", 0x45, TTL, tcp)
-    else:
-        family, header = socket.AF_INET6, struct.pack("!B3xHBB", 0x60, len(segment), tcp, TTL)
+    family = socket.AF_INET if target.address.version == 4 else socket.AF_INET6
     try:
-        raw = socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW)
+        raw_socket = socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW)
     except PermissionError:
         raise OSError(
             "--reset cannot reset idle connections without raw sockets. Grant this host the"
             " NET_RAW capability."
         ) from None
-    with raw, suppress(OSError):  # the address may be gone, or another fault may block the packet
-        raw.sendto(header + addresses + segment, (str(target.address), 0))
+
+    segment = _tcp_segment(source, target)
+    packet = _ip_header(source, target, len(segment)) + segment
+    # Sending fails if the address is gone, or if another fault blocks the packet.
+    with raw_socket, suppress(OSError):
+        raw_socket.sendto(packet, (str(target.address), 0))
+
+
+def _ip_header(source: Endpoint, target: Endpoint, segment_bytes: int) -> bytes:
+    addresses = source.address.packed + target.address.packed
+    if target.address.version == 4:  # the kernel fills in the length and the checksum
+        return struct.pack("!B7xBB2x", IPV4_START, TTL, socket.IPPROTO_TCP) + addresses
+    return struct.pack("!B3xHBB", IPV6_START, segment_bytes, socket.IPPROTO_TCP, TTL) + addresses
+
+
+def _tcp_segment(source: Endpoint, target: Endpoint) -> bytes:
+    """Build a SYN-ACK that has no data, and zeros for its sequence numbers."""
+    header = struct.pack("!HH8xBB6x", source.port, target.port, TCP_DATA_OFFSET, SYN_ACK)
+
+    # The checksum negates the sum of the 16-bit words in the addresses, the header, the protocol
+    # number and the length. Modulo 0xFFFF, a long integer equals the sum of its words (RFC 1071).
+    addresses = source.address.packed + target.address.packed
+    word_sum = int.from_bytes(addresses + header) + socket.IPPROTO_TCP + len(header)
+    checksum = -word_sum % 0xFFFF
+
+    segment = bytearray(header)
+    segment[TCP_CHECKSUM] = checksum.to_bytes(2)
+    return bytes(segment)

@@ -5,7 +5,7 @@ import os
 import re
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, NotRequired, TypedDict
+from typing import NotRequired, TypedDict
 
 from cgroups import processes
 from provision.agent.faults import iptables, tc
@@ -17,6 +17,20 @@ TUNNELS = (
     "ip6gretap", "ipip", "sit", "ip6tnl", "vti", "vti6", "xfrm",
 )  # fmt: skip
 ALL_UIDS = "0-4294967294"
+
+
+class LinkAddress(TypedDict):
+    local: str
+    scope: str
+
+
+class Link(TypedDict):
+    """The keys that we use from a device in the output of `ip -json address`."""
+
+    ifindex: int
+    ifname: str
+    flags: list[str]
+    addr_info: list[LinkAddress]
 
 
 class Device(TypedDict):
@@ -51,14 +65,8 @@ class ListInterfaces(Request[Interfaces]):
     uids: bool = False
 
     def run(self, folder: str) -> Interfaces:
-        links = json.loads(run("ip", "-json", "address"))
-        # Read the details as text, because their JSON is not valid for every kind of device.
-        lines = run("ip", "-oneline", "-details", "link").splitlines()
-        kinds = {line.partition(":")[0]: re.findall(r"\\\s+(\S+)", line) for line in lines}
         return Interfaces(
-            devices={
-                one["ifname"]: _device(one, kinds.get(str(one["ifindex"]), [])) for one in links
-            },
+            devices=_devices(),
             shaped=list(tc.root_handles()) if self.queues else [],
             ipv6_error=iptables.ipv6_error(),
             ssh=_ssh_server(),
@@ -66,12 +74,35 @@ class ListInterfaces(Request[Interfaces]):
         )
 
 
-def _device(link: dict[str, Any], kinds: list[str]) -> Device:
-    addresses = [one["local"] for one in link["addr_info"] if one["scope"] != "host"]
-    is_up = "LOWER_UP" in link["flags"] and "LOOPBACK" not in link["flags"]
+def _devices() -> dict[str, Device]:
+    links: list[Link] = json.loads(run("ip", "-json", "address"))
+    kinds_by_index = _link_kinds()
+
+    devices = {}
+    for link in links:
+        kinds = kinds_by_index.get(str(link["ifindex"]), [])
+        devices[link["ifname"]] = _device(link, kinds)
+    return devices
+
+
+def _link_kinds() -> dict[str, list[str]]:
+    """Return the words that classify each device, such as "veth" and "bridge_slave", by index."""
+    kinds = {}
+    # Read the details as text, because their JSON is not valid for every kind of device.
+    for line in run("ip", "-oneline", "-details", "link").splitlines():
+        index, _, _ = line.partition(":")
+        # Each detail starts with its kind, after the backslash that -oneline puts for a newline.
+        kinds[index] = re.findall(r"\\\s+(\S+)", line)
+    return kinds
+
+
+def _device(link: Link, kinds: list[str]) -> Device:
+    addresses = [address["local"] for address in link["addr_info"] if address["scope"] != "host"]
+    is_connected = "LOWER_UP" in link["flags"] and "LOOPBACK" not in link["flags"]
+    is_bridge_port = "bridge_slave" in kinds
     return Device(
         addresses=addresses,
-        sends=bool(addresses) and is_up and "bridge_slave" not in kinds,
+        sends=bool(addresses) and is_connected and not is_bridge_port,
         is_tunnel=any(kind in TUNNELS for kind in kinds),
     )
 
@@ -89,13 +120,21 @@ def _uid_ranges() -> list[str]:
 
 
 def _ssh_server() -> tuple[str, int] | None:
+    """Return the local address and port of the SSH connection that started us, if there is one."""
     # sudo removes SSH_CONNECTION from the environment, so search our ancestors too.
     pid = os.getpid()
     while pid:
-        with suppress(ValueError):
-            for variable in processes.read(pid, "environ").split(b"\0"):
-                if variable.startswith(b"SSH_CONNECTION="):
-                    *_, address, port = variable.decode().split()
-                    return address.partition("%")[0], int(port)
+        with suppress(ValueError):  # the variable is malformed
+            if server := _ssh_server_of(pid):
+                return server
         pid = processes.look(pid).parent
+    return None
+
+
+def _ssh_server_of(pid: int) -> tuple[str, int] | None:
+    for variable in processes.read(pid, "environ").split(b"\0"):
+        if variable.startswith(b"SSH_CONNECTION="):
+            *_client, scoped_address, port = variable.decode().split()
+            address, _, _device_name = scoped_address.partition("%")  # as in fe80::1%eth0
+            return address, int(port)
     return None

@@ -25,6 +25,9 @@ WITNESS_TABLE = "security"
 #: The comment on a rule that matches nothing, but whose packet counter starts at 1. If the counter
 #: is 0, someone has reset the chain's counters.
 RESET_DETECTOR = "detects-counter-resets"
+#: A table in the output of iptables-save, and in the output of nft.
+IPTABLES_TABLE = r"(?ms)^\*(?P<name>\w+)$(?P<text>.*?)^COMMIT"
+NFT_TABLE = r"(?ms)^table (?P<family>ip6?) (?P<name>\w+) (?P<text>.*?)^}"
 
 
 class Rule(TypedDict):
@@ -88,18 +91,22 @@ class Chain(NamedTuple):
 
     def delete(self) -> None:
         """Delete the chain, its rules and the jump to it, if they exist."""
-        # Declaring a chain empties it, or creates it if it is missing.
-        empty, delete = f":{self.name} -", f"-X {self.name}"
+        empty = f":{self.name} -"  # declaring a chain empties it, or creates it if it is missing
         unhook = f"-D {self.hook} -j {self.name}"
-        if self.try_change(empty, unhook, delete) or self.try_change(empty, delete):
+        delete = f"-X {self.name}"
+
+        if self.try_change(empty, unhook, delete):  # the usual case
             return
-        if self.is_witness and not self.try_change():  # this kernel does not have the table
+        if self.try_change(empty, delete):  # there was no jump
             return
+        if self.is_witness and not self._has_table():
+            return
+
+        # Empty the chain first, so that the fault ends even if its jumps cannot be removed.
         self.change(empty)
         try:
             while not self.try_change(empty, delete):  # restoring saved rules can repeat the jump
-                if not self.try_change(unhook):
-                    run("nft", self._nft_unhook_command())
+                self._remove_jump()
         except OSError as error:
             raise OSError(
                 f"The {self.program} chain {self.name} no longer affects traffic, but the jump to"
@@ -107,122 +114,165 @@ class Chain(NamedTuple):
                 f" run `fab heal`. The error was: {error}"
             ) from None
 
+    def _has_table(self) -> bool:
+        """Return True if the kernel has the chain's table, and so accepts an empty change to it."""
+        return self.try_change()
+
+    def _remove_jump(self) -> None:
+        if not self.try_change(f"-D {self.hook} -j {self.name}"):
+            run("nft", self._nft_unhook_command())
+
     def _nft_unhook_command(self) -> str:
         """Return the nft command that removes the jump to this chain.
 
         iptables cannot find a jump if a native nftables rule precedes it.
         """
         hook = f"{self.family} {self.table} {self.hook}"
-        rules = run("nft", "--handle", f"list chain {hook}")
-        if not (jump := re.search(rf" jump {re.escape(self.name)} # handle (\d+)$", rules, re.M)):
+        listing = run("nft", "--handle", f"list chain {hook}")
+
+        jump = re.search(rf" jump {re.escape(self.name)} # handle (?P<handle>\d+)$", listing, re.M)
+        if not jump:
             raise OSError(f"The jump is not in {self.hook}.")
-        return f"delete rule {hook} handle {jump[1]}"
+        return f"delete rule {hook} handle {jump['handle']}"
 
 
-def chain(cluster: str, fault: str, rule: Rule) -> Chain:
+class TableListing(NamedTuple):
+    """A table as iptables-save or nft prints it."""
+
+    family: str
+    name: str
+    text: str
+
+
+def chain_suffix(fault_id: str) -> str:
+    """Return the end of the names of a fault's chains, such as 1a2b3c for partition-1a2b3c."""
+    _, _, suffix = fault_id.rpartition("-")
+    return suffix
+
+
+def chain_for(cluster: str, fault_id: str, rule: Rule) -> Chain:
     """Return the chain that a rule belongs in, such as FL-demo-in-1a2b3c for partition-1a2b3c.
 
     Cluster names have at most 12 characters, so the name stays within the limit of 28.
     """
-    parts = "FL", cluster, rule["hook"].removesuffix("PUT").lower(), fault.rpartition("-")[2]
+    direction = rule["hook"].removesuffix("PUT").lower()  # "in" or "out"
+    parts = ["FL", cluster, direction, chain_suffix(fault_id)]
+    name = "-".join(part for part in parts if part)  # old, shared chains have no suffix
+
     family = "ip6" if rule.get("ipv6") else "ip"
-    return Chain(family, rule["table"], rule["hook"], "-".join(filter(None, parts)))
+    return Chain(family, rule["table"], rule["hook"], name)
 
 
-def lines(cluster: str, fault: str, rules: Sequence[Rule]) -> dict[Chain, list[str]]:
+def lines(cluster: str, fault_id: str, rules: Sequence[Rule]) -> dict[Chain, list[str]]:
     """Return the iptables arguments that append each rule, grouped by chain."""
-    found: dict[Chain, list[str]] = {}
+    lines_by_chain: dict[Chain, list[str]] = {}
     for rule in rules:
-        ours = chain(cluster, fault, rule)
-        line = f"-A {ours.name} -m comment --comment {fault} {rule['text']}"
-        found.setdefault(ours, []).append(line)
-    return found
+        chain = chain_for(cluster, fault_id, rule)
+        line = f"-A {chain.name} -m comment --comment {fault_id} {rule['text']}"
+        lines_by_chain.setdefault(chain, []).append(line)
+    return lines_by_chain
 
 
-def add(cluster: str, fault: str, rules: Sequence[Rule], until: float) -> None:
+def add(cluster: str, fault_id: str, rules: Sequence[Rule], until: float) -> None:
     """Create a fault's chains and rules, which stop matching at the Unix time `until`."""
-    planned = lines(cluster, fault, rules)
-    for ours, appends in planned.items():
-        if ours.is_witness:
-            continue
-        try:
-            _create(ours, appends, until)
-        except OSError as error:
-            reason = " ".join(str(error).split())
-            raise type(error)(
-                f"Could not add {ours.program} rules to {ours.hook}."
-                f" {_remedy(ours, appends, reason)} The error was: {reason}"
-            ) from None
+    lines_by_chain = lines(cluster, fault_id, rules)
+    for chain, rule_lines in lines_by_chain.items():
+        if not chain.is_witness:
+            _create_or_explain(chain, rule_lines, until)
 
-    # The witnesses come last, or they would count the packets that crossed before the fault began.
-    for ours, appends in planned.items():
-        if ours.is_witness:
+    # Witness chains count the packets that get past the fault. They come last, or they would also
+    # count the packets that crossed before it began.
+    for chain, rule_lines in lines_by_chain.items():
+        if chain.is_witness:
             with suppress(OSError):  # the fault works without them, and `fab doctor` warns
-                _create(ours, appends, until)
+                _create(chain, rule_lines, until)
 
 
-def _create(ours: Chain, appends: list[str], until: float) -> None:
-    commands = [f"-N {ours.name}", *appends, f"-I {ours.hook} 1 -j {ours.name}"]
-    if not ours.is_witness:
-        # Protocol 255 is reserved, so no packet has it.
+def _create_or_explain(chain: Chain, rule_lines: list[str], until: float) -> None:
+    """Create a chain, or raise an error that tells the user what to do."""
+    try:
+        _create(chain, rule_lines, until)
+    except OSError as error:
+        reason = " ".join(str(error).split())
+        remedy = _remedy(chain, rule_lines, reason)
+        error_class = type(error)  # the caller treats a TimeoutError differently
+        raise error_class(
+            f"Could not add {chain.program} rules to {chain.hook}. {remedy} The error was: {reason}"
+        ) from None
+
+
+def _create(chain: Chain, rule_lines: list[str], until: float) -> None:
+    """Create a chain with its rules, and make its hook jump to it first."""
+    commands = [f"-N {chain.name}", *rule_lines, f"-I {chain.hook} 1 -j {chain.name}"]
+    if not chain.is_witness:
+        # This rule's counter stays at 1 until someone resets it, because no packet has the reserved
+        # protocol 255.
         detector = f"-p 255 -m comment --comment {RESET_DETECTOR} -c 1 0 -j RETURN"
-        commands.append(f"-A {ours.name} {detector}")
+        commands.append(f"-A {chain.name} {detector}")
 
     expiry = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(math.ceil(until)))
-    expire = f"-I {ours.name} 1 -m time --datestart {expiry} -j RETURN"
-    if not ours.try_change(*commands, expire):  # some kernels lack the time match
-        ours.change(*commands)
+    skip_after_expiry = f"-I {chain.name} 1 -m time --datestart {expiry} -j RETURN"
+    if not chain.try_change(*commands, skip_after_expiry):  # some kernels lack the time match
+        chain.change(*commands)
 
 
-def _remedy(ours: Chain, appends: list[str], error: str) -> str:
+def _remedy(chain: Chain, rule_lines: list[str], error: str) -> str:
     """Return advice for a chain that could not be created."""
     if "lock file" in error:
         return "Check that /run/xtables.lock is writable on the host."
     if "CHAIN_ADD failed" in error or "CHAIN_UPDATE failed" in error:
         return (
-            f"If nftables defines that chain in `table {ours.family} {ours.table}` with a custom"
+            f"If nftables defines that chain in `table {chain.family} {chain.table}` with a custom"
             " priority, rename the chain. Otherwise, run `fab doctor`."
         )
-    if _lacks_target(ours, appends, "REJECT"):
-        return f"--reset needs the REJECT target. Try `modprobe {ours.family}t_REJECT` as root."
-    if _lacks_target(ours, appends, "CONNMARK", "--set-mark 0"):
+    if _lacks_target(chain, rule_lines, "REJECT"):
+        return f"--reset needs the REJECT target. Try `modprobe {chain.family}t_REJECT` as root."
+    if _lacks_target(chain, rule_lines, "CONNMARK", "--set-mark 0"):
         return "--links needs the CONNMARK target. Try `modprobe xt_connmark` as root."
     return "Run `fab doctor` for advice."
 
 
-def _lacks_target(ours: Chain, appends: list[str], target: str, options: str = "") -> bool:
+def _lacks_target(chain: Chain, rule_lines: list[str], target: str, options: str = "") -> bool:
     """Return True if the rules need a target, and the kernel does not accept it."""
-    if not any(f"-j {target}" in line for line in appends):
+    if not any(f"-j {target}" in line for line in rule_lines):
         return False
-    trial = f"-A {ours.name} -j {target} {options}"
-    return not ours.try_change(f"-N {ours.name}", trial, f"-F {ours.name}", f"-X {ours.name}")
+    trial = f"-A {chain.name} -j {target} {options}"
+    return not chain.try_change(f"-N {chain.name}", trial, f"-F {chain.name}", f"-X {chain.name}")
 
 
-def remove(cluster: str, fault: str, rules: Sequence[Rule]) -> None:
+def remove(cluster: str, fault_id: str, rules: Sequence[Rule]) -> None:
     """Delete a fault's chains. If one cannot be deleted, delete the others and raise OSError."""
     with ExitStack() as steps:
-        for ours in lines(cluster, fault, rules):
-            steps.callback(ours.delete)
+        for chain in lines(cluster, fault_id, rules):
+            steps.callback(chain.delete)
 
 
 def chains(cluster: str) -> set[Chain]:
     """Return the chains of a cluster's faults, including any that a saved ruleset brought back."""
-    ours, found = rf"FL-{re.escape(cluster)}-(in|out)-[0-9a-f]{{6}}", set()
-    for family, table, listing in _tables():
-        for match in re.finditer(rf"^(?::|\tchain )({ours}) ", listing, re.M):
-            found.add(Chain(family, table, f"{match[2].upper()}PUT", match[1]))
-    return found
+    name_pattern = rf"FL-{re.escape(cluster)}-(?P<direction>in|out)-[0-9a-f]{{6}}"
+    # iptables-save declares a chain as ":NAME", and nft as "chain NAME".
+    declaration = rf"^(?::|\tchain )(?P<name>{name_pattern}) "
+
+    fault_chains = set()
+    for table in _tables():
+        for match in re.finditer(declaration, table.text, re.M):
+            hook = "INPUT" if match["direction"] == "in" else "OUTPUT"
+            fault_chains.add(Chain(table.family, table.name, hook, match["name"]))
+    return fault_chains
 
 
-def _tables() -> Iterator[tuple[str, str, str]]:
-    """Yield each table's family, name and listing. Neither tool can list every kind of table."""
+def _tables() -> Iterator[TableListing]:
+    """Yield the tables from both iptables and nft, because neither can list every kind."""
     for family in ("ip", "ip6"):
         with suppress(OSError):
-            saved = run(f"{family}tables-save")
-            for table, listing in re.findall(r"(?ms)^\*(\w+)$(.*?)^COMMIT", saved):
-                yield family, table, listing
+            output = run(f"{family}tables-save")
+            for name, text in re.findall(IPTABLES_TABLE, output):
+                yield TableListing(family, name, text)
+
     with suppress(OSError):
-        yield from re.findall(r"(?ms)^table (ip6?) (\w+) (.*?)^}", run("nft", "list", "chains"))
+        output = run("nft", "list", "chains")
+        for family, name, text in re.findall(NFT_TABLE, output):
+            yield TableListing(family, name, text)
 
 
 def ipv6_error() -> str:

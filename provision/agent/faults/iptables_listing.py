@@ -50,13 +50,15 @@ def _read_together(chains: Sequence[Chain]) -> Listings:
 
 def _read_alone(chain: Chain) -> list[ListedRule]:
     try:
-        return _parse(run(chain.program, "-w", "-t", chain.table, "-v", "-S", chain.name))
+        listing = run(chain.program, "-w", "-t", chain.table, "-v", "-S", chain.name)
     except OSError as error:
-        if chain.name == chain.hook:
+        is_built_in = chain.name == chain.hook
+        if is_built_in:
             return _read_jumps_with_nft(chain)
         if re.search("No chain|does not exist|is incompatible", str(error)):
-            return []
+            return []  # our chain was deleted, or replaced with native nftables rules
         raise
+    return _parse(listing)
 
 
 def _read_jumps_with_nft(chain: Chain) -> list[ListedRule]:
@@ -67,17 +69,16 @@ def _read_jumps_with_nft(chain: Chain) -> list[ListedRule]:
 
 
 def _parse(listing: str) -> list[ListedRule]:
-    rules = []
-    for line in listing.splitlines():
-        if line.startswith("-A "):
-            counter = re.search(r" -c (\d+) \d+", line)
-            rule = ListedRule(
-                target=_word_after("-j", line),
-                comment=_word_after("--comment", line),
-                packets=int(counter[1]) if counter else 0,
-            )
-            rules.append(rule)
-    return rules
+    return [_parse_rule(line) for line in listing.splitlines() if line.startswith("-A ")]
+
+
+def _parse_rule(line: str) -> ListedRule:
+    counters = re.search(r" -c (?P<packets>\d+) \d+", line)
+    return ListedRule(
+        target=_word_after("-j", line),
+        comment=_word_after("--comment", line),
+        packets=int(counters["packets"]) if counters else 0,
+    )
 
 
 def _word_after(keyword: str, line: str) -> str:

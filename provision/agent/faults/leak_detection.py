@@ -27,20 +27,20 @@ AFFECTING_TARGETS = ("DROP", "REJECT", "CLASSIFY", "NFQUEUE")
 PASSING_TARGETS = ("", "CLASSIFY", "NFQUEUE")
 
 
-def check(cluster: str, fault: str, rules: Sequence[Rule]) -> str:
+def check(cluster: str, fault_id: str, rules: Sequence[Rule]) -> str:
     """Return the reason why a partition no longer holds, or "" if it does.
 
     If it holds, also move its chains ahead of any new rules. Raises OSError if they cannot be read.
     """
-    planned = iptables.lines(cluster, fault, rules)
+    planned = iptables.lines(cluster, fault_id, rules)
     parents = [chain.parent for chain in planned]
     listings = iptables_listing.read([*planned, *parents])
 
     for chain, planned_rules in planned.items():
         if chain.is_witness:
             continue
-        remaining = [rule for rule in _rules_of(chain, listings) if rule.comment == fault]
-        if len(remaining) < len(planned_rules) or _is_unhooked(chain, listings):
+        listed_rules = [rule for rule in _rules_of(chain, listings) if rule.comment == fault_id]
+        if len(listed_rules) < len(planned_rules) or _is_unhooked(chain, listings):
             return "its firewall rules were removed or replaced"
         if _has_leaked(chain, listings):
             return "another firewall rule let its packets through"
@@ -51,12 +51,12 @@ def check(cluster: str, fault: str, rules: Sequence[Rule]) -> str:
     return ""
 
 
-def affected_packets(cluster: str, fault: str, rules: Sequence[Rule]) -> int | None:
+def affected_packets(cluster: str, fault_id: str, rules: Sequence[Rule]) -> int | None:
     """Return how many packets a partition's rules have acted on, apart from our own probes.
 
     Return None if any of its chains is gone or cannot be read.
     """
-    chains = [chain for chain in iptables.lines(cluster, fault, rules) if not chain.is_witness]
+    chains = [chain for chain in iptables.lines(cluster, fault_id, rules) if not chain.is_witness]
     listings = iptables_listing.read(chains)
     if not all(listings.get(chain) for chain in chains):
         return None
@@ -66,21 +66,31 @@ def affected_packets(cluster: str, fault: str, rules: Sequence[Rule]) -> int | N
 
 
 def _has_leaked(chain: Chain, listings: Listings) -> bool:
-    """Return True if a chain's witness has counted more packets than the chain let through."""
+    """Return True if more packets got past a chain than its rules let through.
+
+    The chain's witness, in a later table, counts the packets that got past.
+    """
     witness = chain._replace(table=WITNESS_TABLE)
     crossed = _count(listings.get(witness, []), PASSING_TARGETS)
-    blocks_everything = not any(rule.target in PASSING_TARGETS for rule in listings[chain])
-    if blocks_everything:
+
+    lets_some_through = any(rule.target in PASSING_TARGETS for rule in listings[chain])
+    if not lets_some_through:
         return crossed > 0
 
-    # Two counters can also differ because NAT rewrites an address between their tables, so only
-    # compare them if a packet had a way around our chain.
+    # The counts can also differ because NAT rewrites an address between the two tables, so only
+    # compare them if another rule comes before our chain.
     if not _is_overtaken(chain, listings):
         return False
-    # Read our counters after the witness's, so that they include every packet that it has counted.
+
+    # Read our counters again, so that they include every packet that the witness has counted.
     rules = _rules_of(chain, iptables_listing.read([chain]))
-    counters_are_intact = any(rule.comment == RESET_DETECTOR and rule.packets for rule in rules)
-    return counters_are_intact and crossed > _count(rules, PASSING_TARGETS)
+    let_through = _count(rules, PASSING_TARGETS)
+    return _counters_are_intact(rules) and crossed > let_through
+
+
+def _counters_are_intact(rules: Sequence[ListedRule]) -> bool:
+    """Return True if nobody has reset a chain's packet counters."""
+    return any(rule.comment == RESET_DETECTOR and rule.packets for rule in rules)
 
 
 def _is_unhooked(chain: Chain, listings: Listings) -> bool:

@@ -7,35 +7,83 @@ are dropped, so that none can arrive early.
 """
 
 import heapq
+import math
 import os
 import random
 import select
 import signal
 import socket
 import struct
-import time
 from contextlib import suppress
+from typing import NamedTuple
 
 from cgroups import processes
+from faultline_common.waiting import attempts
 from provision.agent.fault_records import since_boot
 from provision.agent.faults import daemonize
 from provision.agent.faults.tc import LIMIT
 
 #: Use high queue numbers to avoid the low ones that are common in handwritten rules.
 NUMBERS = range(1 << 15, 1 << 16)
+#: How many of these numbers to try, in case some are taken.
+BIND_TRIES = 20
 #: The maximum number of packets to read or release at a time, so that neither task starves.
 BATCH = 64
 BUFFER_BYTES = 32 << 20
 LONGEST_SLEEP_SECONDS = 1.0  # select's timeout does not advance while the machine is suspended
 STOP_SECONDS = 20.0  # after this, the daemon is killed and any queued packets are lost
+POLL_SECONDS = 0.01
 
-NETLINK_NETFILTER, SOL_NETLINK, NETLINK_NO_ENOBUFS, SO_RCVBUFFORCE = 12, 270, 5, 33
-PACKET, VERDICT, CONFIG = 0x300, 0x301, 0x302  # message types
-REQUEST, ACK = 1, 4  # message flags
-COMMAND, PARAMETERS, MAX_LENGTH, MASK, FLAGS = 1, 2, 3, 4, 5  # attributes of CONFIG
-VERDICT_HEADER = 2  # the attribute of VERDICT
-BIND, COPY_META, ACCEPT = b"\1\0\0\0", b"\0\0\0\0\1", b"\0\0\0\1"
-FAIL_OPEN, GSO = 1, 4  # queue flags: accept packets when full; keep large packets whole
+# Socket options that Python does not define.
+NETLINK_NETFILTER = 12
+SOL_NETLINK = 270
+NETLINK_NO_ENOBUFS = 5
+SO_RCVBUFFORCE = 33
+
+# Message types.
+PACKET = 0x300
+VERDICT = 0x301
+CONFIG = 0x302
+
+# Message flags.
+REQUEST = 1
+ACK = 4
+
+# The attributes of a CONFIG message.
+COMMAND = 1
+PARAMETERS = 2
+MAX_LENGTH = 3
+MASK = 4
+FLAGS = 5
+
+# The attribute of a VERDICT message.
+VERDICT_HEADER = 2
+
+# Attribute values.
+BIND = b"\1\0\0\0"
+COPY_META = b"\0\0\0\0\1"
+ACCEPT = b"\0\0\0\1"
+FAIL_OPEN = (1).to_bytes(4)  # the flag that accepts packets when the queue is full
+GSO = (4).to_bytes(4)  # the flag that keeps large packets whole
+
+# The layout of a message, in bytes.
+RECEIVE_BYTES = 4096
+HEADER_BYTES = 16
+TYPE_OFFSET = 4
+PACKET_ID = slice(24, 28)  # the start of a PACKET message's first attribute
+ATTRIBUTE_HEADER_BYTES = 4
+ALIGNMENT = 4
+
+
+class Daemon(NamedTuple):
+    """The process that delays the packets in a queue. Fault records store it as a list."""
+
+    queue_number: int
+    pid: int
+    start: int
+
+    def process(self) -> processes.Process:
+        return processes.find(self.pid, self.start)
 
 
 class PacketQueue:
@@ -47,27 +95,43 @@ class PacketQueue:
         for option in (socket.SO_RCVBUF, SO_RCVBUFFORCE):
             with suppress(PermissionError):  # only real root can exceed net.core.rmem_max
                 self.socket.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
-        flags = GSO.to_bytes(4)
-        settings = {COMMAND: BIND, PARAMETERS: COPY_META, MASK: flags, FLAGS: flags}
-        for self.number in random.sample(NUMBERS, 20):  # until one is free
-            self.socket.send(self._message(CONFIG, settings | {MAX_LENGTH: LIMIT.to_bytes(4)}, ACK))
-            if not (error := -struct.unpack_from("i", self.socket.recv(4096), 16)[0]):
+
+        for number in random.sample(NUMBERS, BIND_TRIES):
+            self.number = number
+            error_code = self._bind()
+            if not error_code:
                 return
-        raise OSError(error, os.strerror(error))
+        raise OSError(error_code, os.strerror(error_code))
+
+    def _bind(self) -> int:
+        """Try to claim the queue `self.number`. Return an errno value, or 0 on success."""
+        settings = {
+            COMMAND: BIND,
+            PARAMETERS: COPY_META,
+            MASK: GSO,
+            FLAGS: GSO,
+            MAX_LENGTH: LIMIT.to_bytes(4),
+        }
+        self.socket.send(self._message(CONFIG, settings, ACK))
+
+        reply = self.socket.recv(RECEIVE_BYTES)
+        (negated_errno,) = struct.unpack_from("i", reply, HEADER_BYTES)
+        return -int(negated_errno)
 
     def arrived(self) -> list[bytes]:
         """Return the IDs of newly queued packets, without blocking."""
         packets: list[bytes] = []
         with suppress(BlockingIOError):
             while len(packets) < BATCH:
-                message = self.socket.recv(4096, socket.MSG_DONTWAIT)
-                if struct.unpack_from("H", message, 4)[0] == PACKET:
-                    packets.append(message[24:28])  # the start of its first attribute
+                message = self.socket.recv(RECEIVE_BYTES, socket.MSG_DONTWAIT)
+                (message_type,) = struct.unpack_from("H", message, TYPE_OFFSET)
+                if message_type == PACKET:
+                    packets.append(message[PACKET_ID])
         return packets
 
     def accept(self, packets: list[bytes]) -> None:
-        if packets:
-            verdicts = (self._message(VERDICT, {VERDICT_HEADER: ACCEPT + one}) for one in packets)
+        verdicts = [self._message(VERDICT, {VERDICT_HEADER: ACCEPT + packet}) for packet in packets]
+        if verdicts:
             self.socket.send(b"".join(verdicts))
 
     def close(self, held: list[bytes]) -> None:
@@ -75,20 +139,58 @@ class PacketQueue:
 
         The kernel drops any packets that are still in a queue when it closes.
         """
-        flag = FAIL_OPEN.to_bytes(4)  # with a length of 0, this lets new packets pass
-        self.socket.send(self._message(CONFIG, {MASK: flag, FLAGS: flag}))
-        self.socket.send(self._message(CONFIG, {MAX_LENGTH: bytes(4)}))
+        # Let new packets pass: a queue of length 0 is always full, and FAIL_OPEN then accepts them.
+        self.socket.send(self._message(CONFIG, {MASK: FAIL_OPEN, FLAGS: FAIL_OPEN}))
+        self.socket.send(self._message(CONFIG, {MAX_LENGTH: (0).to_bytes(4)}))
+
         for start in range(0, len(held), BATCH):
             self.accept(held[start : start + BATCH])
         while packets := self.arrived():
             self.accept(packets)
         self.socket.close()
 
-    def _message(self, kind: int, attributes: dict[int, bytes], flags: int = 0) -> bytes:
+    def _message(self, message_type: int, attributes: dict[int, bytes], flags: int = 0) -> bytes:
+        """Encode a netlink message about this queue."""
         body = struct.pack("!xxH", self.number)
-        for name, value in attributes.items():
-            body += struct.pack("HH", 4 + len(value), name) + value + bytes(-len(value) % 4)
-        return struct.pack("IHH8x", 16 + len(body), kind, REQUEST | flags) + body
+        for attribute, value in attributes.items():
+            attribute_header = struct.pack("HH", ATTRIBUTE_HEADER_BYTES + len(value), attribute)
+            padding = bytes(-len(value) % ALIGNMENT)
+            body += attribute_header + value + padding
+
+        header = struct.pack("IHH8x", HEADER_BYTES + len(body), message_type, REQUEST | flags)
+        return header + body
+
+
+class HeldPackets:
+    """The IDs of the packets that are being delayed, ordered by when they are due."""
+
+    def __init__(self, delay: float, jitter: float) -> None:
+        self._delay = delay
+        self._jitter = jitter
+        self._heap: list[tuple[float, bytes]] = []
+
+    def add(self, packets: list[bytes], now: float) -> None:
+        for packet in packets:
+            due = now + self._delay + random.uniform(-self._jitter, self._jitter)  # noqa: S311
+            heapq.heappush(self._heap, (due, packet))
+
+    def next_due(self) -> float:
+        """Return when the next packet is due, or infinity if there are none."""
+        if not self._heap:
+            return math.inf
+        due, _ = self._heap[0]
+        return due
+
+    def pop_due(self, now: float) -> list[bytes]:
+        """Remove and return up to BATCH packets whose delay is over."""
+        packets: list[bytes] = []
+        while self.next_due() <= now and len(packets) < BATCH:
+            _, packet = heapq.heappop(self._heap)
+            packets.append(packet)
+        return packets
+
+    def remaining(self) -> list[bytes]:
+        return [packet for _, packet in sorted(self._heap)]
 
 
 def hold(queue: PacketQueue, until: float, delay: float, jitter: float, stop: int) -> None:
@@ -96,27 +198,26 @@ def hold(queue: PacketQueue, until: float, delay: float, jitter: float, stop: in
 
     The deadline, `until`, is in seconds since boot.
     """
-    held: list[tuple[float, bytes]] = []  # a heap ordered by release time
+    held = HeldPackets(delay, jitter)
     while (now := since_boot()) < until:
-        wait = min(held[0][0] if held else until, until, now + LONGEST_SLEEP_SECONDS) - now
-        if stop in select.select([queue.socket.fileno(), stop], [], [], max(0.0, wait))[0]:
+        wake_at = min(held.next_due(), until, now + LONGEST_SLEEP_SECONDS)
+        timeout = max(0.0, wake_at - now)
+        readable, _, _ = select.select([queue.socket.fileno(), stop], [], [], timeout)
+        if stop in readable:
             break
-        packets, now = queue.arrived(), since_boot()
-        for packet in packets:
-            due = now + delay + random.uniform(-jitter, jitter)  # noqa: S311 - not secret
-            heapq.heappush(held, (due, packet))
-        ready: list[bytes] = []
-        while held and held[0][0] <= now and len(ready) < BATCH:
-            ready.append(heapq.heappop(held)[1])
-        queue.accept(ready)
-    queue.close([packet for _, packet in sorted(held)])
+
+        new_packets = queue.arrived()
+        now = since_boot()
+        held.add(new_packets, now)
+        queue.accept(held.pop_due(now))
+
+    queue.close(held.remaining())
 
 
-def start(seconds: float, delay: float, jitter: float) -> list[int]:
+def start(seconds: float, delay: float, jitter: float) -> Daemon:
     """Create a packet queue and start a daemon that delays the packets in it.
 
-    The daemon runs for the given number of seconds, or until `stop` is called. Return the queue
-    number and the daemon's PID and start time.
+    The daemon runs for the given number of seconds, or until `stop` is called.
     """
     try:
         queue = PacketQueue()
@@ -126,22 +227,36 @@ def start(seconds: float, delay: float, jitter: float) -> list[int]:
         ) from None
 
     def main() -> None:
-        stopped, signalled = os.pipe2(os.O_NONBLOCK)
-        signal.set_wakeup_fd(signalled)
-        signal.signal(signal.SIGTERM, lambda *_: None)
+        sigterm_pipe = _readable_on_sigterm()
         with suppress(PermissionError):
             os.nice(-20)  # waiting for a core would add to the delay
-        hold(queue, since_boot() + seconds, delay, jitter, stopped)
+        hold(queue, since_boot() + seconds, delay, jitter, stop=sigterm_pipe)
 
     with queue.socket:
         process = daemonize.start(main, keep=queue.socket.fileno())
-    return [queue.number, process.pid, process.start]
+    return Daemon(queue.number, process.pid, process.start)
 
 
-def stop(pid: int, start: int) -> None:
+def _readable_on_sigterm() -> int:
+    """Return a descriptor that becomes readable when this process receives SIGTERM."""
+    read_end, write_end = os.pipe2(os.O_NONBLOCK)
+    signal.set_wakeup_fd(write_end)
+    signal.signal(signal.SIGTERM, lambda *_: None)  # only signals with a handler are reported
+    return read_end
+
+
+def stop(daemon: Daemon) -> None:
     """Tell the daemon to release all packets, and wait for it to exit."""
-    deadline = time.monotonic() + STOP_SECONDS
-    while (process := processes.find(pid, start)).is_alive:
-        process.send(signal.SIGTERM if time.monotonic() < deadline else signal.SIGKILL)
-        process.send(signal.SIGCONT)
-        time.sleep(0.01)
+    if not _signal_until_exit(daemon, signal.SIGTERM, STOP_SECONDS):
+        _signal_until_exit(daemon, signal.SIGKILL, math.inf)
+
+
+def _signal_until_exit(daemon: Daemon, number: signal.Signals, seconds: float) -> bool:
+    """Keep sending a signal to the daemon. Return True if it exits within `seconds`."""
+    for _ in attempts(seconds, POLL_SECONDS):
+        process = daemon.process()
+        if not process.is_alive:
+            return True
+        process.send(number)
+        process.send(signal.SIGCONT)  # in case it is paused
+    return False

@@ -1,12 +1,11 @@
 """Apply a network partition on this host."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import ClassVar, TypedDict
 
-from cgroups import processes
 from provision.agent.fault_records import Record, Records
 from provision.agent.faults import idle_connections, iptables, leak_detection, nfqueue, tc
 from provision.agent.faults.engine import EndFaults, Ending
@@ -51,29 +50,25 @@ class Partition(Fault):
 
     def prepare(self, folder: str) -> list[int] | None:
         """Start the NFQUEUE daemon if needed, and return its queue number, PID and start time."""
-        if self.shared_chains:
+        if self.shared_chains:  # the request comes from an older controller
             raise RequestError("outdated", OUTDATED)
         if self.queues:
             tc.require_free(self.queues, _queue_handles(folder))
         if not self.hold:
             return None
-        # A packet that leaves an NFQUEUE skips the rest of its table, so delays would not add up.
-        active = (other for other in Records(folder).all() if other.seconds_left)
-        holds = [other.effect["arguments"].get("hold") for other in active]
-        for name in self.hold["senders"]:
-            if any(hold and name in hold["senders"] for hold in holds):
-                raise OSError(
-                    f"Packets from {name} are already delayed, and a link can have only one --delay"
-                    " at a time. Run `fab heal` first."
-                )
+
+        _require_undelayed(folder, self.hold["senders"])
         seconds = self.hold["seconds"] + GRACE_SECONDS
-        return nfqueue.start(seconds, self.hold["delay"], self.hold["jitter"])
+        daemon = nfqueue.start(seconds, self.hold["delay"], self.hold["jitter"])
+        return list(daemon)
 
     def inject(self, folder: str, record: Record) -> None:
         for queue in self.queues:
             tc.add(queue)
-        rules = [_with_queue(rule, record) for rule in self.rules]
+
+        rules = [_with_queue_number(rule, record) for rule in self.rules]
         iptables.add(self.cluster, record.id, rules, record.deadline + GRACE_SECONDS)
+
         if self.resets:
             idle_connections.wake(self.resets, self.ports)
 
@@ -82,18 +77,23 @@ class Partition(Fault):
             if self.queues:
                 steps.callback(tc.remove, self.queues)
             steps.callback(iptables.remove, self.cluster, record.id, self.rules)
-            if record.before:
-                steps.callback(nfqueue.stop, *record.before[1:])
+            if daemon := delay_daemon(record):
+                steps.callback(nfqueue.stop, daemon)
 
     def clean_up_after_reboot(self, folder: str, record: Record) -> None:
         # Normally nothing is left, but a firewall service may have saved and restored our rules.
         self.heal(folder, record._replace(before=None))
 
     def check(self, folder: str, record: Record) -> str:
-        if time.time() > record.deadline + GRACE_SECONDS:
-            return "the host's clock jumped past its deadline" if record.seconds_left else ""
-        if record.before and not processes.find(*record.before[1:]).is_alive:
+        # The rules expire by the wall clock, which can jump, but the fault's own timer does not.
+        rules_have_expired = time.time() > record.deadline + GRACE_SECONDS
+        if rules_have_expired:
+            return "" if record.has_expired else "the host's clock jumped past its deadline"
+
+        daemon = delay_daemon(record)
+        if daemon and not daemon.process().is_alive:
             return "the process that delayed its packets was killed"
+
         if self.queues and not tc.exist(self.queues):
             return "its tc queue was removed"
         return leak_detection.check(self.cluster, record.id, self.rules)
@@ -115,9 +115,14 @@ class EndFaultsAndRestoredRules(Request[Ending]):
     def run(self, folder: str) -> Ending:
         ending = EndFaults(kinds=self.kinds).run(folder)
 
-        chains = iptables.chains(self.cluster)  # first, because a record precedes its chains
-        active = tuple(record.id.rpartition("-")[2] for record in Records(folder).all())
-        restored = [chain for chain in chains if not chain.name.endswith(active)]
+        # List the chains before the records. A new partition writes its record first, so we cannot
+        # mistake its chains for restored ones.
+        chains = iptables.chains(self.cluster)
+        suffixes_in_use = tuple(
+            iptables.chain_suffix(record.id) for record in Records(folder).all()
+        )
+
+        restored = [chain for chain in chains if not chain.name.endswith(suffixes_in_use)]
         for chain in restored:
             chain.delete()
         ending["restored_chains"] = sorted({chain.name for chain in restored})
@@ -146,7 +151,33 @@ class StallClients(Fault):
             path.unlink(missing_ok=True)
 
     def check(self, folder: str, record: Record) -> str:
-        return "" if all(map(Path.exists, map(Path, self.files))) else "its files were deleted"
+        if all(Path(file).exists() for file in self.files):
+            return ""
+        return "its files were deleted"
+
+
+def delay_daemon(record: Record) -> nfqueue.Daemon | None:
+    """Return the NFQUEUE daemon that `Partition.prepare` started for a fault, if any."""
+    return nfqueue.Daemon(*record.before) if record.before else None
+
+
+def _require_undelayed(folder: str, senders: Iterable[str]) -> None:
+    """Raise OSError if an active fault already delays the packets from one of these hosts.
+
+    A packet that leaves an NFQUEUE skips the rest of its table, so two delays would not add up.
+    """
+    delayed_senders: set[str] = set()
+    for record in Records(folder).all():
+        hold = record.effect["arguments"].get("hold")
+        if hold and not record.has_expired:
+            delayed_senders.update(hold["senders"])
+
+    for name in senders:
+        if name in delayed_senders:
+            raise OSError(
+                f"Packets from {name} are already delayed, and a link can have only one --delay"
+                " at a time. Run `fab heal` first."
+            )
 
 
 def _queue_handles(folder: str) -> set[str]:
@@ -160,8 +191,10 @@ def _queue_handles(folder: str) -> set[str]:
     return handles
 
 
-def _with_queue(rule: iptables.Rule, record: Record) -> iptables.Rule:
+def _with_queue_number(rule: iptables.Rule, record: Record) -> iptables.Rule:
+    """Point an NFQUEUE rule at the queue of the fault's daemon. Other rules stay as they are."""
     if not rule["text"].endswith("-j NFQUEUE"):
         return rule
-    # With --queue-bypass, packets pass if the process that holds them has died.
-    return rule | {"text": f"{rule['text']} --queue-num {record.before[0]} --queue-bypass"}
+    daemon = nfqueue.Daemon(*record.before)
+    # With --queue-bypass, packets pass if the daemon has died.
+    return rule | {"text": f"{rule['text']} --queue-num {daemon.queue_number} --queue-bypass"}

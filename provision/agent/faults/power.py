@@ -14,20 +14,24 @@ import time
 from collections.abc import Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import TypedDict
+from typing import NamedTuple, TypedDict
 
 from cgroups import processes
 from cgroups.processes import Process
 from faultline_common.files.atomic_file import opened
+from faultline_common.waiting import attempts
 from provision.agent import history
-from provision.agent.dedicated_disk import Disk, run
+from provision.agent.dedicated_disk import Disk, locked_disk, run
 from provision.agent.fault_records import Record
 from provision.agent.faults.fault import Fault
 from provision.agent.programs import lifecycle, process_tree, supervisord
 from provision.agent.programs.process_tree import ProcessTree
 from provision.agent.protocol import EXTRA_WORKERS, Request
 
-DUE, DONE = "run/power-cut.due", "run/power-cut.done"
+#: The file that exists between the two steps. It contains the fault's ID.
+DUE = "run/power-cut.due"
+#: The outcome of the second step, which may have been run by the timer rather than on request.
+DONE = "run/power-cut.done"
 #: The PIDs of the frozen programs. If the second step is late, supervisord has already killed some.
 FROZEN = "run/power-cut.frozen"
 #: The maximum number of seconds to wait for the scheduled time, in case this host's clock is wrong.
@@ -35,7 +39,9 @@ LONGEST_WAIT = 2.0
 #: How long to wait for writes to the disk to stop before giving up.
 QUIET_SECONDS = 60.0
 #: Column indexes in a block device's `stat` file.
-WRITES, IN_FLIGHT, DISCARDS = 4, 8, 11
+WRITES = 4
+IN_FLIGHT = 8
+DISCARDS = 11
 
 
 class PowerCut(Fault):
@@ -44,7 +50,7 @@ class PowerCut(Fault):
     moment: float = 0
 
     def prepare(self, folder: str) -> None:
-        with (disk := Disk(folder)).lock():
+        with locked_disk(folder) as disk:
             disk.check()
 
     def inject(self, folder: str, record: Record) -> None:
@@ -61,7 +67,7 @@ class PowerCut(Fault):
     def check(self, folder: str, record: Record) -> str:
         for program in supervisord.programs(folder):
             # After the deadline, healing another fault may start the programs.
-            if program["statename"] in ("STARTING", "RUNNING") and record.seconds_left:
+            if program["statename"] in supervisord.UP_STATES and not record.has_expired:
                 return f"something else started {program['name']}"
         return ""
 
@@ -75,7 +81,7 @@ class Losses(TypedDict):
 
 class FinishPowerCut(Request[Losses]):
     def run(self, folder: str) -> Losses:
-        with Disk(folder).lock():
+        with locked_disk(folder):
             _cut_if_due(folder)
             if not Path(folder, DONE).exists():
                 raise OSError(
@@ -88,142 +94,213 @@ class FinishPowerCut(Request[Losses]):
         return 600  # it copies all of the disk's data
 
 
-def freeze(data: str, moment: float, fault_id: str = "") -> None:
-    with Disk(data).lock():
-        programs, host = supervisord.programs(data), _processes(data)
-        Path(data, DONE).unlink(missing_ok=True)
-        Path(data, DUE).write_text(fault_id)
-        members = host.members()
-        time.sleep(min(max(0.0, moment - time.time()), LONGEST_WAIT))
+class DiskActivity(NamedTuple):
+    """A block device's finished writes and discards, and its number of unfinished requests."""
+
+    writes: int
+    discards: int
+    in_flight: int
+
+
+def freeze(folder: str, moment: float, fault_id: str = "") -> None:
+    """Pause all of the host's programs at the Unix time `moment`, and mark the cut as due."""
+    with locked_disk(folder):
+        programs = supervisord.programs(folder)
+        tree = _supervised_processes(folder)
+        Path(folder, DONE).unlink(missing_ok=True)
+        Path(folder, DUE).write_text(fault_id)
+
+        # List the processes beforehand, so that they can all be stopped at the same moment.
+        members = tree.members()
+        seconds_until_moment = max(0.0, moment - time.time())
+        time.sleep(min(seconds_until_moment, LONGEST_WAIT))
         for member in members:
             member.send(signal.SIGSTOP)
-        host.pause()
-        Path(data, FROZEN).write_text(json.dumps(_pids(data)))
+        tree.pause()  # this also catches any that were forked since
+
+        Path(folder, FROZEN).write_text(json.dumps(_main_pids(folder)))
         for program in programs:
-            lifecycle.request_stop(data, program["name"])  # its SIGTERM stays pending
+            lifecycle.request_stop(folder, program["name"])  # its SIGTERM stays pending
 
 
-def power_on(data: str, ending: Collection[str]) -> None:
-    """Finish any interrupted power cut, then start the programs that should be running."""
-    with (disk := Disk(data)).lock():
-        _cut_if_due(data)
+def power_on(folder: str, ending: Collection[str]) -> None:
+    """Finish any interrupted power cut, then start the programs that should be running.
+
+    `ending` lists the IDs of the faults that are being healed.
+    """
+    with locked_disk(folder) as disk:
+        _cut_if_due(folder)
         if disk.image.exists():
             disk.mount()
-        always = (p for p in supervisord.programs(data) if p["group"] != EXTRA_WORKERS)
-        lifecycle.start(data, [program["name"] for program in always], ending)
+
+        programs = supervisord.programs(folder)
+        names = [program["name"] for program in programs if program["group"] != EXTRA_WORKERS]
+        lifecycle.start(folder, names, ending)
 
 
-def _cut_if_due(data: str) -> None:
-    if not Path(data, DUE).exists():
+def _cut_if_due(folder: str) -> None:
+    """If the host is frozen for a power cut, kill its programs and lose their unsynced writes."""
+    due_file = Path(folder, DUE)
+    if not due_file.exists():
         return
-    disk = Disk(data)
+
+    disk = Disk(folder)
     try:
-        killed = _kill(data)
+        killed = _kill_programs(folder)
         disk.mount()
-        shortened = _drop_cache(disk, data)
-        Path(data, DONE).write_text(json.dumps([killed, shortened]))
-        history.add_losses(data, Path(data, DUE).read_text(), shortened)
+        shortened = _lose_unsynced_writes(disk, folder)
+
+        Path(folder, DONE).write_text(json.dumps([killed, shortened]))
+        fault_id = due_file.read_text()
+        history.add_losses(folder, fault_id, shortened)
     finally:
-        Path(data, DUE).unlink()  # a failed power cut must not keep the host down
-        Path(data, FROZEN).unlink(missing_ok=True)
+        due_file.unlink()  # a failed power cut must not keep the host down
+        Path(folder, FROZEN).unlink(missing_ok=True)
         disk.copy.unlink(missing_ok=True)
         disk.mount()
 
 
-def _processes(data: str) -> ProcessTree:
+def _supervised_processes(folder: str) -> ProcessTree:
     """Return supervisord's descendants.
 
     The caller must first check that supervisord is alive, because its PID could have been reused.
     """
-    pid = int(Path(data, "run/supervisord.pid").read_text())
+    pid = supervisord.recorded_pid(folder)
     return ProcessTree(processes.look(pid), with_top=False)
 
 
-def _pids(data: str) -> dict[str, int]:
+def _main_pids(folder: str) -> dict[str, int]:
     """Return the PID of each program's main process, or 0 if the program is not running."""
-    programs = supervisord.programs(data)
-    return {one["name"]: process_tree.main_process(one["pid"]).pid for one in programs}
+    return {
+        program["name"]: process_tree.main_process(program["pid"]).pid
+        for program in supervisord.programs(folder)
+    }
 
 
-def _kill(data: str) -> dict[str, int]:
-    pids = _pids(data)
-    members = _processes(data).members()
+def _kill_programs(folder: str) -> dict[str, int]:
+    """Kill all programs and keep them down. Return the PIDs of those that were running."""
+    pids = _main_pids(folder)
+    _kill_processes(_supervised_processes(folder).members())
+    for name in pids:
+        lifecycle.request_stop(folder, name)
+        lifecycle.await_stop(folder, name, kill=True)
+
+    # supervisord may have killed some programs since the freeze, so prefer the PIDs from then.
+    frozen_pids = _frozen_pids(folder)
+    killed = {name: frozen_pids.get(name) or pid for name, pid in pids.items()}
+    return {name: pid for name, pid in killed.items() if pid}
+
+
+def _kill_processes(members: list[Process]) -> None:
+    """Kill paused processes, children first. Reapers are asked to clean up and exit instead."""
     reapers = [member for member in members if process_tree.is_reaper(member.pid)]
     for member in reversed(members):
         member.send(process_tree.KILL_PROGRAM if member in reapers else signal.SIGKILL)
     for reaper in reapers:
         reaper.send(signal.SIGCONT)
-    for name in pids:
-        lifecycle.request_stop(data, name)
-        lifecycle.await_stop(data, name, kill=True)
-    with suppress(FileNotFoundError, ValueError):  # the first step was interrupted
-        frozen = json.loads(Path(data, FROZEN).read_text())
-        pids = {name: frozen.get(name) or pid for name, pid in pids.items()}
-    return {name: pid for name, pid in pids.items() if pid}
 
 
-def _drop_cache(disk: Disk, data: str) -> dict[str, int]:
+def _frozen_pids(folder: str) -> dict[str, int]:
+    try:
+        return dict(json.loads(Path(folder, FROZEN).read_text()))
+    except (FileNotFoundError, ValueError):  # the first step was interrupted
+        return {}
+
+
+def _lose_unsynced_writes(disk: Disk, folder: str) -> dict[str, int]:
+    """Replace the disk with a copy of its image, which lacks whatever is only in the page cache.
+
+    Return the number of bytes that each truncated file lost, by path.
+    """
     device = disk.device()
     assert device  # noqa: S101 - it was just mounted
+
     # While this descriptor is open, unmounting only detaches the file system and does not flush it.
-    with opened(disk.point) as old:
+    with opened(disk.point) as old_root:
         disk.unmount()
-        for other in _unsupervised_writers(data, os.stat("redis", dir_fd=old)):
-            ProcessTree(other, with_top=True).kill()
-        deadline, copied = time.monotonic() + QUIET_SECONDS, None
-        while (counts := _counts(device)) != copied or counts[1]:
-            if time.monotonic() > deadline:
-                raise OSError(f"A process from outside this host keeps writing to {disk.point}.")
-            copied = counts if not counts[1] else None
-            try:
-                run("cp", "--sparse=always", disk.image, disk.copy)
-            except OSError as error:
-                raise OSError(
-                    "Could not copy the disk image to simulate the power cut. The data is intact."
-                    f" Make sure that there is enough free space. The error was: {error}"
-                ) from None
+        redis_directory = os.stat("redis", dir_fd=old_root)
+        for writer in _unsupervised_writers(folder, redis_directory):
+            ProcessTree(writer, with_top=True).kill()
+
+        _copy_while_quiet(disk, device)
         disk.take_copy()
         disk.mount()
-        with opened(disk.point) as new:
-            had, has = _sizes(old), _sizes(new)
-    return {path: less for path, size in had.items() if (less := size - has.get(path, 0)) > 0}
+
+        with opened(disk.point) as new_root:
+            return _lost_bytes(_file_sizes(old_root), _file_sizes(new_root))
 
 
-def _counts(device: Path) -> list[int]:
+def _copy_while_quiet(disk: Disk, device: Path) -> None:
+    """Copy the disk image, starting again until nothing was written to it during the copy."""
+    for _ in attempts(QUIET_SECONDS, every=0):
+        activity_before = _activity(device)
+        try:
+            run("cp", "--sparse=always", disk.image, disk.copy)
+        except OSError as error:
+            raise OSError(
+                "Could not copy the disk image to simulate the power cut. The data is intact."
+                f" Make sure that there is enough free space. The error was: {error}"
+            ) from None
+
+        if not activity_before.in_flight and _activity(device) == activity_before:
+            return
+    raise OSError(f"A process from outside this host keeps writing to {disk.point}.")
+
+
+def _activity(device: Path) -> DiskActivity:
     columns = (device / "stat").read_text().split()
-    return [int(columns[number]) for number in (WRITES, IN_FLIGHT, DISCARDS)]
+    return DiskActivity(
+        writes=int(columns[WRITES]),
+        discards=int(columns[DISCARDS]),
+        in_flight=int(columns[IN_FLIGHT]),
+    )
 
 
-def _unsupervised_writers(data: str, redis: os.stat_result) -> list[Process]:
-    """Find word count processes that can write to the disk but are not managed by supervisord.
-
-    These include commands running on this host, a checkpoint process left behind by a killed Redis,
-    and workers on other local hosts that have a file open on the disk. `redis` is the stat result
-    for the Redis directory.
-    """
-    own = Path(data, "etc/wc.json")
-    found = []
+def _unsupervised_writers(folder: str, redis_directory: os.stat_result) -> list[Process]:
+    """Find word count processes that can write to the disk but are not managed by supervisord."""
+    writers = []
     for process in processes.all_processes():
-        with suppress(OSError):
-            paths = map(Path, processes.command_line(process.pid))
-            configs = [path for path in paths if path.match(f"{own.parents[2]}/*/etc/wc.json")]
-            folder = Path(f"/proc/{process.pid}")
-            is_redis = 0 != folder.stat().st_uid == redis.st_uid
-            if own in configs or ((configs or is_redis) and redis.st_dev in _devices(folder)):
-                found.append(process)
-    return found
+        with suppress(OSError):  # it has exited, or we may not inspect it
+            if _can_write_to_disk(process, folder, redis_directory):
+                writers.append(process)
+    return writers
 
 
-def _devices(process: Path) -> Iterator[int]:
-    for file in (process / "cwd", *(process / "fd").iterdir()):
+def _can_write_to_disk(process: Process, folder: str, redis_directory: os.stat_result) -> bool:
+    """Return True for a word count process that runs on this host, or has its disk open."""
+    arguments = [Path(word) for word in processes.command_line(process.pid)]
+    uid = os.stat(f"/proc/{process.pid}").st_uid
+    if Path(folder, "etc/wc.json") in arguments:  # a command that is running on this host
+        return True
+
+    # A worker on another local host, or a checkpoint process whose Redis has been killed.
+    any_hosts_config = f"{Path(folder).parent}/*/etc/wc.json"
+    is_word_count = any(argument.match(any_hosts_config) for argument in arguments)
+    is_redis = uid != 0 and uid == redis_directory.st_uid
+    if is_word_count or is_redis:
+        return redis_directory.st_dev in _devices_in_use(process)
+    return False
+
+
+def _devices_in_use(process: Process) -> Iterator[int]:
+    """Yield the device numbers of a process's working directory and open files."""
+    proc = Path(f"/proc/{process.pid}")
+    for file in (proc / "cwd", *(proc / "fd").iterdir()):
         with suppress(OSError):  # it was closed
             yield file.stat().st_dev
 
 
-def _sizes(folder: int) -> dict[str, int]:
+def _file_sizes(root: int) -> dict[str, int]:
+    """Return the size of every file below an open directory, by relative path."""
     sizes = {}
-    for path, _, names, parent in os.fwalk(dir_fd=folder):
+    for directory, _, names, descriptor in os.fwalk(dir_fd=root):
         for name in names:
+            path = f"{directory}/{name}".removeprefix("./")
             with suppress(OSError):
-                sizes[f"{path}/{name}"[2:]] = os.lstat(name, dir_fd=parent).st_size
+                sizes[path] = os.lstat(name, dir_fd=descriptor).st_size
     return sizes
+
+
+def _lost_bytes(old_sizes: dict[str, int], new_sizes: dict[str, int]) -> dict[str, int]:
+    losses = {path: size - new_sizes.get(path, 0) for path, size in old_sizes.items()}
+    return {path: loss for path, loss in losses.items() if loss > 0}

@@ -31,32 +31,42 @@ def identify(folder: str, program: str) -> list[int]:
 
     Raises OSError if the program is not running.
     """
-    if not (main := supervisord.main_process(folder, program)).is_alive:
+    main = supervisord.main_process(folder, program)
+    if not main.is_alive:
         raise OSError(f"{program} is not running. Run `fab status` to see why.")
     return [main.pid, main.start]
 
 
+def recorded_process(record: Record) -> Process:
+    """Look up the process that `identify` named for a fault. It may have exited since."""
+    return processes.find(*record.before)
+
+
 def target(record: Record) -> Process:
     """Return the process that a fault targets. Raises OSError if the process has exited."""
-    if not (main := processes.find(*record.before)).is_alive:
+    main = recorded_process(record)
+    if not main.is_alive:
         raise OSError(f"Process {main.pid} exited before it could be signalled. Try again.")
     return main
 
 
 def _was_resumed(tree: ProcessTree) -> bool:
-    """Return True if one of a paused program's processes has received SIGCONT.
-
-    Pausing leaves a second SIGSTOP pending. SIGCONT discards it, but being killed does not.
-    """
-    return any(
-        not processes.has_signal(one.pid, "ShdPnd", signal.SIGSTOP)
-        and processes.find(one.pid, one.start).state not in f"Tt{processes.GONE}"
-        for one in tree.members()
-    )
+    """Return True if one of a paused program's processes has received SIGCONT."""
+    for member in tree.members():
+        # Pausing leaves a second SIGSTOP pending. SIGCONT discards it, but being killed does not.
+        if processes.has_signal(member.pid, "ShdPnd", signal.SIGSTOP):
+            continue
+        state = processes.find(member.pid, member.start).state
+        if state not in process_tree.STOPPED_OR_GONE:
+            return True
+    return False
 
 
 def _resume(record: Record, *, with_children: bool = False) -> None:
-    if record.before and (main := processes.find(*record.before)).is_alive:
+    if not record.before:  # a plain stop identifies no process
+        return
+    main = recorded_process(record)
+    if main.is_alive:
         process_tree.of(main, with_children=with_children).resume()
 
 
@@ -87,14 +97,18 @@ class Pause(Fault):
         _resume(record)
 
     def check(self, folder: str, record: Record) -> str:
-        if not _was_resumed(process_tree.of(target(record))):
+        tree = process_tree.of(target(record))
+        if not _was_resumed(tree):
             return ""
+
         # Stopping a program resumes it, so that it can exit.
         is_stopping = supervisord.info(folder, self.program)["statename"] == "STOPPING"
-        return "" if is_stopping or self.is_over(folder, record) else RESUMED
+        if is_stopping or self.is_over(folder, record):
+            return ""
+        return RESUMED
 
     def is_over(self, folder: str, record: Record) -> bool:
-        return not processes.find(*record.before).is_alive
+        return not recorded_process(record).is_alive
 
 
 class Stop(Fault):
@@ -120,39 +134,49 @@ class Stop(Fault):
 
     def check(self, folder: str, record: Record) -> str:
         # After the deadline, healing another fault may start the program.
-        is_started = self.is_over(folder, record) and record.seconds_left
-        return "something else started the program" if is_started else ""
+        if self.is_over(folder, record) and not record.has_expired:
+            return "something else started the program"
+        return ""
 
     def is_over(self, folder: str, record: Record) -> bool:
         """Return True if the program was restarted externally, for example with supervisorctl."""
         with suppress(OSError):
-            return supervisord.info(folder, self.program)["statename"] in ("STARTING", "RUNNING")
+            return supervisord.info(folder, self.program)["statename"] in supervisord.UP_STATES
         return False
 
 
 def running_clients(folder: str) -> dict[str, Process]:
     """Return the parent process of each client on a local host, by process name."""
-    found: dict[str, Process] = {}
+    parents: dict[str, Process] = {}
     for process in processes.all_processes():  # oldest first, so parents precede their forks
-        words = processes.command_line(process.pid)
-        if words[3:5] == [MARKER, folder]:
-            # Another user's cluster can have the same path in a different mount namespace.
-            cluster = os.path.dirname(folder)
-            in_its_namespace = f"/proc/{process.pid}/root{os.path.realpath(cluster)}"
-            with suppress(OSError):
-                if os.path.samefile(in_its_namespace, cluster):
-                    found.setdefault(words[5], process)
-    return found
+        match processes.command_line(process.pid):
+            case [_, _, _, marker, host_folder, name, *_] if marker == MARKER:
+                if host_folder == folder and _shares_cluster(process, folder):
+                    parents.setdefault(name, process)
+    return parents
+
+
+def _shares_cluster(process: Process, folder: str) -> bool:
+    """Return True if a process sees the same cluster directory as we do.
+
+    Another user's cluster can have the same path in a different mount namespace.
+    """
+    cluster = os.path.dirname(folder)
+    in_its_namespace = f"/proc/{process.pid}/root{os.path.realpath(cluster)}"
+    with suppress(OSError):
+        return os.path.samefile(in_its_namespace, cluster)
+    return False
 
 
 def _identify_client(folder: str, name: str) -> list[int]:
     """Return a client's PID and start time. Raises OSError if it is not running."""
     for _ in attempts(EFFECT_SECONDS, POLL_SECONDS):  # the parent may be about to restart it
         parent = running_clients(folder).get(name)
-        if not parent or parent.state == "T":
+        if not parent or parent.state == "T":  # a paused parent restarts nothing
             break
         if members := process_tree.descendants(parent.pid):
-            return [members[0].pid, members[0].start]
+            client = members[0]
+            return [client.pid, client.start]
     raise OSError(f"{name} is not running. It has finished, or another fault is keeping it down.")
 
 
@@ -172,7 +196,8 @@ class PauseClient(Pause):
         _client_tree(target(record)).pause()
 
     def heal(self, folder: str, record: Record) -> None:
-        if (client := processes.find(*record.before)).is_alive:
+        client = recorded_process(record)
+        if client.is_alive:
             _client_tree(client).resume()
 
     def check(self, folder: str, record: Record) -> str:
@@ -191,14 +216,15 @@ class KillClient(Fault):
 
     def inject(self, folder: str, record: Record) -> None:
         tree = _client_tree(target(record))
+        parent = tree.top
         try:
             # Pause the parent first, so that we cannot kill the client's replacement as well.
-            ProcessTree(tree.top, with_top=True, with_descendants=False).pause()
-            tree.top.send(process_tree.KILL_PROGRAM)
+            process_tree.pause_alone(parent)
+            parent.send(process_tree.KILL_PROGRAM)
             tree.kill()
         finally:
             if not self.keep_down:
-                tree.top.send(signal.SIGCONT)
+                parent.send(signal.SIGCONT)
 
     def heal(self, folder: str, record: Record) -> None:
         self._parent(record).send(signal.SIGCONT)
@@ -208,5 +234,5 @@ class KillClient(Fault):
 
     def _parent(self, record: Record) -> Process:
         """Find the parent through the client, which remains a zombie while its parent is paused."""
-        parent = processes.look(processes.find(*record.before).parent)
+        parent = processes.look(recorded_process(record).parent)
         return parent if MARKER in processes.command_line(parent.pid) else Process(0)

@@ -109,9 +109,13 @@ def remove(queues: Sequence[Queue]) -> None:
     """Remove any of the queues that still exist, identified by their handles."""
     handles = root_handles()
     present = [queue for queue in queues if handles.get(queue["device"]) == f"{queue['handle']}:"]
+
+    # Give delayed packets time to leave, because removing their queue drops them.
     delays = [queue["delay"] + queue["jitter"] for queue in present if queue["delay"]]
-    time.sleep(min(max(delays, default=0), DRAIN_SECONDS))
-    with ExitStack() as steps:
+    longest_delay = max(delays, default=0)
+    time.sleep(min(longest_delay, DRAIN_SECONDS))
+
+    with ExitStack() as steps:  # tries every queue, even if one fails
         for queue in present:
             steps.callback(_tc, f"qdisc del dev {queue['device']} root handle {queue['handle']}:")
 
@@ -126,8 +130,9 @@ def exist(queues: Sequence[Queue]) -> bool:
             patterns.append(rf"tbf {TBF_HANDLE} dev {device} parent")
         if queue["delay"]:
             patterns.append(rf"netem \w+: dev {device} parent")
-    shown = _tc("qdisc show")
-    return all(re.search(pattern, shown) for pattern in patterns)
+
+    listing = _tc("qdisc show")
+    return all(re.search(pattern, listing) for pattern in patterns)
 
 
 def root_handles() -> dict[str, str]:

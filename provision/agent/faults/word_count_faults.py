@@ -68,14 +68,23 @@ class WipeRedis(Fault):
         return program_faults.identify(folder, "redis")
 
     def inject(self, folder: str, record: Record) -> None:
-        process_tree.of(program_faults.target(record), with_children=True).pause()
-        system_commands.empty_folder(f"{folder}/redis/", *accounts.ids(self.user))
-        system_commands.run("sync", f"{folder}/redis/")
-        if os.path.isdir(saved := f"{folder}/jobs/.results"):  # see wc/protocol/holdings.py
+        redis = program_faults.target(record)
+        process_tree.of(redis, with_children=True).pause()
+
+        uid, gid = accounts.ids(self.user)
+        _empty_durably(f"{folder}/redis/", uid, gid)
+
+        saved_results = f"{folder}/jobs/.results"  # see wc/protocol/holdings.py
+        if os.path.isdir(saved_results):
             owner = os.stat(f"{folder}/jobs")
-            system_commands.empty_folder(saved, owner.st_uid, owner.st_gid)
-            system_commands.run("sync", saved)
-        self.heal(folder, record)
+            _empty_durably(saved_results, owner.st_uid, owner.st_gid)
+
+        self.heal(folder, record)  # kills Redis, which supervisord then restarts
 
     def heal(self, folder: str, record: Record) -> None:
-        process_tree.kill_program(processes.find(*record.before), with_children=True)
+        process_tree.kill_program(program_faults.recorded_process(record), with_children=True)
+
+
+def _empty_durably(directory: str, uid: int, gid: int) -> None:
+    system_commands.empty_folder(directory, uid, gid)
+    system_commands.run("sync", directory)

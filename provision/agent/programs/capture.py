@@ -37,8 +37,9 @@ class Capture:
 
     def __init__(self, log: int) -> None:
         self._log: int | None = log
-        self._source, self.pipe = os.pipe()
-        os.set_blocking(self._source, False)
+        read_end, self.pipe = os.pipe()
+        os.set_blocking(read_end, False)
+        self._source: int | None = read_end  # None once every writer has closed the pipe
         self._lock = threading.Lock()
         self._is_in_line = False
 
@@ -49,13 +50,13 @@ class Capture:
     def flush(self) -> None:
         """Make sure that everything written to the pipe so far is in the log."""
         with self._lock, suppress(BlockingIOError):
-            if self._source < 0:
+            if self._source is None:
                 return
             if data := os.read(self._source, PIPE_BYTES):
                 self._write(data)
             else:
                 os.close(self._source)
-                self._source = -1
+                self._source = None
 
     def finish(self) -> None:
         """Flush, end the last line, and discard any later output."""
@@ -66,18 +67,25 @@ class Capture:
             self._log = None
 
     def _copy(self) -> None:
-        while (source := self._source) >= 0:
+        while (source := self._source) is not None:
             poller = select.poll()
             poller.register(source, select.POLLIN)
             poller.poll(1000)  # another thread may close the pipe
             self.flush()
 
     def _write(self, data: bytes) -> None:
+        """Append to the log, with the current time at the start of each line."""
         # Tests can freeze `time.time`, but not this clock.
         stamp = stamped(time.clock_gettime(time.CLOCK_REALTIME), "").encode()
-        first = b"" if self._is_in_line else stamp
+
+        # A final newline gets no stamp, because the next line has not arrived yet.
+        text = data[:-1].replace(b"\n", b"\n" + stamp) + data[-1:]
+        if not self._is_in_line:
+            text = stamp + text
         self._is_in_line = not data.endswith(b"\n")
-        rest = memoryview(first + data[:-1].replace(b"\n", b"\n" + stamp) + data[-1:])
+
+        unwritten = memoryview(text)
         with suppress(OSError):  # a broken log must not block the process
-            while rest and self._log is not None:
-                rest = rest[os.write(self._log, rest) :]
+            while unwritten and self._log is not None:
+                written = os.write(self._log, unwritten)
+                unwritten = unwritten[written:]

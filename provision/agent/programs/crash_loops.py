@@ -9,20 +9,25 @@ once it has been up for 7 s.
 import math
 import re
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from provision.agent import history
 from provision.agent.programs import supervisord
 
 #: A crash loop is this many consecutive runs that each lasted less than SHORT_SECONDS.
-RUNS, SHORT_SECONDS = 3, 30.0
+RUNS = 3
+SHORT_SECONDS = 30.0
 #: The longest that `settle` waits, and how often it checks.
-SETTLE_SECONDS, POLL_SECONDS = 10.0, 0.1
-#: The prefixes of the kinds of faults that kill a program, and how late its exit may be logged.
-KILLING, LATE_SECONDS = ("kill", "crash", "wipe"), 5.0
+SETTLE_SECONDS = 10.0
+POLL_SECONDS = 0.1
+#: The prefixes of the kinds of faults that kill a program.
+KILLING = ("kill", "crash", "wipe")
+#: How far outside a fault's recorded times an exit may be, and still be blamed on the fault.
+LATE_SECONDS = 5.0
 LOG_BYTES = 1 << 18
 EVENT = re.compile(
     r"(?P<time>\d{4}-\d\d-\d\d [\d:,]{12}) \w+ (?:supervisord started|"
@@ -37,12 +42,82 @@ class CrashLoop(NamedTuple):
     stable_at: float
 
 
-def find(folder: str, programs: list[supervisord.ProgramInfo]) -> dict[str, CrashLoop]:
+class Event(NamedTuple):
+    """A line in supervisord's log. Only `at` is set if supervisord itself started."""
+
+    at: float
+    #: "spawned", "exited" or "stopped".
+    verb: str
+    program: str
+    #: How the program ended, such as "exit status 7".
+    status: str
+
+
+class RunTracker:
+    """Follows the events in supervisord's log, and keeps each program's latest short runs."""
+
+    def __init__(self, faults: list[history.FaultEntry]) -> None:
+        self._kills = [fault for fault in faults if fault["fault"].startswith(KILLING)]
+        self._healed_faults = [fault for fault in faults if fault["ended"]]
+        self._running_since: dict[str, float] = {}
+        self._short_runs: dict[str, list[float]] = {}
+        self._last_status: dict[str, str] = {}
+
+    def add(self, event: Event) -> None:
+        if not event.program:  # supervisord itself has restarted
+            self._short_runs.clear()
+        elif event.verb == "spawned":
+            self._running_since[event.program] = event.at
+        else:
+            self._end_run(event)
+
+    def _end_run(self, event: Event) -> None:
+        name = event.program
+        seconds = event.at - self._running_since.pop(name, 0)
+        self._last_status[name] = event.status
+
+        was_deliberate = event.verb == "stopped" or self._was_killed_by_fault(event)
+        if was_deliberate or seconds >= SHORT_SECONDS:
+            self._short_runs.pop(name, None)
+            return
+
+        # Do not count an exit during a fault that has since healed, as its likely cause is gone.
+        if not _was_active(self._healed_faults, event.at):
+            self._short_runs.setdefault(name, []).append(seconds)
+
+    def _was_killed_by_fault(self, event: Event) -> bool:
+        kills = [fault for fault in self._kills if fault["target"] == event.program]
+        return "SIGKILL" in event.status and _was_active(kills, event.at)
+
+    def crash_loops(self) -> dict[str, CrashLoop]:
+        """Return the programs whose last RUNS runs were all short."""
+        loops = {}
+        for name, run_seconds in self._short_runs.items():
+            if len(run_seconds) < RUNS:
+                continue
+
+            # Ignore the length of the first run, which may have begun long before the trouble did.
+            _first_run, *later_runs = run_seconds[-RUNS:]
+            running_since = self._running_since.get(name, math.inf)
+            stable_at = running_since + 2 * max(later_runs) + 1
+            loops[name] = CrashLoop(self._last_status[name], stable_at)
+        return loops
+
+
+def find(folder: str, programs: Sequence[supervisord.ProgramInfo]) -> dict[str, CrashLoop]:
     """Return the crash loops by program name. `programs` is supervisord's list of programs."""
-    names = {p["name"] for p in programs if p["stop"] and not p["statename"].startswith("STOP")}
-    loops = _from_log(folder) if names else {}
+    suspects = {program["name"] for program in programs if _may_be_looping(program)}
+    if not suspects:
+        return {}
+
+    tracker = RunTracker(faults=history.since(history.read(folder), 0))
+    for event in _events(folder):
+        tracker.add(event)
+
     return {
-        name: one for name, one in loops.items() if name in names and time.time() < one.stable_at
+        name: loop
+        for name, loop in tracker.crash_loops().items()
+        if name in suspects and time.time() < loop.stable_at
     }
 
 
@@ -51,46 +126,38 @@ def settle(folder: str) -> None:
     with suppress(OSError):  # supervisord is down
         deadline = time.time() + SETTLE_SECONDS
         loops = find(folder, supervisord.programs(folder))
-        undecided = {(name, loop) for name, loop in loops.items() if loop.stable_at < deadline}
+        undecided = {name: loop for name, loop in loops.items() if loop.stable_at < deadline}
+
+        # A loop disappears when its program recovers, and changes when the program exits again.
         while undecided:
             time.sleep(POLL_SECONDS)
-            undecided &= find(folder, supervisord.programs(folder)).items()
+            loops = find(folder, supervisord.programs(folder))
+            undecided = {name: loop for name, loop in undecided.items() if loops.get(name) == loop}
 
 
-def _from_log(folder: str) -> dict[str, CrashLoop]:
-    faults = history.since(history.read(folder), 0)
-    kills = [fault for fault in faults if fault["fault"].startswith(KILLING)]
-    healed = [fault for fault in faults if fault["ended"]]
-    started: dict[str, float] = {}
-    runs: dict[str, list[float]] = {}
-    statuses: dict[str, str] = {}
-    for event in EVENT.finditer(_log_tail(folder)):
-        name, at = event["name"], datetime.fromisoformat(event["time"]).timestamp()
-        if not name:  # supervisord itself has restarted
-            runs.clear()
-        elif event["verb"] == "spawned":
-            started[name] = at
-        else:
-            seconds, statuses[name] = at - started.pop(name, 0), event["status"] or ""
-            own = [fault for fault in kills if fault["target"] == name]
-            is_injected = "SIGKILL" in statuses[name] and _was_active(own, at)
-            if event["verb"] == "stopped" or seconds >= SHORT_SECONDS or is_injected:
-                runs.pop(name, None)
-            elif not _was_active(healed, at):  # otherwise, the likely cause is gone
-                runs[name] = [*runs.get(name, ()), seconds][-RUNS:]
-    # Ignore the length of the first run, which may have begun long before the trouble did.
-    return {
-        name: CrashLoop(statuses[name], started.get(name, math.inf) + 2 * max(lengths[1:]) + 1)
-        for name, lengths in runs.items()
-        if len(lengths) == RUNS
-    }
+def _may_be_looping(program: supervisord.ProgramInfo) -> bool:
+    has_ever_exited = program["stop"] != 0
+    return has_ever_exited and program["statename"] not in ("STOPPING", "STOPPED")
 
 
-def _was_active(faults: list[dict[str, Any]], at: float) -> bool:
-    return any(
-        fault["began"] - LATE_SECONDS <= at <= (fault["ended"] or at) + LATE_SECONDS
-        for fault in faults
-    )
+def _was_active(faults: list[history.FaultEntry], at: float) -> bool:
+    """Return True if one of the faults was active at about the Unix time `at`."""
+    for fault in faults:
+        ended = fault["ended"] or math.inf
+        if fault["began"] - LATE_SECONDS <= at <= ended + LATE_SECONDS:
+            return True
+    return False
+
+
+def _events(folder: str) -> Iterator[Event]:
+    for match in EVENT.finditer(_log_tail(folder)):
+        fields = match.groupdict(default="")
+        yield Event(
+            at=datetime.fromisoformat(fields["time"]).timestamp(),
+            verb=fields["verb"],
+            program=fields["name"],
+            status=fields["status"],
+        )
 
 
 def _log_tail(folder: str) -> str:

@@ -27,7 +27,8 @@ class DeferPrograms(Request[None]):
                 continue
             with suppress(OSError):  # a full disk must not keep the program from starting
                 path.touch()
-                os.utime(path, (time.time() + seconds,) * 2)
+                deadline = time.time() + seconds
+                os.utime(path, (deadline, deadline))
 
 
 def is_deferred(folder: str, name: str) -> bool:

@@ -10,6 +10,8 @@
 
 These changes are invisible to other processes, and all other files are still shared with the
 machine. If the kernel rejects a step, a warning goes to standard error and the command runs anyway.
+
+This file is also run as a script with `python -I -S`, so it may only import the standard library.
 """
 
 import ctypes
@@ -20,14 +22,30 @@ import signal
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 LIBC = ctypes.CDLL(None, use_errno=True)
-CLONE_NEWNS, CLONE_NEWUTS, CLONE_NEWIPC, CLONE_NEWUSER = 1 << 17, 1 << 26, 1 << 27, 1 << 28
-MS_NOSUID, MS_NODEV, MS_BIND, MS_REC, MS_SLAVE = 2, 4, 1 << 12, 1 << 14, 1 << 19
-MS_RDONLY, MNT_DETACH = 1, 2
-SHARED_MEMORY, SOCKETS, SCRATCH = "/dev/shm", "/run/postgresql", "/tmp"  # noqa: S108
-NSSWITCH, NSCD = "/etc/nsswitch.conf", "/var/run/nscd"
+
+# The flags of unshare(2).
+CLONE_NEWNS = 1 << 17
+CLONE_NEWUTS = 1 << 26
+CLONE_NEWIPC = 1 << 27
+CLONE_NEWUSER = 1 << 28
+
+# The flags of mount(2) and umount2(2).
+MS_RDONLY = 1
+MS_NOSUID = 2
+MS_NODEV = 4
+MS_BIND = 1 << 12
+MS_REC = 1 << 14
+MS_SLAVE = 1 << 19
+MNT_DETACH = 2
+
+SHARED_MEMORY = "/dev/shm"  # noqa: S108
+SOCKETS = "/run/postgresql"
+SCRATCH = "/tmp"  # noqa: S108
+NSSWITCH = "/etc/nsswitch.conf"
+NSCD = "/var/run/nscd"
 #: The sources of users and groups that work in a host's network without help from nscd.
 LOCAL_SOURCES = {"files", "systemd", "sss"}
 #: The UID and GID to use if the namespace's root is mapped to the real root.
@@ -36,88 +54,168 @@ NOBODY = 65534
 WARNING = "faultline: this program "
 
 
+class Settings(NamedTuple):
+    """The settings from the command line. `addresses` has each host's address by name."""
+
+    hostname: str | None
+    addresses: dict[str, str]
+    sockets_directory: str | None
+    private_memory: bool
+    as_real_user: bool
+
+
+class User(NamedTuple):
+    uid: int
+    gid: int
+
+
 def main(words: list[str]) -> NoReturn:
-    end = words.index("--")
-    pairs = [word.partition("=")[::2] for word in words[:end]]
-    settings, command = dict(pairs), words[end + 1 :]
-    hosts = dict(value.split(":") for key, value in pairs if key == "host")
+    separator = words.index("--")
+    settings = _parse_settings(words[:separator])
+    command = words[separator + 1 :]
+
     if os.geteuid() == 0:
-        _isolate(settings, hosts)
+        _isolate(settings)
+
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # the command would inherit SIG_IGN from Python
         signal.signal(number, signal.SIG_DFL)
     os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
 
 
-def _isolate(settings: dict[str, str], hosts: dict[str, str]) -> None:
-    user = _real_user() if "user" in settings else None
+def _parse_settings(words: list[str]) -> Settings:
+    values = {}
+    addresses = {}
+    for word in words:
+        key, _, value = word.partition("=")
+        if key == "host":
+            name, address = value.split(":")
+            addresses[name] = address
+        else:
+            values[key] = value
+
+    return Settings(
+        hostname=values.get("name"),
+        addresses=addresses,
+        sockets_directory=values.get("sockets"),
+        private_memory="memory" in values,
+        as_real_user="user" in values,
+    )
+
+
+def _isolate(settings: Settings) -> None:
+    """Move this process into new namespaces, as far as the kernel allows."""
+    user = _real_user() if settings.as_real_user else None
     with _warn_on_failure("will use the machine's hostname and shared memory"):
         _call("unshare", CLONE_NEWNS)
         # Without this, our mounts could propagate to the machine.
         _mount("none", "/", MS_REC | MS_SLAVE)
-        if "name" in settings:
-            with _warn_on_failure("will use the machine's hostname"):
-                _set_names(settings["name"], hosts)
-            with _warn_on_failure("may be unable to resolve the hosts' names"):
-                _prefer_hosts_file()
-        if "memory" in settings:
-            with _warn_on_failure("may leave shared memory behind"):
-                _call("unshare", CLONE_NEWIPC)
-                _mount("tmpfs", SHARED_MEMORY, MS_NOSUID | MS_NODEV, "tmpfs")
-        if "sockets" in settings and os.path.isdir(SOCKETS):
-            with _warn_on_failure(f"will share {SOCKETS} with other hosts"):
-                with suppress(FileExistsError):
-                    os.mkdir(settings["sockets"])
-                os.chmod(settings["sockets"], 0o1777)  # noqa: S103 - like /tmp
-                _mount(settings["sockets"], SOCKETS, MS_BIND)
-        if user:
-            with _warn_on_failure("has no entry in /etc/passwd"):
-                _add_to_passwd(*user)
+        _make_private_mounts(settings, user)
+
+    if not user:
+        return
+
+    has_own_network = settings.hostname is not None
+    if has_own_network:
+        with _warn_on_failure("cannot listen on ports below 1024"):
+            _write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")
+    with _warn_on_failure("will appear to run as root"):
+        _become(user.uid, user.gid)
+
+
+def _make_private_mounts(settings: Settings, user: User | None) -> None:
+    """Apply the settings that need a mount namespace. Each one may fail on its own."""
+    if settings.hostname is not None:
+        with _warn_on_failure("will use the machine's hostname"):
+            _set_names(settings.hostname, settings.addresses)
+        with _warn_on_failure("may be unable to resolve the hosts' names"):
+            _prefer_hosts_file()
+
+    if settings.private_memory:
+        with _warn_on_failure("may leave shared memory behind"):
+            _call("unshare", CLONE_NEWIPC)
+            _mount("tmpfs", SHARED_MEMORY, MS_NOSUID | MS_NODEV, "tmpfs")
+
+    if settings.sockets_directory is not None and os.path.isdir(SOCKETS):
+        with _warn_on_failure(f"will share {SOCKETS} with other hosts"):
+            _mount_sockets(settings.sockets_directory)
+
     if user:
-        if "name" in settings:  # implies that the host has its own network namespace
-            with _warn_on_failure("cannot listen on ports below 1024"):
-                _write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")
-        with _warn_on_failure("will appear to run as root"):
-            _become(*user)
+        with _warn_on_failure("has no entry in /etc/passwd"):
+            _add_to_passwd(user.uid, user.gid)
 
 
-def _set_names(name: str, hosts: dict[str, str]) -> None:
+def _mount_sockets(directory: str) -> None:
+    with suppress(FileExistsError):
+        os.mkdir(directory)
+    os.chmod(directory, 0o1777)  # noqa: S103 - like /tmp
+    _mount(directory, SOCKETS, MS_BIND)
+
+
+def _set_names(hostname: str, addresses: dict[str, str]) -> None:
     """Set the hostname, and make each host's name resolve only to its cluster address."""
     _call("unshare", CLONE_NEWUTS)
-    _call("sethostname", name.encode(), ctypes.c_size_t(len(name)))
-    lines = [f"{address} {host}" for host, address in hosts.items()]
-    for line in _read("/etc/hosts").splitlines():
-        kept = [word for word in line.partition("#")[0].split() if word.lower() not in hosts]
-        if len(kept) > 1:
-            lines.append(" ".join(kept))
-    _mount_over("/etc/hosts", "\n".join([*lines, ""]))
+    _call("sethostname", hostname.encode(), ctypes.c_size_t(len(hostname)))
+
+    _mount_over("/etc/hosts", _hosts_file(addresses))
     with suppress(FileNotFoundError):
-        _mount_over("/etc/hostname", f"{name}\n")
+        _mount_over("/etc/hostname", f"{hostname}\n")
+
+
+def _hosts_file(addresses: dict[str, str]) -> str:
+    """Return the machine's /etc/hosts, with our addresses instead of any others for our hosts."""
+    lines = [f"{address} {host}\n" for host, address in addresses.items()]
+    for line in _read("/etc/hosts").splitlines():
+        entry, _, _comment = line.partition("#")
+        words = [word for word in entry.split() if word.lower() not in addresses]
+        if len(words) > 1:  # an address and at least one name
+            lines.append(" ".join(words) + "\n")
+    return "".join(lines)
 
 
 def _prefer_hosts_file() -> None:
     """Look up names in our /etc/hosts before asking daemons, which only see the machine's file."""
     # If this variable is set, glibc bypasses nscd for host names, even if nscd starts later.
     os.environ.setdefault("LOCALDOMAIN", "")
+
+    # Make "files" the first source on the "hosts:" line, unless it already is.
     config = _read(NSSWITCH) if os.path.exists(NSSWITCH) else ""
     reordered = re.sub(r"(?m)^[ \t]*hosts[ \t]*:(?![ \t]*files\b)", "hosts: files ", config)
     if reordered != config:
         _mount_over(NSSWITCH, reordered)
+
     # Programs such as sudo drop the variable, so also hide nscd unless user lookups may need it.
-    sources = " ".join(re.findall(r"(?m)^\s*(?:passwd|group)\s*:([^#\n]*)", config))
-    if os.path.isdir(NSCD) and LOCAL_SOURCES.issuperset(re.sub(r"\[.*?]", " ", sources).split()):
+    if os.path.isdir(NSCD) and _account_sources(config) <= LOCAL_SOURCES:
         _mount("tmpfs", NSCD, MS_RDONLY, "tmpfs")
 
 
-def _real_user() -> tuple[int, int] | None:
-    """Return the real UID and GID that root is mapped to in this user namespace.
+def _account_sources(config: str) -> set[str]:
+    """Return the sources of users and groups in an nsswitch.conf, such as "files" or "ldap"."""
+    entries = re.findall(r"(?m)^\s*(?:passwd|group)\s*:([^#\n]*)", config)
+    without_actions = re.sub(r"\[.*?]", " ", " ".join(entries))  # such as [NOTFOUND=return]
+    return set(without_actions.split())
+
+
+def _real_user() -> User | None:
+    """Return the real user that root is mapped to in this user namespace.
 
     Return None unless the namespace maps exactly one user.
     """
     try:
-        users, groups = (_read(f"/proc/self/{kind}_map").split() for kind in ("uid", "gid"))
+        uid_map = _read("/proc/self/uid_map").split()
+        gid_map = _read("/proc/self/gid_map").split()
     except FileNotFoundError:  # this kernel has no user namespaces
         return None
-    return (int(users[1]) or NOBODY, int(groups[1]) or NOBODY) if users[2:] == ["1"] else None
+
+    # Each line of a map has the first ID inside, the first ID outside, and the number of IDs.
+    match uid_map:
+        case [_, outside_uid, "1"]:
+            _, outside_gid, *_ = gid_map
+            return User(_nobody_if_root(int(outside_uid)), _nobody_if_root(int(outside_gid)))
+    return None
+
+
+def _nobody_if_root(account_id: int) -> int:
+    return NOBODY if account_id == 0 else account_id
 
 
 def _add_to_passwd(uid: int, gid: int) -> None:

@@ -42,14 +42,17 @@ class StartPrograms(Request[None]):
     awaited: Sequence[str] = ()
 
     def run(self, folder: str) -> None:
-        with (records := Records(folder)).lock():
-            names = set(map(supervisord.short_name, self.names))
-            ending = [record for record in records.all() if kept_down_by(record) in names]
-            for record in ending:
-                records.unwatch(record)
-            start(folder, names, [record.id for record in ending])
-            for record in ending:
+        names = {supervisord.short_name(name) for name in self.names}
+        records = Records(folder)
+        with records.lock():
+            blocking_faults = [record for record in records.all() if kept_down_by(record) in names]
+            for record in blocking_faults:
+                records.unwatch(record)  # or the start would look as if the fault had vanished
+
+            start(folder, names, ending=[record.id for record in blocking_faults])
+            for record in blocking_faults:
                 records.close(record)
+
         for name in self.awaited:
             await_start(folder, name)
 
@@ -67,13 +70,17 @@ class RestartPrograms(Request[None]):
     deferrals: Mapping[str, float] | None = None  # see DeferPrograms
 
     def run(self, folder: str) -> None:
-        if ALL_PROGRAMS in map(kept_down_by, Records(folder).all()):
+        if any(kept_down_by(record) == ALL_PROGRAMS for record in Records(folder).all()):
             raise OSError("The host is powered off. Run `fab power-on` first.")
-        others = [p["name"] for p in supervisord.programs(folder) if p["group"] == self.stop_group]
+
+        programs = supervisord.programs(folder)
+        group = [program["name"] for program in programs if program["group"] == self.stop_group]
         # There is no need to let a program save data that is about to be deleted.
-        stop(folder, [*others, *self.names], kill=self.empty)
-        for name in self.names if self.empty else ():
-            _delete_data(folder, name)
+        stop(folder, [*group, *self.names], kill=self.empty)
+        if self.empty:
+            for name in self.names:
+                _delete_data(folder, name)
+
         DeferPrograms(seconds=self.deferrals or {}).run(folder)
         StartPrograms(names=self.names, awaited=self.awaited).run(folder)
 
@@ -111,20 +118,38 @@ def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> 
 
     `ending` lists the IDs of faults to ignore because they are being healed.
     """
-    active = [one for one in Records(folder).all() if one.seconds_left and one.id not in ending]
-    kept_down = set(map(kept_down_by, active))
-    wanted = set() if ALL_PROGRAMS in kept_down else set(map(supervisord.short_name, names))
-    for program in supervisord.programs(folder) if wanted - kept_down else ():
-        if program["name"] in wanted - kept_down:
-            if program["statename"] == "STOPPING":  # supervisord would ignore the start
-                _leave_state(folder, program["name"], "STOPPING")
-            if program["statename"] == "BACKOFF":  # it would wait out a delay that keeps growing
-                stop(folder, [program["name"]])
-            if program["statename"] not in ("STARTING", "RUNNING"):
-                with suppress(OSError):  # the log may be missing, or the disk full
-                    size = os.path.getsize(f"{folder}/log/{program['name']}.log")
-                    Path(log_offset_file(folder, program["name"])).write_text(str(size))
-            supervisord.start(folder, program)
+    kept_down = {
+        kept_down_by(record)
+        for record in Records(folder).all()
+        if not record.has_expired and record.id not in ending
+    }
+    to_start = {supervisord.short_name(name) for name in names} - kept_down
+    if ALL_PROGRAMS in kept_down or not to_start:
+        return
+
+    for program in supervisord.programs(folder):
+        if program["name"] in to_start:
+            _start_now(folder, program)
+
+
+def _start_now(folder: str, program: supervisord.ProgramInfo) -> None:
+    """Start a program, whichever state it is in."""
+    name = program["name"]
+    state = program["statename"]
+    if state == "STOPPING":  # supervisord would ignore the start
+        _await_other_state(folder, name, "STOPPING")
+    elif state == "BACKOFF":  # supervisord would wait out a delay that keeps growing
+        stop(folder, [name])
+
+    if state not in supervisord.UP_STATES:
+        _save_log_offset(folder, name)
+    supervisord.start(folder, program)
+
+
+def _save_log_offset(folder: str, name: str) -> None:
+    with suppress(OSError):  # the log may be missing, or the disk full
+        size = os.path.getsize(f"{folder}/log/{name}.log")
+        Path(log_offset_file(folder, name)).write_text(str(size))
 
 
 def log_offset_file(folder: str, name: str) -> str:
@@ -137,7 +162,7 @@ def log_offset_file(folder: str, name: str) -> str:
 
 def await_start(folder: str, name: str) -> None:
     """Wait until a newly started program has been up for a second. Raises OSError if it exits."""
-    if _leave_state(folder, name, "STARTING") in ("BACKOFF", "FATAL"):
+    if _await_other_state(folder, name, "STARTING") in ("BACKOFF", "FATAL"):
         raise OSError(f"{name} exited right after it started. Run `fab logs` to see why.")
 
 
@@ -153,23 +178,33 @@ def stop(folder: str, names: Collection[str], *, kill: bool = False) -> None:
 
 def request_stop(folder: str, name: str) -> None:
     """Ask supervisord to send SIGTERM to a program and not restart it."""
-    # supervisord rejects the request while the program is waiting to be restarted.
-    while not supervisord.stop(folder, program := supervisord.info(folder, name)):
-        if program["statename"] in ("STOPPED", "STOPPING", "FATAL", "UNKNOWN"):
+    while True:
+        program = supervisord.info(folder, name)
+        was_accepted = supervisord.stop(folder, program)
+        if was_accepted or program["statename"] in ("STOPPED", "STOPPING", "FATAL", "UNKNOWN"):
             return
+        # supervisord rejects the request while the program is waiting to be restarted.
         time.sleep(POLL_SECONDS)
 
 
 def await_stop(folder: str, name: str, *, kill: bool) -> None:
-    deadline, was_reminded = time.monotonic() + PATIENCE_SECONDS, False
+    """Wait for a program that supervisord is stopping to exit.
+
+    Kill it at once if `kill` is set, or after PATIENCE_SECONDS if its reaper has failed to.
+    """
+    patience_ends = time.monotonic() + PATIENCE_SECONDS
+    has_resent_sigterm = False
     while (program := supervisord.info(folder, name))["statename"] == "STOPPING":
         top = processes.look(program["pid"])
-        if kill or (time.monotonic() > deadline and process_tree.is_reaper(top.pid)):
+        reaper_is_late = time.monotonic() > patience_ends and process_tree.is_reaper(top.pid)
+
+        if kill or reaper_is_late:
             process_tree.kill_program(process_tree.main_process(top.pid), with_children=True)
-        elif not was_reminded and _has_executed(top):
+        elif not has_resent_sigterm and _has_executed(top):
             top.send(signal.SIGTERM)  # the first one is lost if supervisord had only just forked
             ProcessTree(top, with_top=True).resume()  # it cannot exit while paused
-            was_reminded = True
+            has_resent_sigterm = True
+
         time.sleep(POLL_SECONDS)
 
 
@@ -180,36 +215,46 @@ def resume_reaper(folder: str, name: str) -> None:
             processes.look(program["pid"]).send(signal.SIGCONT)
 
 
-def _leave_state(folder: str, name: str, state: str) -> str:
+def _await_other_state(folder: str, name: str, state: str) -> str:
+    """Wait for a program to leave a state, and return its new one."""
     for _ in attempts(process_tree.EFFECT_SECONDS, POLL_SECONDS):
-        if (current := supervisord.info(folder, name)["statename"]) != state:
+        current = supervisord.info(folder, name)["statename"]
+        if current != state:
             return current
     raise TimeoutError(f"{name} is still {state.lower()}. Try again later.")
 
 
 def _kill(folder: str, names: Collection[str]) -> None:
-    """Kill programs while their reapers are paused. The programs run normally until they die.
+    """Kill programs so that supervisord does not restart them.
 
-    Their sockets close at once, but supervisord sees each exit only after it is told to stop them.
+    A program's reaper is paused meanwhile. The program therefore dies at once, but supervisord only
+    sees the exit after it has been told to stop the program.
     """
-    tops = {name: processes.look(supervisord.info(folder, name)["pid"]) for name in names}
-    reapers = {name: top for name, top in tops.items() if process_tree.is_reaper(top.pid)}
+    reapers = _reapers_by_name(folder, names)
     try:
         # Tell all the reapers first, because one program may exit when another one dies.
         for reaper in reapers.values():
-            ProcessTree(reaper, with_top=True, with_descendants=False).pause()
+            process_tree.pause_alone(reaper)
             reaper.send(process_tree.KILL_PROGRAM)
-        for name, top in tops.items():
+
+        for name in dict.fromkeys(names):
             if name in reapers:
-                ProcessTree(top, with_top=False).kill()
+                ProcessTree(reapers[name], with_top=False).kill()
                 request_stop(folder, name)
             else:
                 _kill_without_reaper(folder, name)
     finally:
         for reaper in reapers.values():
             reaper.send(signal.SIGCONT)
+
     for reaper in reapers.values():
         ProcessTree(reaper, with_top=False).await_exit()
+
+
+def _reapers_by_name(folder: str, names: Collection[str]) -> dict[str, processes.Process]:
+    """Return the reaper of each named program that is running under one."""
+    tops = {name: processes.look(supervisord.info(folder, name)["pid"]) for name in names}
+    return {name: top for name, top in tops.items() if process_tree.is_reaper(top.pid)}
 
 
 def _kill_without_reaper(folder: str, name: str) -> None:
@@ -219,11 +264,15 @@ def _kill_without_reaper(folder: str, name: str) -> None:
     members = tree.members()
     for member in members:
         member.send(signal.SIGSTOP)
-    supervisord.stop(folder, program)
-    tree.kill(known=[*members, *processes.children(tree.top.pid)])  # it may have just forked
+
+    supervisord.stop(folder, program)  # a paused program cannot act on the SIGTERM
+
+    late_children = processes.children(tree.top.pid)  # it may have forked just before the pause
+    tree.kill(known_members=members + late_children)
 
 
 def _has_executed(process: processes.Process) -> bool:
+    """Return True if a process runs its own command, and is no longer a mere fork of its parent."""
     return processes.command_line(process.pid) != processes.command_line(process.parent)
 
 
@@ -234,5 +283,7 @@ def _delete_data(folder: str, name: str) -> None:
     for log in Path(folder, "log").glob(f"{name}.log*"):
         log.unlink()
     Path(log_offset_file(folder, name)).unlink(missing_ok=True)
-    owner = os.stat(data := f"{folder}/programs/{name}")
+
+    data = f"{folder}/programs/{name}"
+    owner = os.stat(data)
     system_commands.empty_folder(data, owner.st_uid, owner.st_gid)

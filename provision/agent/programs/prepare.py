@@ -30,7 +30,15 @@ from provision.agent.programs.deferral import is_deferred
 
 #: A marker file, created if INIT leaves the directory empty so that it does not run again.
 INITIALIZED = ".initialized"
+INIT_CHANGED = (
+    "The init command has changed, but it only runs in an empty directory. Run"
+    " `fab restart --empty` to delete the program's data and initialize it again.\n"
+)
 POLL_SECONDS = 0.02
+#: The part of a file's version that describes its contents, as opposed to its mode.
+CONTENTS = slice(0, 2)
+#: The archive stores this many bits of each file's CRC-32 in place of its modification time.
+CHECKSUM_BITS = 30
 
 
 class Preparation(TypedDict):
@@ -47,42 +55,88 @@ class Preparation(TypedDict):
     unfinished: bool
 
 
-def main(state: str, archive: str, *words: str) -> int:
-    while is_deferred(str(Path(archive).parent.parent), Path(archive).stem):  # FOLDER/etc/NAME.tar
-        time.sleep(POLL_SECONDS)
-    path, init = Path(state, "record.json"), list(words)
+def main(state: str, archive: str, *init_words: str) -> int:
+    """Prepare the current directory for its program, and return the exit code."""
+    _wait_while_deferred(Path(archive))
+    record_file = Path(state, "record.json")
+    init = list(init_words)
+
     with tarfile.open(archive) as tar:
-        record: Preparation = json.loads(path.read_bytes()) if path.exists() else _adopted(tar)
-        needs_init = init and not record["init"] and _has_only_shipped()
-        if is_first := record["unfinished"] or needs_init or not os.listdir():
+        record = _load(record_file, tar)
+        is_first_setup = _needs_first_setup(record, init)
+        if is_first_setup:
             _empty(Path())
             record = Preparation(files={}, init=[], unfinished=bool(init))
-        _save(path, record)
-        for member in tar:
-            had, version = record["files"].get(member.name, []), _version(member)
-            if had[:2] != version[:2]:
-                _unpack(tar, member)
-            if had != version and os.path.exists(member.name):
-                os.chmod(member.name, member.mode)
-            record["files"][member.name] = version
-    if is_first and init:
-        if failure := _run(init):
-            sys.stderr.write(f"init {failure}\n")
+        _save(record_file, record)
+        _unpack_changes(tar, record["files"])
+
+    if init and is_first_setup:
+        if not _initialize(init):
             return 1
         record["init"] = init
-        if not os.listdir():
-            Path(INITIALIZED).touch()
     elif init and init != record["init"]:
-        sys.stderr.write(
-            "The init command has changed, but it only runs in an empty directory. Run"
-            " `fab restart --empty` to delete the program's data and initialize it again.\n"
-        )
-    record["unfinished"] = False
-    if is_first or record != json.loads(path.read_bytes()):
-        _sync_all()
-    _save(path, record)
-    os.utime(state, (time.time(),) * 2)
+        sys.stderr.write(INIT_CHANGED)
+
+    _finish(record_file, record, is_first_setup)
     return 0
+
+
+def _wait_while_deferred(archive: Path) -> None:
+    # The archive is FOLDER/etc/NAME.tar.
+    folder = str(archive.parent.parent)
+    while is_deferred(folder, archive.stem):
+        time.sleep(POLL_SECONDS)
+
+
+def _load(record_file: Path, tar: tarfile.TarFile) -> Preparation:
+    if not record_file.exists():
+        return _adopted(tar)
+    record: Preparation = json.loads(record_file.read_bytes())
+    return record
+
+
+def _needs_first_setup(record: Preparation, init: list[str]) -> bool:
+    """Return True if the directory should be set up from scratch. It then has no data to lose."""
+    init_has_never_run = bool(init) and not record["init"]
+    if init_has_never_run and _has_only_shipped():
+        return True
+    return record["unfinished"] or not os.listdir()
+
+
+def _unpack_changes(tar: tarfile.TarFile, versions: dict[str, list[int]]) -> None:
+    """Apply whatever has changed in the archive since `versions`, and update `versions`."""
+    for member in tar:
+        old_version = versions.get(member.name, [])
+        new_version = _version(member)
+        if old_version[CONTENTS] != new_version[CONTENTS]:
+            _unpack(tar, member)
+        if old_version != new_version and os.path.exists(member.name):
+            os.chmod(member.name, member.mode)
+        versions[member.name] = new_version
+
+
+def _initialize(init: list[str]) -> bool:
+    """Run the init command. Return True if it succeeds, and report the failure otherwise."""
+    if failure := _run(init):
+        sys.stderr.write(f"init {failure}\n")
+        return False
+
+    if not os.listdir():  # an empty directory would be set up again at the next start
+        Path(INITIALIZED).touch()
+    return True
+
+
+def _finish(record_file: Path, record: Preparation, is_first_setup: bool) -> None:
+    """Make any changes durable, and record that the program is starting now."""
+    record["unfinished"] = False
+    has_changed = is_first_setup or record != json.loads(record_file.read_bytes())
+    if has_changed:
+        _sync_all()
+    _save(record_file, record)
+
+    # ready.py takes the modification time of this directory as the program's start time.
+    now = time.time()
+    os.utime(record_file.parent, (now, now))
 
 
 def _version(member: tarfile.TarInfo) -> list[int]:
@@ -97,8 +151,12 @@ def _is_as_shipped(path: str) -> bool:
     """Return True if an unpacked file is unmodified, so that its mtime is still its checksum."""
     if os.path.islink(path) or not os.path.isfile(path):
         return False
-    seconds = os.stat(path).st_mtime
-    return seconds < 1 << 30 and seconds == crc32(Path(path).read_bytes()) >> 2
+
+    mtime = os.stat(path).st_mtime
+    if mtime >= 2**CHECKSUM_BITS:  # a real time, so there is no need to read the file
+        return False
+    checksum = crc32(Path(path).read_bytes()) >> (32 - CHECKSUM_BITS)
+    return mtime == checksum
 
 
 def _adopted(tar: tarfile.TarFile) -> Preparation:
@@ -107,22 +165,29 @@ def _adopted(tar: tarfile.TarFile) -> Preparation:
     Files that the program has modified are recorded as already unpacked, so that they are not
     overwritten.
     """
-    written = (m for m in tar if os.path.isfile(m.name) and not _is_as_shipped(m.name))
-    return Preparation(files={m.name: _version(m) for m in written}, init=[], unfinished=False)
+    modified_files = {
+        member.name: _version(member)
+        for member in tar
+        if os.path.isfile(member.name) and not _is_as_shipped(member.name)
+    }
+    return Preparation(files=modified_files, init=[], unfinished=False)
 
 
 def _has_only_shipped() -> bool:
-    unreadable: list[OSError] = []  # these directories may contain data
-    walk = os.walk(".", onerror=unreadable.append)
-    paths = (
-        f"{top}/{name}" for top, _, names in walk if "__pycache__" not in top for name in names
-    )
-    return all(map(_is_as_shipped, paths)) and not unreadable
+    """Return True if the program has not written any files, apart from Python's bytecode."""
+    errors: list[OSError] = []
+    for directory, _, names in os.walk(".", onerror=errors.append):
+        if "__pycache__" in directory:
+            continue
+        if not all(_is_as_shipped(f"{directory}/{name}") for name in names):
+            return False
+    return not errors  # a directory that we cannot read may contain data
 
 
 def _unlock(path: Path) -> None:
     """Make a directory writable again if the program has removed its own access."""
-    if path.is_dir() and not path.is_symlink() and not os.access(path, os.R_OK | os.W_OK | os.X_OK):
+    is_real_directory = path.is_dir() and not path.is_symlink()
+    if is_real_directory and not os.access(path, os.R_OK | os.W_OK | os.X_OK):
         path.chmod(path.stat().st_mode | 0o700)
 
 
@@ -141,17 +206,24 @@ def _remove(path: Path) -> None:
 
 
 def _unpack(tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
-    for parent in reversed(Path(member.name).parents):
+    """Extract a file or directory, replacing whatever is in its way."""
+    path = Path(member.name)
+    for parent in reversed(path.parents):
         _unlock(parent)
-    if not (member.isdir() and os.path.isdir(member.name)):
-        _remove(Path(member.name))
-    if (content := tar.extractfile(member)) is None:
+
+    is_existing_directory = member.isdir() and os.path.isdir(path)
+    if not is_existing_directory:  # a directory may also hold the program's data
+        _remove(path)
+
+    content = tar.extractfile(member)
+    if content is None:  # the member is a directory
         os.makedirs(member.name, exist_ok=True)
-    else:
-        os.makedirs(os.path.dirname(member.name) or ".", exist_ok=True)
-        with open(member.name, "wb") as file:
-            shutil.copyfileobj(content, file)
-        os.utime(member.name, (member.mtime, member.mtime))
+        return
+
+    os.makedirs(path.parent, exist_ok=True)
+    with open(member.name, "wb") as file:
+        shutil.copyfileobj(content, file)
+    os.utime(member.name, (member.mtime, member.mtime))
 
 
 def _run(init: list[str]) -> str:
@@ -168,11 +240,17 @@ def _sync_all() -> None:
 
     Call this before recording that the directory has been prepared.
     """
-    for folder, _, names in os.walk("."):
-        for path in (Path(folder, name) for name in (*names, ".")):
-            with suppress(PermissionError):
-                if (path.is_file() or path.is_dir()) and not path.is_symlink():
-                    atomic_file.sync(path)
+    for directory, _, names in os.walk("."):
+        for name in names:
+            _sync_if_possible(Path(directory, name))
+        _sync_if_possible(Path(directory))
+
+
+def _sync_if_possible(path: Path) -> None:
+    with suppress(PermissionError):
+        is_file_or_directory = path.is_file() or path.is_dir()  # opening a pipe would block
+        if is_file_or_directory and not path.is_symlink():
+            atomic_file.sync(path)
 
 
 def _save(path: Path, record: Preparation) -> None:

@@ -24,8 +24,11 @@ STOP_SECONDS = 10.0
 #: How long to wait for a signal to take effect.
 EFFECT_SECONDS = 30.0
 POLL_SECONDS = 0.005
-#: The reaper's module name, and its alias (see legacy.py).
+#: The reaper's module name, and its alias (see legacy_commands.py).
 REAPERS = ("provision.agent.programs.reaper", "faults.host.reaper")
+#: The states of a process that is stopped, by a signal or a debugger.
+STOPPED = "Tt"
+STOPPED_OR_GONE = STOPPED + processes.GONE
 
 
 def descendants(pid: int) -> list[Process]:
@@ -36,14 +39,18 @@ def descendants(pid: int) -> list[Process]:
     children = defaultdict(list)
     for process in processes.all_processes():
         children[process.parent].append(process)
-    found = children.pop(pid, [])
-    for process in found:
-        found += children.pop(process.pid, [])
-    return [process for process in found if process.is_alive]
+
+    tree = children.pop(pid, [])
+    for process in tree:  # the list grows as we go, so this visits every generation
+        tree.extend(children.pop(process.pid, []))
+    return [process for process in tree if process.is_alive]
 
 
 def is_reaper(pid: int) -> bool:
-    return processes.command_line(pid)[1:4] in (["-I", "-m", name] for name in REAPERS)
+    match processes.command_line(pid):
+        case [_python, "-I", "-m", module, *_]:
+            return module in REAPERS
+    return False
 
 
 def main_process(pid: int) -> Process:
@@ -70,11 +77,19 @@ def of(main: Process, *, with_children: bool = False) -> ProcessTree:
 def kill_program(main: Process, *, with_children: bool = False) -> None:
     """Kill a program's processes, and wait until the exit is visible to supervisord."""
     tree = of(main, with_children=with_children)
-    if not tree.with_top:
-        tree.top.send(KILL_PROGRAM)
-        tree.top.send(signal.SIGCONT)  # `slow` or an early `pause` may have stopped the reaper
+    has_reaper = not tree.with_top
+    if has_reaper:
+        reaper = tree.top
+        reaper.send(KILL_PROGRAM)
+        reaper.send(signal.SIGCONT)  # `slow` or an early `pause` may have stopped it
+
     tree.kill()
     tree.await_exit()
+
+
+def pause_alone(process: Process) -> None:
+    """Pause a process, but let its children run."""
+    ProcessTree(process, with_top=True, with_descendants=False).pause()
 
 
 class ProcessTree(NamedTuple):
@@ -90,39 +105,48 @@ class ProcessTree(NamedTuple):
     def members(self) -> list[Process]:
         """Return the live processes in the tree, parents first."""
         below = descendants(self.top.pid) if self.with_descendants else []
-        if not (top := _alive([self.top])):
+
+        # Check the top last. If it has exited, those may be the children of a process that reused
+        # its PID.
+        top = processes.find(self.top.pid, self.top.start)
+        if not top.is_alive:
             return []
-        return top + below if self.with_top else below
+        return [top, *below] if self.with_top else below
 
     def pause(self) -> None:
         """Pause every process in the tree, including any that are forked in the meantime."""
         stopped_before: set[int] = set()
         for _ in attempts(EFFECT_SECONDS, POLL_SECONDS):
             members = self.members()
-            stopped = {member.pid for member in members if _is_stopped(member, members)}
-            # Check twice in a row, because the throttling loop may be about to resume a process.
-            if not (running := [one for one in members if one.pid not in stopped & stopped_before]):
+            stopped_now = {member.pid for member in members if _is_stopped(member, members)}
+
+            # Check twice in a row, because the CPU limiter may be about to resume a process.
+            stopped_twice = stopped_now & stopped_before
+            running = [member for member in members if member.pid not in stopped_twice]
+            if not running:
                 return
+
             for member in running:
                 member.send(signal.SIGSTOP)
-            stopped_before = stopped
+            stopped_before = stopped_now
         raise _no_effect(signal.SIGSTOP, running)
 
     def resume(self) -> None:
         for member in reversed(self.members()):  # so that no parent sees a stopped child
             member.send(signal.SIGCONT)
 
-    def kill(self, known: Iterable[Process] = ()) -> None:
+    def kill(self, known_members: Iterable[Process] = ()) -> None:
         """Kill every process in the tree, and wait for them to exit.
 
-        Any `known` members are killed first, without the delay of searching for them.
+        Any `known_members` are killed first, without the delay of searching for them.
         """
-        members = list(known)
+        members = list(known_members)
         _kill_together(members)
+
         for _ in attempts(EFFECT_SECONDS, POLL_SECONDS):
             # Remember earlier members. Without a reaper, children leave the tree when their parent
             # dies.
-            members = list({m[:2]: m for m in [*_alive(members), *self.members()]}.values())
+            members = _without_duplicates(still_alive(members) + self.members())
             if not members:
                 return
             _kill_together(members)
@@ -130,7 +154,7 @@ class ProcessTree(NamedTuple):
 
     def await_exit(self) -> None:
         """Wait for the top process to exit after the tree has been killed."""
-        if not wait_until(lambda: not _alive([self.top]), EFFECT_SECONDS, POLL_SECONDS):
+        if not wait_until(lambda: not still_alive([self.top]), EFFECT_SECONDS, POLL_SECONDS):
             raise _no_effect(signal.SIGKILL, self.members() or [self.top])
 
 
@@ -138,8 +162,15 @@ def named(members: Iterable[Process]) -> str:
     return ", ".join(f"process {member.pid} ({member.name})" for member in members)
 
 
-def _alive(members: list[Process]) -> list[Process]:
-    return [now for old in members if (now := processes.find(old.pid, old.start)).is_alive]
+def still_alive(members: Iterable[Process]) -> list[Process]:
+    """Look processes up again, and return the current state of those that have not exited."""
+    current = (processes.find(member.pid, member.start) for member in members)
+    return [process for process in current if process.is_alive]
+
+
+def _without_duplicates(members: list[Process]) -> list[Process]:
+    by_identity = {(member.pid, member.start): member for member in members}
+    return list(by_identity.values())
 
 
 def _is_stopped(member: Process, members: list[Process]) -> bool:
@@ -148,10 +179,12 @@ def _is_stopped(member: Process, members: list[Process]) -> bool:
     The CPU limiter in cgroups/signals.py also stops and resumes processes. The pending signal tells
     the limiter to leave this process paused.
     """
-    idle = {"T", "t", *processes.GONE}
-    if any(one.parent == member.pid and one.state == "T" for one in members):
-        idle.add("D")  # after vfork, a parent waits in this state until its child continues
-    is_idle = idle.issuperset(processes.thread_states(member.pid))
+    idle_states = set(STOPPED_OR_GONE)
+    has_stopped_child = any(other.parent == member.pid and other.state == "T" for other in members)
+    if has_stopped_child:
+        idle_states.add("D")  # after vfork, a parent waits in this state until its child continues
+
+    is_idle = idle_states.issuperset(processes.thread_states(member.pid))
     return is_idle and processes.has_signal(member.pid, "ShdPnd", signal.SIGSTOP)
 
 

@@ -80,6 +80,7 @@ class AwaitReady(Request[dict[str, NotReady]]):
         return not_ready
 
     def _wait(self, folder: str) -> dict[str, NotReady]:
+        """Check the programs until all have passed or time is up, and return the others."""
         deadline = time.monotonic() + self.seconds
         checks = self.checks
         while True:
@@ -87,6 +88,7 @@ class AwaitReady(Request[dict[str, NotReady]]):
             if not not_ready or time.monotonic() >= deadline:
                 return not_ready
 
+            # Repeat only the failed checks. The pause depends on which ones those are.
             checks = {name: checks[name] for name in not_ready}
             has_slow_checks = SLOW_CHECKS.intersection(checks.values())
             time.sleep(SLOW_POLL_SECONDS if has_slow_checks else POLL_SECONDS)
@@ -134,7 +136,7 @@ def _examine(folder: str, programs: list[ProgramInfo], name: str, check: str) ->
         return _not_ready(str(error))
 
     main = process_tree.main_process(program["pid"])
-    if program["pid"] and main.state in "Tt":
+    if program["pid"] and main.state in process_tree.STOPPED:
         return _not_ready("is paused")  # the kernel still accepts connections for it
 
     reason = _reason(folder, program, name, check)
@@ -142,8 +144,10 @@ def _examine(folder: str, programs: list[ProgramInfo], name: str, check: str) ->
         return None
 
     ended_at = _recent_exit(program)
-    if ended_at and (line := _last_line(folder, name)).endswith(NOT_FOUND):
-        return _not_ready(line, ended_at, is_final=True)
+    if ended_at:
+        last_line = _last_line(folder, name)
+        if last_line.endswith(NOT_FOUND):
+            return _not_ready(last_line, ended_at, is_final=True)
 
     not_ready = _not_ready(reason, ended_at)
     if program["pid"]:
@@ -174,7 +178,9 @@ def _startup_reason(
     """Check a program that is ready as soon as it has been running for a second."""
     if is_worker and not _has_pid_file(folder, program):
         return "has not finished starting"
-    if program["statename"] != "RUNNING" or 0 <= time.time() - prepared_at < 1:
+
+    was_just_prepared = 0 <= time.time() - prepared_at < 1
+    if program["statename"] != "RUNNING" or was_just_prepared:
         return "has just started"
     return ""
 
@@ -215,69 +221,82 @@ def _last_line(folder: str, name: str) -> str:
     with suppress(OSError, ValueError), open(log_offset_file(folder, name)) as recorded:
         offset = int(recorded.read())
     with suppress(OSError), open(f"{folder}/log/{name}.log", "rb") as log:
-        return unstamped(_tail(log.fileno(), offset)).rpartition("\n")[2]
+        output = unstamped(_tail(log.fileno(), offset))
+        _, _, last_line = output.rpartition("\n")
+        return last_line
     return ""
 
 
 def _tail(file: int, offset: int = 0) -> str:
+    """Return the last OUTPUT_BYTES of an open file, but nothing from before `offset`."""
     size = os.fstat(file).st_size
-    start = max(offset if offset <= size else 0, size - OUTPUT_BYTES)  # logs shrink on rotation
+    if offset > size:  # the log has been rotated
+        offset = 0
+    start = max(offset, size - OUTPUT_BYTES)
     return os.pread(file, OUTPUT_BYTES, start).decode(errors="replace").strip()
 
 
-def _check(data: str, name: str, where: str) -> str:
-    kind, _, target = where.partition(":")
+def _check(folder: str, name: str, check: str) -> str:
+    """Run a script, HTTP or TCP check. Return the reason for failure, or "" on success."""
+    kind, _, target = check.partition(":")
     try:
         if kind == "run":
-            return _run_reason(data, name)
+            return _run_reason(folder, name)
         if kind == "http":
             return _http_reason(target)
         address, _, port = target.rpartition(":")
         socket.create_connection((address, int(port)), ANSWER_SECONDS).close()
     except OSError as error:
-        return f"{where}: {error.strerror or error}"
+        return f"{check}: {error.strerror or error}"
     return ""
 
 
-def _run_reason(data: str, name: str) -> str:
-    """Run a program's readiness script. Return the reason for failure, or "" on success.
-
-    The script is responsible for dropping root privileges. Any processes that it leaves behind are
-    killed.
-    """
-    import subprocess  # noqa: PLC0415 - slow
-    import tempfile  # noqa: PLC0415
+def _run_reason(folder: str, name: str) -> str:
+    """Run a program's readiness script. Return the reason for failure, or "" on success."""
+    import tempfile  # noqa: PLC0415 - slow
 
     with tempfile.TemporaryFile() as output:
-        process = subprocess.Popen(
-            ["/bin/sh", f"{data}/etc/{name}.ready.sh"],
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=output,
-            start_new_session=True,
-        )
-        try:
-            code = process.wait(RUN_SECONDS)
-            failure = f"failed with exit code {code}" if code else ""
-        except subprocess.TimeoutExpired:
-            failure = f"timed out after {RUN_SECONDS:g} s"
-        finally:
-            with suppress(ProcessLookupError, PermissionError):
-                os.killpg(process.pid, signal.SIGKILL)
-            process.wait()
+        failure = _run_script(f"{folder}/etc/{name}.ready.sh", output.fileno())
         printed = " ".join(_tail(output.fileno()).split())
+
     if not failure:
         return ""
     return f"readiness check {failure}: {printed}" if printed else f"readiness check {failure}"
 
 
+def _run_script(script: str, output: int) -> str:
+    """Run a shell script, and say how it failed, or return "" on success.
+
+    The script is responsible for dropping root privileges. Any processes that it leaves behind are
+    killed.
+    """
+    import subprocess  # noqa: PLC0415 - slow
+
+    process = subprocess.Popen(
+        ["/bin/sh", script],
+        stdin=subprocess.DEVNULL,
+        stdout=output,
+        stderr=output,
+        start_new_session=True,
+    )
+    try:
+        code = process.wait(RUN_SECONDS)
+    except subprocess.TimeoutExpired:
+        return f"timed out after {RUN_SECONDS:g} s"
+    finally:
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(process.pid, signal.SIGKILL)
+        process.wait()
+    return f"failed with exit code {code}" if code else ""
+
+
 def _http_reason(target: str) -> str:
     from http.client import HTTPConnection, HTTPException  # noqa: PLC0415 - slow
 
-    server, slash, path = target.partition("/")
+    server, _, path = target.partition("/")
     connection = HTTPConnection(server, timeout=ANSWER_SECONDS)
     try:
-        connection.request("GET", slash + path or "/")
+        connection.request("GET", f"/{path}")
         status = connection.getresponse().status
     except HTTPException as error:
         return f"http:{target}: {type(error).__name__}"

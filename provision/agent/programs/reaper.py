@@ -26,15 +26,19 @@ from typing import NoReturn
 
 from cgroups import processes
 from cgroups.detect import hierarchy
+from cgroups.hierarchy import Hierarchy
 from provision.agent import history
 from provision.agent.programs import process_tree
 from provision.agent.programs.capture import Capture
 from provision.agent.programs.process_tree import KILL_PROGRAM, STOP_SECONDS, ProcessTree
 
 PR_SET_CHILD_SUBREAPER = 36
-PASSED = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR2}
+#: The exit status with which shells report a missing command, and their offset for a fatal signal.
+COMMAND_NOT_FOUND = 127
+SIGNAL_STATUS_BASE = 128
+FORWARDED = {signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR2}
 REQUESTS = {signal.SIGTERM, KILL_PROGRAM}
-AWAITED = {signal.SIGCHLD, *REQUESTS, *PASSED}
+AWAITED = {signal.SIGCHLD, *REQUESTS, *FORWARDED}
 FOREGROUND = (
     "Programs must stay in the foreground. Turn off daemon mode, and end any script that uses `&`"
     " with `wait`."
@@ -43,27 +47,34 @@ FOREGROUND = (
 
 class Reaper:
     def __init__(self, data: str, group: str) -> None:
-        self._data, self._group = data, group
+        self._data = data
+        self._group = group
         self._name = group.rpartition("/")[2]
-        self._mark = Path(data, "run", f"{self._name}.reaper")
+        #: A file that exists while the reaper runs, and stays behind if the reaper is killed.
+        self._running_file = Path(data, "run", f"{self._name}.reaper")
         self._tree = ProcessTree(processes.look(os.getpid()), with_top=False)
         self._output = Capture(sys.stdout.fileno())
-        self._main = 0
-        self._code: int | None = None  # the main process's exit code, or -N for signal N
+        self._main_pid = 0
+        self._exit_code: int | None = None  # of the main process; -N stands for signal N
+        #: The PID and start time of each process that we have sent SIGTERM.
+        self._terminated: set[tuple[int, int]] = set()
 
     def run(self, command: list[str]) -> NoReturn:
+        """Run a command until it exits or is stopped, clean up, and exit with its status."""
         signal.pthread_sigmask(signal.SIG_BLOCK, AWAITED)
         self._enter_group()
         self._start(command)
+
         request = self._await_end()
         if request == signal.SIGTERM:
             self._stop()
         elif request is None:
             self._report_exit()
+
         self._kill()
         self._output.finish()
-        self._mark.unlink(missing_ok=True)
-        exit_with(self._code or 0)
+        self._running_file.unlink(missing_ok=True)
+        exit_with(self._exit_code or 0)
 
     def _enter_group(self) -> None:
         """Kill any leftover processes in the program's cgroup, then join the cgroup.
@@ -73,76 +84,101 @@ class Reaper:
         """
         with suppress(OSError):  # the command also tries to join, and reports errors
             groups = hierarchy()
-            # A reaper removes this file when it exits cleanly.
-            if self._mark.exists() and groups.pids(self._group):
-                while left := groups.pids(self._group):  # they may fork
-                    for member in map(processes.look, left):
-                        member.send(signal.SIGKILL)
-                    time.sleep(process_tree.POLL_SECONDS)
+            previous_reaper_was_killed = self._running_file.exists()
+            if previous_reaper_was_killed and groups.pids(self._group):
+                self._kill_leftovers(groups)
                 self._record("terminated because its parent process (the reaper) was killed")
-            self._mark.touch()
+
+            self._running_file.touch()
             groups.enter(self._group, os.getpid())
+
+    def _kill_leftovers(self, groups: Hierarchy) -> None:
+        while pids := groups.pids(self._group):  # they may fork
+            for pid in pids:
+                processes.look(pid).send(signal.SIGKILL)
+            time.sleep(process_tree.POLL_SECONDS)
 
     def _start(self, command: list[str]) -> None:
         if not adopt_orphans():
             self._say(
                 "this kernel does not support subreapers, so faults will miss orphaned processes"
             )
-        if main := os.fork():
-            self._main = main
-            self._output.start()  # its thread inherits the blocked signals
-            return
+
+        pid = os.fork()
+        if pid == 0:
+            self._execute(command)
+        self._main_pid = pid
+        self._output.start()  # its thread inherits the blocked signals
+
+    def _execute(self, command: list[str]) -> NoReturn:
+        """Replace this forked child with the program's command."""
         try:
             os.dup2(self._output.pipe, 1)
             os.dup2(self._output.pipe, 2)
             os.setpgid(0, 0)  # so that signals to the program's process group miss the reaper
+
             for number in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):  # changed by Python
                 signal.signal(number, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, AWAITED)
+
             os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
         except OSError as error:
             self._say(f"{command[0]}: {error.strerror}")
         finally:
-            os._exit(127)
+            os._exit(COMMAND_NOT_FOUND)
 
     def _await_end(self) -> int | None:
         """Return the signal of a stop or kill request, or None if the main process exits first."""
-        while self._code is None:
+        while self._exit_code is None:
             number = signal.sigwait(AWAITED)
             if number in REQUESTS:
                 return number
-            if number in PASSED:
-                os.kill(self._main, number)
+            if number in FORWARDED:
+                os.kill(self._main_pid, number)
             self._reap()
-        # A fault signals the reaper before it kills the program.
-        return KILL_PROGRAM if REQUESTS & signal.sigpending() else None
+
+        # A fault signals us before it kills the program, but we may have seen the exit first.
+        has_pending_request = bool(REQUESTS & signal.sigpending())
+        return KILL_PROGRAM if has_pending_request else None
 
     def _stop(self) -> None:
-        deadline, told = time.monotonic() + STOP_SECONDS, set()
-        members = self._tree.members()
+        """Send SIGTERM to the program's processes, and give them STOP_SECONDS to exit."""
+        deadline = time.monotonic() + STOP_SECONDS
+        targets = self._tree.members()
         while self._reap():
-            for member in members:
-                if member[:2] not in told:
-                    told.add(member[:2])
-                    member.send(signal.SIGTERM)
-            if (left := deadline - time.monotonic()) <= 0:
+            self._terminate_once(targets)
+
+            seconds_left = deadline - time.monotonic()
+            if seconds_left <= 0:
                 late = process_tree.named(self._tree.members())
                 self._say(
                     f"sending SIGKILL to {late}, still running {STOP_SECONDS:g} s after SIGTERM"
                 )
                 return
-            received = signal.sigtimedwait(AWAITED, left)
+
+            received = signal.sigtimedwait(AWAITED, seconds_left)
             if received and received.si_signo == KILL_PROGRAM:
                 return
+
             # An orphan may have been forked after we sent SIGTERM, and nothing else will stop it.
-            members = [one for one in self._tree.members() if one.parent == os.getpid()]
+            targets = [member for member in self._tree.members() if member.parent == os.getpid()]
+
+    def _terminate_once(self, targets: list[processes.Process]) -> None:
+        """Send SIGTERM to the targets that have not had it yet."""
+        for process in targets:
+            identity = (process.pid, process.start)
+            if identity not in self._terminated:
+                self._terminated.add(identity)
+                process.send(signal.SIGTERM)
 
     def _report_exit(self) -> None:
-        code = self._code or 0
+        """Record an exit that nobody asked for, and warn if the program tried to daemonize."""
+        code = self._exit_code or 0
         text = f"exited with status {code}" if code >= 0 else f"killed by {_signal_name(-code)}"
-        if code == 0 and (left := self._tree.members()):
+
+        if code == 0 and (survivors := self._tree.members()):
             text += " and left processes in the background"
-            self._say(f"{text}. Sending SIGKILL to {process_tree.named(left)}. {FOREGROUND}")
+            self._say(f"{text}. Sending SIGKILL to {process_tree.named(survivors)}. {FOREGROUND}")
         self._record(text)
 
     def _kill(self) -> None:
@@ -155,15 +191,19 @@ class Reaper:
 
     def _reap(self) -> bool:
         """Reap any children that have exited. Return True if some are still running."""
-        with suppress(ChildProcessError):
-            while (ended := os.waitpid(-1, os.WNOHANG))[0]:
-                if ended[0] == self._main and self._code is None:
-                    self._code = os.waitstatus_to_exitcode(ended[1])
-            return True
-        return False
+        while True:
+            try:
+                pid, status = os.waitpid(-1, os.WNOHANG)
+            except ChildProcessError:  # there are no children left
+                return False
+
+            if pid == 0:  # all the remaining children are running
+                return True
+            if pid == self._main_pid and self._exit_code is None:
+                self._exit_code = os.waitstatus_to_exitcode(status)
 
     def _record(self, text: str) -> None:
-        entry = {"process": self._name, "at": time.time(), "text": text}
+        entry = history.ExitEntry(process=self._name, at=time.time(), text=text)
         history.add(self._data, entry, "exits")
 
     def _say(self, text: str) -> None:
@@ -172,8 +212,10 @@ class Reaper:
 
 def adopt_orphans() -> bool:
     """Make this process a child subreaper. Return False if the kernel does not support that."""
-    one, zero = ctypes.c_ulong(1), ctypes.c_ulong(0)
-    return not ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, one, zero, zero, zero)
+    enable = ctypes.c_ulong(1)
+    unused = ctypes.c_ulong(0)
+    status: int = ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, enable, unused, unused, unused)
+    return status == 0
 
 
 def _signal_name(number: int) -> str:
@@ -185,13 +227,17 @@ def _signal_name(number: int) -> str:
 
 def exit_with(code: int) -> NoReturn:
     """Exit with the given status. If it is negative, die from the corresponding signal instead."""
-    if code < 0:
-        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        with suppress(OSError):  # SIGKILL has no handler
-            signal.signal(-code, signal.SIG_DFL)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, {-code})
-        os.kill(os.getpid(), -code)
-    os._exit(code if code >= 0 else 128 - code)
+    if code >= 0:
+        os._exit(code)
+
+    number = -code
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # our own core dump would be of no use
+    with suppress(OSError):  # SIGKILL has no handler
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
+    os.kill(os.getpid(), number)
+
+    os._exit(SIGNAL_STATUS_BASE + number)  # in case the signal did not kill us
 
 
 if __name__ == "__main__":

@@ -12,6 +12,8 @@ import logging
 import os
 import re
 import time
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from provision.agent.fault_records import Records
 from provision.agent.programs import lifecycle, supervisord
@@ -20,7 +22,15 @@ from provision.agent.protocol import EXTRA_WORKERS
 log = logging.getLogger(__name__)
 
 REQUEST_SECONDS = 15.0
-RUNNING, STOPPED = {"STARTING", "RUNNING", "BACKOFF"}, {"STOPPED", "EXITED", "FATAL"}
+RUNNING = {"STARTING", "RUNNING", "BACKOFF"}
+STOPPED = {"STOPPED", "EXITED", "FATAL"}
+
+
+class Event(NamedTuple):
+    """An event from supervisord, which is either a clock tick or a message from a program."""
+
+    name: str
+    payload: str
 
 
 def parse_request(payload: str) -> int | None:
@@ -28,44 +38,64 @@ def parse_request(payload: str) -> int | None:
 
     If the payload is not a request, log it and return None.
     """
-    line, _, text = payload.partition("\n")
-    sender = _headers(line)
-    match = re.fullmatch(r"workers (\d{1,3})", text)
-    if match and sender["processname"] == sender["groupname"] == "driver":
-        return int(match[1])
+    header_line, _, text = payload.partition("\n")
+    sender = _headers(header_line)
+
+    request = re.fullmatch(r"workers (?P<count>\d{1,3})", text)
+    if request and sender["processname"] == sender["groupname"] == "driver":
+        return int(request["count"])
+
     log.warning("ignored a message from %s: %r", sender["processname"], text)
     return None
 
 
 def changes(programs: list[supervisord.ProgramInfo], count: int) -> tuple[list[str], list[str]]:
     """Work out which extra workers to start and which to stop to reach a total of `count`."""
-    states = {one["name"]: one["statename"] for one in programs if one["group"] == EXTRA_WORKERS}
-    # Extra workers are numbered after the permanent ones, so any `count` is safe.
-    needed = {name for name in states if int(name.removeprefix("worker-")) < count}
-    to_start = [name for name in states if name in needed and states[name] in STOPPED]
-    to_stop = [name for name in states if name not in needed and states[name] in RUNNING]
+    to_start = []
+    to_stop = []
+    for program in programs:
+        if program["group"] != EXTRA_WORKERS:
+            continue
+
+        # Workers are numbered from 0, and the extra ones come after the permanent ones.
+        is_needed = int(program["name"].removeprefix("worker-")) < count
+        if is_needed and program["statename"] in STOPPED:
+            to_start.append(program["name"])
+        elif not is_needed and program["statename"] in RUNNING:
+            to_stop.append(program["name"])
     return to_start, to_stop
 
 
 def main() -> None:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    # Payload lengths are in characters and include line endings, so do not translate newlines.
-    events = open(0, encoding="utf-8", newline="\n")  # noqa: SIM115 - open until the end
-    until: dict[int, float] = {}
-    # Requests made before the scaler restarted may still be valid until this time.
-    unknown_until = time.monotonic() + REQUEST_SECONDS
+    expiry_by_count: dict[int, float] = {}
+    # We do not know about any requests from before this process started.
+    earlier_requests_expire = time.monotonic() + REQUEST_SECONDS
     log.info("scaler: ready")
-    os.write(1, b"READY\n")
-    while line := events.readline():
-        headers = _headers(line)
-        payload, now = events.read(int(headers["len"])), time.monotonic()
-        is_request = headers["eventname"] == "PROCESS_COMMUNICATION_STDOUT"
-        if is_request and (count := parse_request(payload)) is not None:
-            until[count] = now + REQUEST_SECONDS
-        until = {count: end for count, end in until.items() if end > now}
-        if until or now > unknown_until:
-            adjust(os.curdir, max(until, default=0))
-        os.write(1, b"RESULT 2\nOKREADY\n")  # acknowledge this event, and ask for the next
+
+    for event in _events():
+        now = time.monotonic()
+        if event.name == "PROCESS_COMMUNICATION_STDOUT":
+            count = parse_request(event.payload)
+            if count is not None:
+                expiry_by_count[count] = now + REQUEST_SECONDS
+
+        requested_counts = [count for count, expiry in expiry_by_count.items() if expiry > now]
+        if requested_counts or now > earlier_requests_expire:
+            adjust(os.curdir, max(requested_counts, default=0))
+
+
+def _events() -> Iterator[Event]:
+    """Yield the events that supervisord sends, and acknowledge each after it has been handled."""
+    # Payload lengths are in characters and include line endings, so do not translate newlines.
+    with open(0, encoding="utf-8", newline="\n") as stdin:
+        os.write(1, b"READY\n")
+        while line := stdin.readline():
+            headers = _headers(line)
+            payload = stdin.read(int(headers["len"]))
+            yield Event(headers["eventname"], payload)
+
+            os.write(1, b"RESULT 2\nOKREADY\n")  # acknowledge this event, and ask for the next
 
 
 def adjust(folder: str, count: int) -> None:

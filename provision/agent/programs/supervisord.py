@@ -5,6 +5,7 @@ faults. Programs are named as in `fab status`, with or without their group: work
 workers:worker-0.
 """
 
+from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict, cast
 
 from cgroups.processes import Process
@@ -14,9 +15,12 @@ if TYPE_CHECKING:
     from xml.etree.ElementTree import Element
 
 ANSWER_SECONDS = 30.0
+HTTP_HEADER = b"POST /RPC2 HTTP/1.0\r\nContent-Type: text/xml\r\nContent-Length: %d\r\n\r\n"
 #: The XML-RPC fault codes that mean there is nothing to start or stop.
 ALREADY_STARTED = 60
 NOT_RUNNING = 70
+#: The states of a program that has a process, and has not been asked to stop.
+UP_STATES = ("STARTING", "RUNNING")
 
 #: An XML-RPC struct. supervisord's only have strings and integers.
 Struct = dict[str, int | str]
@@ -31,10 +35,19 @@ class ProgramInfo(TypedDict):
     name: str
     group: str
     statename: str
+    description: str
     pid: int
     start: int
     stop: int
     now: int
+
+
+def recorded_pid(folder: str) -> int:
+    """Return the PID in supervisord's PID file. Raises ValueError if the file is damaged.
+
+    If supervisord has died, the PID may belong to another process by now.
+    """
+    return int(Path(folder, "run/supervisord.pid").read_text())
 
 
 def programs(folder: str) -> list[ProgramInfo]:
@@ -88,7 +101,8 @@ def stop(folder: str, program: ProgramInfo) -> bool:
 
     Return False if the program was not running.
     """
-    return not _call(folder, "stopProcess", _rpc_name(program), ignored=NOT_RUNNING)
+    errors = _call(folder, "stopProcess", _rpc_name(program), ignored=NOT_RUNNING)
+    return not errors
 
 
 def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[Struct]:
@@ -96,34 +110,48 @@ def _call(folder: str, method: str, name: str = "", ignored: int = 0) -> list[St
 
     An error with the code `ignored` is returned as a struct instead of being raised.
     """
-    import socket  # noqa: PLC0415 - many requests never ask supervisord
-    from xml.etree import ElementTree  # noqa: PLC0415
+    response = _post(folder, _encode_call(method, name))
+    structs = [_struct(element) for element in response.iter("struct")]
 
+    if structs and "faultCode" in structs[0]:
+        error = structs[0]
+        if error["faultCode"] != ignored:
+            raise OSError(f"supervisord rejected {method}: {error['faultString']}")
+    return structs
+
+
+def _encode_call(method: str, name: str) -> bytes:
+    """Encode a call that has no arguments, or one about the program `name` that does not wait."""
     values = [f"<string>{name}</string>", "<boolean>0</boolean>"] if name else []
     parameters = "".join(f"<param><value>{value}</value></param>" for value in values)
-    body = (
+    return (
         f"<methodCall><methodName>supervisor.{method}</methodName>"
         f"<params>{parameters}</params></methodCall>"
     ).encode()
-    head = b"POST /RPC2 HTTP/1.0\r\nContent-Type: text/xml\r\nContent-Length: %d\r\n\r\n"
+
+
+def _post(folder: str, body: bytes) -> "Element":
+    """Send an HTTP request to supervisord's socket, and return the XML in its response."""
+    import socket  # noqa: PLC0415 - many requests never ask supervisord
+    from xml.etree import ElementTree  # noqa: PLC0415
+
     with socket.socket(socket.AF_UNIX) as server:
         server.settimeout(ANSWER_SECONDS)
         try:
             server.connect(f"{folder}/run/supervisor.sock")
-            server.sendall(head % len(body) + body)
-            content = server.makefile("rb").read().partition(b"\r\n\r\n")[2]
-            response = ElementTree.fromstring(content)  # noqa: S314 - only root can write it
+            server.sendall(HTTP_HEADER % len(body) + body)
+
+            response = server.makefile("rb").read()
+            _headers, _, content = response.partition(b"\r\n\r\n")
+            return ElementTree.fromstring(content)  # noqa: S314 - only root can write it
         except (OSError, ElementTree.ParseError) as error:
             raise OSError(
                 f"supervisord is not responding. Run `fab provision`. The error was: {error}"
             ) from None
-    structs = [_struct(element) for element in response.iter("struct")]
-    if structs and structs[0].get("faultCode", ignored) != ignored:
-        raise OSError(f"supervisord rejected {method}: {structs[0]['faultString']}")
-    return structs
 
 
 def _struct(element: "Element") -> Struct:
+    # Each member is <name>KEY</name><value><TYPE>...</TYPE></value>.
     return {name.text or "": _value(value[0]) for name, value in element}
 
 

@@ -12,10 +12,14 @@ from provision.agent import accounts
 from provision.agent.programs import process_tree
 from provision.agent.protocol import Request, RequestError
 
-SUPERVISORD_SECONDS, REDIS_SECONDS = 250, 240
+#: How long supervisord, Redis and any other process get to exit after SIGTERM.
+SUPERVISORD_SECONDS = 250
+REDIS_SECONDS = 240
 TERM_SECONDS = 3
 KILL_SECONDS = 30  # large processes can be slow to exit on a busy machine
 POLL_SECONDS = 0.02
+#: The working directories of programs are at most two levels below the host's directory.
+PATHS_UPWARD = ("", "/..", "/../..")
 
 
 class TerminateAll(Request[None]):
@@ -33,86 +37,125 @@ class TerminateAll(Request[None]):
         uids = set()
         for user in self.users:
             with suppress(RequestError):  # a user that does not exist has no processes
-                uids.add(accounts.ids(user)[0])
-
-        def named(text: str) -> list[Process]:
-            return [one for one, line in _processes(folder, uids).items() if text in line]
-
-        def wait_for_end(text: str, seconds: float) -> None:
-            wait_until(lambda: not named(text), seconds, POLL_SECONDS)
+                uid, _ = accounts.ids(user)
+                uids.add(uid)
 
         if not self.now:
-            _send(named("supervisord"), signal.SIGTERM)
-            wait_for_end("supervisord", SUPERVISORD_SECONDS)
-            # A stopped process handles SIGTERM only after SIGCONT.
-            _send(named(""), signal.SIGTERM, signal.SIGCONT)
-            wait_for_end("-server", REDIS_SECONDS)  # redis-server or valkey-server
-            wait_for_end("", TERM_SECONDS)
-        for _ in attempts(KILL_SECONDS, POLL_SECONDS):
-            if not (remaining := _processes(folder, uids)):
-                return
-            # Kill supervisord first, or it would restart the programs as we kill them.
-            _send((one for one in remaining if "supervisord" in remaining[one]), signal.SIGKILL)
-            # Let each reaper kill its program and exit last, so that new forks cannot escape.
-            reapers = {one for one in remaining if process_tree.is_reaper(one.pid)}
-            _send(reapers, process_tree.KILL_PROGRAM, signal.SIGCONT)
-            _send(remaining.keys() - reapers, signal.SIGKILL)
-        raise TimeoutError(f"SIGKILL had no effect on {process_tree.named(remaining)}.")
+            _stop_gracefully(folder, uids)
+        _kill_all(folder, uids)
 
 
-def _processes(folder: str, uids: set[int]) -> dict[Process, str]:
+def _stop_gracefully(folder: str, uids: set[int]) -> None:
+    """Send SIGTERM to supervisord and then to whatever remains, and give each time to exit."""
+
+    def matching(text: str) -> list[Process]:
+        commands = _host_processes(folder, uids)
+        return [process for process, command in commands.items() if text in command]
+
+    _send(matching("supervisord"), signal.SIGTERM)
+    wait_until(lambda: not matching("supervisord"), SUPERVISORD_SECONDS, POLL_SECONDS)
+
+    # A stopped process handles SIGTERM only after SIGCONT.
+    _send(_host_processes(folder, uids), signal.SIGTERM, signal.SIGCONT)
+    # Give redis-server or valkey-server time to save its data.
+    wait_until(lambda: not matching("-server"), REDIS_SECONDS, POLL_SECONDS)
+    wait_until(lambda: not _host_processes(folder, uids), TERM_SECONDS, POLL_SECONDS)
+
+
+def _kill_all(folder: str, uids: set[int]) -> None:
+    """Kill the host's processes until none remain. Raises TimeoutError if any survive."""
+    for _ in attempts(KILL_SECONDS, POLL_SECONDS):
+        remaining = _host_processes(folder, uids)
+        if not remaining:
+            return
+
+        # Kill supervisord first, or it would restart the programs as we kill them.
+        supervisors = [
+            process for process, command in remaining.items() if "supervisord" in command
+        ]
+        _send(supervisors, signal.SIGKILL)
+
+        # Let each reaper kill its program and exit last, so that new forks cannot escape.
+        reapers = {process for process in remaining if process_tree.is_reaper(process.pid)}
+        _send(reapers, process_tree.KILL_PROGRAM, signal.SIGCONT)
+        _send(remaining.keys() - reapers, signal.SIGKILL)
+    raise TimeoutError(f"SIGKILL had no effect on {process_tree.named(remaining)}.")
+
+
+def _host_processes(folder: str, uids: set[int]) -> dict[Process, str]:
     """Return the host's processes and their command lines.
 
     This includes every process started by the user's programs (see reaper.py).
     """
-    found = []
+    members = []
     for process in processes.all_processes():
         with suppress(OSError):  # it has exited
             if process.is_alive and _belongs_to(folder, uids, process):
-                found.append(process)
-    for reaper in [process for process in found if process_tree.is_reaper(process.pid)]:
-        found += process_tree.descendants(reaper.pid)
-    return {process: " ".join(processes.command_line(process.pid)) for process in found}
+                members.append(process)
+
+    reapers = [process for process in members if process_tree.is_reaper(process.pid)]
+    for reaper in reapers:
+        members += process_tree.descendants(reaper.pid)
+
+    return {process: " ".join(processes.command_line(process.pid)) for process in members}
 
 
 def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
-    """Return True if a process belongs to this host.
+    """Return True if a process belongs to this host, whose users are `uids`.
 
-    The process must meet one of these conditions, which are chosen to exclude a user's interactive
-    shell:
-
-    - It is the supervisord that the host's systemd unit started.
-    - It belongs to one of `uids` and is one of the controller's `python -m wc` commands. These run
-      on their own if the fork server is slow to respond.
-    - Its environment points to the host's supervisord.
-    - It runs in the host's directory, and its command line mentions that directory.
-    - It runs in the host's directory, belongs to one of `uids` and has no terminal.
+    The tests are chosen to exclude a user's interactive shell, even in the host's directory.
     """
-    words, owner = processes.command_line(process.pid), os.stat(f"/proc/{process.pid}")
-    names_folder = any(f"{folder}/" in word for word in words)
-    if names_folder and words[1:5] == ["-I", "-m", "cgroups", "exec"]:
-        return True  # it cannot be inspected while it is switching users
-    if words[1:3] == [f"{folder}/env/bin/supervisord", "-n"]:
-        return True  # in the foreground, it does not change to the host's directory
-    if owner.st_uid not in uids:
-        return names_folder and _works_inside(process.pid, folder)
-    if words[:4] == [f"{folder}/env/bin/python", "-P", "-m", "wc"]:
+    words = processes.command_line(process.pid)
+    owner = os.stat(f"/proc/{process.pid}")
+    if _is_launcher(words, folder) or _is_systemd_supervisord(words, folder):
         return True
+    if owner.st_uid not in uids:
+        return _mentions(words, folder) and _works_inside(process.pid, folder)
+    if _is_word_count_command(words, folder):
+        return True
+
     with accounts.acting_as(owner.st_uid, owner.st_gid):  # in a container, root cannot inspect it
         if _works_inside(process.pid, folder):
-            return names_folder or not process.has_terminal
-        variable = os.fsencode(f"SUPERVISOR_SERVER_URL=unix://{folder}/")
-        return variable in processes.read(process.pid, "environ")
+            return _mentions(words, folder) or not process.has_terminal
+        return _descends_from_supervisord(process.pid, folder)
+
+
+def _mentions(words: list[str], folder: str) -> bool:
+    return any(f"{folder}/" in word for word in words)
+
+
+def _is_launcher(words: list[str], folder: str) -> bool:
+    """Recognize a program's launcher, which cannot be inspected while it is switching users."""
+    return _mentions(words, folder) and words[1:5] == ["-I", "-m", "cgroups", "exec"]
+
+
+def _is_systemd_supervisord(words: list[str], folder: str) -> bool:
+    """Recognize a supervisord in the foreground, which does not change to the host's directory."""
+    return words[1:3] == [f"{folder}/env/bin/supervisord", "-n"]
+
+
+def _is_word_count_command(words: list[str], folder: str) -> bool:
+    """Recognize a command from the controller, which runs on its own if the fork server is slow."""
+    return words[:4] == [f"{folder}/env/bin/python", "-P", "-m", "wc"]
+
+
+def _descends_from_supervisord(pid: int, folder: str) -> bool:
+    """Return True if a process's environment points to the host's supervisord."""
+    variable = os.fsencode(f"SUPERVISOR_SERVER_URL=unix://{folder}/")
+    return variable in processes.read(pid, "environ")
 
 
 def _works_inside(pid: int, folder: str) -> bool:
     """Return True if a process's working directory is in `folder`, even via a symlink or chroot."""
-    directory = os.readlink(f"/proc/{pid}/cwd").removesuffix(" (deleted)")
-    if f"{directory}/".startswith((f"{folder}/", f"{os.path.realpath(folder)}/")):
+    link = f"/proc/{pid}/cwd"
+    directory = os.readlink(link).removesuffix(" (deleted)")
+    prefixes = (f"{folder}/", f"{os.path.realpath(folder)}/")
+    if f"{directory}/".startswith(prefixes):
         return True
-    # Programs start at most two levels below the host's directory.
+
+    # In a chroot the path is different, so compare the directories themselves.
     with suppress(OSError):
-        return any(os.path.samefile(f"/proc/{pid}/cwd{'/..' * n}", folder) for n in range(3))
+        return any(os.path.samefile(link + upward, folder) for upward in PATHS_UPWARD)
     return False
 
 

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from provision.agent import legacy
+from provision.agent import legacy_commands
 from provision.agent.probe import Probe
 
 
@@ -29,5 +29,5 @@ def test_the_probe_accepts_the_command_line_of_older_versions(monkeypatch, capsy
         target = f"127.0.0.1:{not_listening.getsockname()[1]}"
         monkeypatch.setattr(sys, "argv", ["faults.host.probe", "5", target])
         with pytest.raises(SystemExit, match="0"):
-            legacy.main("probe")
+            legacy_commands.main("probe")
     assert json.loads(capsys.readouterr().out) == {target: "Connection refused"}
