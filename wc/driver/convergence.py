@@ -33,43 +33,59 @@ class Convergence:
     """Compares and repairs a job's replicas on behalf of this host's driver."""
 
     def __init__(self, job: JobContext, interval: PollInterval) -> None:
-        self._job, self._interval = job, interval
+        self._job = job
+        self._interval = interval
         self._stall = StallTimer(pacing.interval(STALE_SECONDS, len(job.replicas.all)))
 
-    def check(self, own: JobStatus, away: set[str], outbox: Outbox) -> bool:
+    def check(self, local: JobStatus, away: set[str], outbox: Outbox) -> bool:
         """Return True if no splits are outstanding and the replicas agree.
 
-        Each replica is compared with ``own``, the local replica's status. The replicas in ``away``
-        do not have to respond or agree. ``outbox`` holds this host's own splits.
+        Each replica is compared with ``local``, the local replica's status. The replicas in
+        ``away`` do not have to respond or agree. ``outbox`` holds this host's own splits.
 
         If the replicas differ, this method also repairs them. It repairs this host's splits on
         every replica, and other hosts' splits if the local replica is out of date.
         """
-        statuses = self._job.counter.ask_all(lambda store: store.status(self._job.origins))
-        behind = [name for name in away if statuses.pop(name, own).digest != own.digest]
-        if behind:  # these replicas respond, so find out whether they accept splits again
+        responses = self._job.statuses()
+        statuses = {name: status for name, status in responses.items() if name not in away}
+
+        # A replica that responds while it is "away" has been rejecting writes. Repairing it shows
+        # whether it accepts them again.
+        if any(responses[name].digest != local.digest for name in away & responses.keys()):
             self.repair(self._job.origins)
-        own_origin = [status.origins[self._job.host] for status in statuses.values()]
-        if any(o.copied_revision < outbox.manifest.revision for o in own_origin):
+
+        if not self._reconcile_own_splits(statuses, outbox):
+            return False
+        if self._is_stale(local, statuses):
+            self.repair(self._job.origins)
+            return False
+
+        revision = outbox.manifest.revision
+        all_settled = all(_is_settled(status, revision) for status in statuses.values())
+        # This covers the local replica too, which may have gained splits since `local` was read.
+        all_match = {status.digest for status in statuses.values()} == {local.digest}
+        all_responded = self._job.replicas.by_name.keys() - away <= statuses.keys()
+        return all_settled and all_match and all_responded
+
+    def _reconcile_own_splits(self, statuses: dict[str, JobStatus], outbox: Outbox) -> bool:
+        """Return True if every replica has all of this host's splits. Otherwise, repair them."""
+        copies = [status.origins[self._job.host] for status in statuses.values()]
+        if any(copy.copied_revision < outbox.manifest.revision for copy in copies):
             outbox.share()
-        if len({o.digest for o in own_origin}) > 1 or not all(o.settled for o in own_origin):
-            self.repair_own_splits()
-            return False
-        if self._is_stale(own, statuses):
-            self.repair(self._job.origins)
-            return False
-        digests = {status.digest for status in statuses.values()}
-        settled = all(_is_settled(status, outbox.manifest.revision) for status in statuses.values())
-        missing = self._job.replicas.by_name.keys() - statuses.keys()
-        # The local replica may have gained dots since ``own`` was read.
-        return settled and digests == {own.digest} and missing <= away
+
+        digests = {copy.digest for copy in copies}
+        if len(digests) <= 1 and all(copy.settled for copy in copies):
+            return True
+        self.repair_own_splits()
+        return False
 
     def repair(self, origins: Sequence[str]) -> Report:
         """Copy the splits of the given hosts to every replica that is missing them."""
-        job, copies = self._job, not self._job.spec.manual_repair
-        report = Repairer(job.counter, origins, copies=copies).run()
-        if not copies:
-            self._interval.lengthen()  # the job may be waiting for a manual repair
+        job = self._job
+        report = Repairer(job.counter, origins, copies=not job.spec.manual_repair).run()
+        if job.spec.manual_repair:
+            self._interval.lengthen()  # the job may be waiting for the user
+
         if report.copied:
             log.info("%s: copied %s between replicas", job.name, plural(report.copied, "split"))
             repair_logs.note_losses(job.folder.path, "driver", copied=report.copied)
@@ -81,14 +97,15 @@ class Convergence:
         if disputed := self.repair([self._job.host]).disputed:
             self._recount(disputed)
 
-    def _is_stale(self, own: JobStatus, statuses: dict[str, JobStatus]) -> bool:
+    def _is_stale(self, local: JobStatus, statuses: dict[str, JobStatus]) -> bool:
         """Return True if the local replica is out of sync and is not catching up.
 
         Both splits and metadata are compared. Other drivers stop repairing this replica once they
         finish the job, so this driver has to detect any remaining differences.
         """
-        differs = any(status.comparable != own.comparable for status in statuses.values())
-        return self._stall.expired((differs, own.digest), time.monotonic()) and differs
+        differs = any(status.comparable != local.comparable for status in statuses.values())
+        is_stalled = self._stall.expired((differs, local.digest), time.monotonic())
+        return differs and is_stalled
 
     def _recount(self, disputed: list[str]) -> None:
         """Remove splits with conflicting counts from all replicas, to force a recount."""
@@ -96,12 +113,19 @@ class Convergence:
             "%s: recounting splits whose counts differ between replicas: %s",
             self._job.name, ", ".join(disputed),
         )  # fmt: skip
-        seqs = [int(dot.rpartition("/")[2]) for dot in disputed]
+        seqs = [_seq_of(dot) for dot in disputed]
         self._job.counter.ask_all(lambda store: store.unapply(self._job.host, seqs))
 
 
 def _is_settled(status: JobStatus, revision: int) -> bool:
-    return status.settled and all(o.revision >= revision for o in status.origins.values())
+    is_current = all(origin.revision >= revision for origin in status.origins.values())
+    return status.settled and is_current
+
+
+def _seq_of(dot: str) -> int:
+    """Return the sequence number in a split ID of the form "ORIGIN/seq"."""
+    _origin, _, seq = dot.rpartition("/")
+    return int(seq)
 
 
 class LostSplitCounter:
@@ -133,14 +157,18 @@ class LostSplitCounter:
         """
         if status.live_applied >= bitmap.count(self._seen):
             return
+
         job = self._job
-        answers = job.counter.dot_sets(job.host)
-        if job.replicas.by_name.keys() - answers.keys() - away:
+        dot_sets = job.counter.dot_sets(job.host)
+        silent_replicas = job.replicas.by_name.keys() - dot_sets.keys() - away
+        if silent_replicas:
             return
-        lost = bitmap.difference(self._seen, bitmap.union([d.applied for d in answers.values()]))
-        if number := bitmap.count(lost):
-            log.warning("%s: lost %s from %s", job.name, plural(number, "split"), job.host)
-            repair_logs.note_losses(job.folder.path, "driver", recounted=number)
+
+        applied_anywhere = bitmap.union([dots.applied for dots in dot_sets.values()])
+        lost = bitmap.difference(self._seen, applied_anywhere)
+        if lost_count := bitmap.count(lost):
+            log.warning("%s: lost %s from %s", job.name, plural(lost_count, "split"), job.host)
+            repair_logs.note_losses(job.folder.path, "driver", recounted=lost_count)
             self._seen = bitmap.difference(self._seen, lost)
 
 
@@ -149,10 +177,15 @@ def _applied_at_end(folder: JobFolder, origin: str, manifest: Manifest) -> bytes
 
     The bitmap is empty if this host has no recorded outcome for the current manifest revision.
     """
-    ended = folder.earlier_outcome(manifest.revision)
-    if ended is None or "dead" not in ended:
+    outcome = folder.earlier_outcome(manifest.revision)
+    if outcome is None or "dead" not in outcome:
         return b""
-    dots = (dot.rpartition("/") for dot in ended["dead"])
-    failed = [int(seq) for name, _, seq in dots if name == origin]
-    excluded = bitmap.from_members([*manifest.retracted(), *failed])
-    return bitmap.difference(bitmap.bits_up_to(manifest.total), excluded)
+
+    failed = []
+    for dot in outcome["dead"]:
+        dot_origin, _, seq = dot.rpartition("/")
+        if dot_origin == origin:
+            failed.append(int(seq))
+
+    not_applied = bitmap.from_members(manifest.retracted() + failed)
+    return bitmap.difference(bitmap.bits_up_to(manifest.total), not_applied)

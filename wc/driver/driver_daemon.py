@@ -19,10 +19,9 @@ import logging
 import sqlite3
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Hashable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import Any
 
 from faultline_common.wording import plural
 from wc import plugins
@@ -49,8 +48,10 @@ from wc.transfer.saver import Saver
 
 log = logging.getLogger(__name__)
 
-#: How often to scan for new jobs (unless woken up sooner) and to audit finished jobs.
-POLL_SECONDS, AUDIT_SECONDS = 0.5, 1.0
+#: How often to scan for new jobs, unless woken up sooner.
+POLL_SECONDS = 0.5
+#: How often to audit finished jobs.
+AUDIT_SECONDS = 1.0
 #: Maximum number of finished jobs to check per audit.
 AUDIT_JOBS = 20
 #: The fraction of CPU time that scans and audits may each use. Both get slower as jobs accumulate.
@@ -62,12 +63,12 @@ class EndedJob:
     """The driver's record of a finished job."""
 
     spec: JobSpec
-    state: str  # the published digest
+    digest: str  # of the published counts
     revision: int
-    written: int  # the manifest's mtime in nanoseconds
-    since: float  # the monotonic time at which the job became idle
-    seen: tuple[Any, ...] | None = None  # the replica's change marker at the last successful audit
-    compacted: bool = False
+    manifest_mtime_ns: int
+    idle_since: float  # monotonic seconds
+    audited_version: Hashable = None  # the replica's version at the last successful audit
+    is_compacted: bool = False
 
 
 class Driver:
@@ -85,8 +86,10 @@ class Driver:
         self._saver = Saver(config, self.replicas, self._running)
         self._ended: dict[str, EndedJob] = {}
         self._refused: dict[str, str] = {}  # job -> reason, as logged
-        #: The local replica's change marker at the last call to publish_earlier_jobs.
-        self._published_at: tuple[Any, ...] | None = None
+        #: The local replica's version at the last call to publish_earlier_jobs.
+        self._published_version: Hashable = None
+        #: The CPU time that the current audit has spent on compaction, in seconds.
+        self._compaction_seconds = 0.0
 
     def end(self) -> None:
         """Ask ``serve`` to shut down."""
@@ -95,35 +98,58 @@ class Driver:
         wakeup_pipe.notify(self.config.jobs)
 
     def serve(self) -> None:
+        """Start new jobs and look after finished ones, until ``end`` is called."""
         if self.config.checkpoint_seconds > 0:
             CheckpointLoop(self.config, self.stop, self._is_publishing).start()
         threading.Thread(target=self._saver.serve, name="saver", daemon=True).start()
+
         wakeup = wakeup_pipe.WakeupPipe(self.config.jobs)
-        search_at, audit_at = 0.0, time.monotonic() + AUDIT_SECONDS
-        notified = False
-        while not self.stop.is_set():
-            begun = time.thread_time()
-            if notified or self._resumed.has_backlog or time.monotonic() >= search_at:
-                self._start_jobs()
-                search_at = _next_time(begun, POLL_SECONDS)
-            if time.monotonic() >= audit_at:
-                begun = time.thread_time()
-                begun += self._audit()  # a compaction does not delay the next audit
-                self._delete()
-                self._restore_jobs()
-                self._publish_earlier_jobs()
-                audit_at = _next_time(begun, AUDIT_SECONDS)
-            notified = wakeup.wait(POLL_SECONDS)
+        self._serve_until_stopped(wakeup)
         wakeup.close()
+
         for thread, _ in list(self._running.values()):  # copy, because threads remove themselves
             thread.join()
         self.replicas.close()
 
+    def _serve_until_stopped(self, wakeup: wakeup_pipe.WakeupPipe) -> None:
+        next_scan = 0.0
+        next_audit = time.monotonic() + AUDIT_SECONDS
+        was_notified = False
+        while not self.stop.is_set():
+            may_have_jobs = was_notified or self._resumed.has_backlog
+            if may_have_jobs or time.monotonic() >= next_scan:
+                cpu_before = time.thread_time()
+                self._start_jobs()
+                next_scan = _next_time(POLL_SECONDS, time.thread_time() - cpu_before)
+
+            if time.monotonic() >= next_audit:
+                cpu_seconds = self._do_housekeeping()
+                next_audit = _next_time(AUDIT_SECONDS, cpu_seconds)
+
+            was_notified = wakeup.wait(POLL_SECONDS)
+
+    def _do_housekeeping(self) -> float:
+        """Audit finished jobs, and catch up with the other hosts. Return the CPU seconds used.
+
+        The result leaves out compaction, which should not delay the next audit.
+        """
+        cpu_before = time.thread_time()
+        self._compaction_seconds = 0.0
+
+        self._audit()
+        self._delete()
+        self._restore_jobs()
+        self._publish_earlier_jobs()
+
+        return time.thread_time() - cpu_before - self._compaction_seconds
+
     def _start_jobs(self) -> None:
+        """Start every new job, and as many of the resumed jobs as there are slots for."""
         resumed: dict[str, JobSpec] = {}
         for folder in folders(self.config.jobs):
             with self._reporting_errors(folder):
-                if (spec := self._unfinished_job(folder)) is None:
+                spec = self._unfinished_job(folder)
+                if spec is None:
                     continue
                 if folder.is_resumed():
                     resumed[folder.name] = spec
@@ -140,16 +166,21 @@ class Driver:
         name = folder.name
         if name in self._running:
             return None
-        written = folder.ended_mtime_ns()
-        if name in self._ended and self._ended[name].written == written:
-            return None
+        mtime_ns = folder.ended_mtime_ns()
+        if name in self._ended and self._ended[name].manifest_mtime_ns == mtime_ns:
+            return None  # it has finished, and has not been reopened or revised since
 
         self._ended.pop(name, None)
         spec = folder.spec()
-        if spec is None or (outcome := folder.outcome()) is None:
+        if spec is None:
+            return None
+        outcome = folder.outcome()
+        if outcome is None:
             return spec
-        now = time.monotonic()
-        self._ended[name] = EndedJob(spec, outcome["state"], outcome["revision"], written, now)
+
+        self._ended[name] = EndedJob(
+            spec, outcome["state"], outcome["revision"], mtime_ns, idle_since=time.monotonic()
+        )
         return None
 
     @contextmanager
@@ -168,21 +199,28 @@ class Driver:
                 )
 
     def _start(self, folder: JobFolder, spec: JobSpec) -> None:
-        foreign = sorted(set(spec.origins) - self.replicas.by_name.keys())
-        if foreign and not self._has_splits_of(spec, foreign):
+        """Run a job in a new thread."""
+        self._require_replicas(spec)
+        run_class: type[JobRun] = plugins.load("stream run") if spec.stream else JobRun
+        run = run_class(JobContext(spec, folder, self.replicas, self.config))
+
+        manifest = run.outbox.manifest
+        splits = plural(manifest.total, "split")
+        log.info("%s: %s, %s", folder.name, splits, plural(manifest.total_bytes, "byte"))
+
+        thread = threading.Thread(target=self._run, args=(run,), name=folder.name, daemon=True)
+        self._running[folder.name] = (thread, run)
+        thread.start()
+
+    def _require_replicas(self, spec: JobSpec) -> None:
+        """Raise SpecError if a job needs hosts that have left the cluster."""
+        missing = sorted(set(spec.origins) - self.replicas.by_name.keys())
+        if missing and not self._has_splits_of(spec, missing):
             raise SpecError(
-                f"Job {spec.name} has splits assigned to {', '.join(foreign)}, but this cluster "
+                f"Job {spec.name} has splits assigned to {', '.join(missing)}, but this cluster "
                 f"only has replicas on {', '.join(sorted(self.replicas.by_name))}. Add the missing "
                 "hosts back to the inventory, or run `fab delete-job`."
             )
-        run_class: type[JobRun] = plugins.load("stream run") if spec.stream else JobRun
-        run = run_class(JobContext(spec, folder, self.replicas, self.config))
-        manifest = run.outbox.manifest
-        splits, size = plural(manifest.total, "split"), plural(manifest.total_bytes, "byte")
-        log.info("%s: %s, %s", folder.name, splits, size)
-        thread = threading.Thread(target=self._run, args=(run,), name=folder.name, daemon=True)
-        self._running[folder.name] = thread, run
-        thread.start()
 
     def _has_splits_of(self, spec: JobSpec, origins: list[str]) -> bool:
         """Return True if these hosts are not needed for a job, because their splits are counted."""
@@ -223,23 +261,29 @@ class Driver:
         A job may also be prepared on this host but not yet active. This means that the controller
         was interrupted after activating the job on another host, so it is activated here too.
         """
-        host, deleted = self.config.host, tombstones.read(self.config.jobs)
+        deleted = tombstones.read(self.config.jobs)
         for spec in distinct_jobs(known_jobs(self.replicas)):
-            folder = JobFolder(self.config.jobs / spec.name)
+            if self.config.host not in spec.origins or spec.name in deleted:
+                continue
             # The directory may exist but be inactive, either because it was left incomplete or
             # because a command is still preparing the job.
-            if host in spec.origins and not folder.is_active() and spec.name not in deleted:
-                self._restore_job(folder, spec, host)
+            folder = JobFolder(self.config.jobs / spec.name)
+            if not folder.is_active():
+                self._restore_job(folder, spec)
 
-    def _restore_job(self, folder: JobFolder, spec: JobSpec, host: str) -> None:
+    def _restore_job(self, folder: JobFolder, spec: JobSpec) -> None:
+        """Activate a job if it is prepared here, or else recreate it from the newest manifest."""
         with suppress(OSError, SpecError):  # this job is not prepared here
             folder.activate(spec.created)
             return
+
+        host = self.config.host
         answers = self.replicas.ask_all(lambda replica: replica.job(spec.name).manifest_copy(host))
         copies = [copy for copy in answers.values() if copy is not None]
         if not copies:
             return
-        _, packed = max(copies)
+        _revision, packed = max(copies)
+
         try:
             manifest = manifest_file.unpack(packed)
             folder.prepare(spec, manifest, activate=True)
@@ -250,83 +294,82 @@ class Driver:
         log.warning("%s: restored the missing job directory from a replica", spec.name)
 
     def _publish_earlier_jobs(self) -> None:
-        # On failure, retry when the marker changes, which happens at least once a minute.
+        # On failure, retry when the version changes, which happens at least once a minute.
         with suppress(Unavailable, DeltaError):
-            if (version := self._own.version()) != self._published_at:
-                self._published_at = version
+            version = self._own.version()
+            if version != self._published_version:
+                self._published_version = version
                 publish_earlier_jobs(self._own)
 
-    def _audit(self) -> float:
-        """Check that the published counts are still intact for a batch of finished jobs.
-
-        Jobs that fail the check are reopened, and idle jobs are compacted. Returns the CPU time
-        spent on compaction, in seconds.
-        """
+    def _audit(self) -> None:
+        """Audit a batch of the finished jobs that may have changed or are due for compaction."""
         try:
             version = self._own.version()
-            opened = {spec.name for spec in self._own.registry.open_jobs()}
+            open_jobs = {spec.name for spec in self._own.registry.open_jobs()}
         except Unavailable:
-            return 0.0  # retry in the next audit
+            return  # retry in the next audit
+
         due = [
             name
             for name, ended in self._ended.items()
-            if ended.seen != version or self._is_idle(ended)
+            if ended.audited_version != version or self._is_due_for_compaction(ended)
         ]
         deadline = time.monotonic() + POLL_SECONDS  # new jobs cannot start during an audit
-        compacting = 0.0
-        for job in due[:AUDIT_JOBS]:
+        for name in due[:AUDIT_JOBS]:
             if time.monotonic() > deadline:
                 break
-            folder = JobFolder(self.config.jobs / job)
-            ended = self._ended.pop(job)
-            if not folder.path.exists():  # deleted
-                continue
-            try:
-                if published := self._is_published(ended):
-                    if job in opened:  # another driver reopened it after it finished here
-                        self._own.registry.close(job)
-                    if self._is_idle(ended):
-                        begun = time.thread_time()
-                        self._compact(folder, ended)
-                        compacting += time.thread_time() - begun
-                    ended.seen = version
-            except Unavailable:
-                published = True
-            if published:
-                self._ended[job] = ended  # move it to the back, so that other jobs get a turn
-            else:
-                log.warning("%s: the published counts are out of date; reopening the job", job)
+            self._audit_job(name, version, is_open=name in open_jobs)
+
+    def _audit_job(self, name: str, version: Hashable, *, is_open: bool) -> None:
+        """Reopen a finished job if its published counts are not intact. Otherwise, tidy it up."""
+        folder = JobFolder(self.config.jobs / name)
+        ended = self._ended.pop(name)
+        if not folder.path.exists():  # deleted
+            return
+
+        with suppress(Unavailable):  # retry in a later audit
+            if not self._is_published(ended):
+                log.warning("%s: the published counts are out of date; reopening the job", name)
                 folder.reopen()
-        return compacting
+                return
+            if is_open:  # another driver reopened it after it finished here
+                self._own.registry.close(name)
+            if self._is_due_for_compaction(ended):
+                cpu_before = time.thread_time()
+                self._compact(folder, ended)
+                self._compaction_seconds += time.thread_time() - cpu_before
+            ended.audited_version = version
+
+        self._ended[name] = ended  # it is now at the back, so that other jobs get a turn
 
     def _is_published(self, ended: EndedJob) -> bool:
         status = self._own.job(ended.spec.name).status(ended.spec.origins)
         if status.origins[self.config.host].copied_revision > ended.revision:
             return False  # a later backup was imported
-        return status.published == status.digest == ended.state and status.settled
+        return status.published == status.digest == ended.digest and status.settled
 
-    def _is_idle(self, ended: EndedJob) -> bool:
-        """Return True if a finished job is due to be compacted, and no other job is running."""
-        is_old = time.monotonic() - ended.since > self.config.compact_after_seconds
-        return is_old and not ended.compacted and not self._running
+    def _is_due_for_compaction(self, ended: EndedJob) -> bool:
+        """Return True if a finished job has been idle for long enough, and no job is running."""
+        if ended.is_compacted or self._running:
+            return False
+        return time.monotonic() - ended.idle_since > self.config.compact_after_seconds
 
     def _compact(self, folder: JobFolder, ended: EndedJob) -> None:
         """Do the next step of a finished job's compaction. Later audits continue it."""
         job = JobContext(ended.spec, folder, self.replicas, self.config)
-        waited_seconds = time.monotonic() - ended.since - self.config.compact_after_seconds
+        waited_seconds = time.monotonic() - ended.idle_since - self.config.compact_after_seconds
         try:
-            ended.compacted = compact_finished_job(job, ended.state, waited_seconds)
+            ended.is_compacted = compact_finished_job(job, ended.digest, waited_seconds)
         except BaseChanged:
-            ended.since = time.monotonic()  # retry later
+            ended.idle_since = time.monotonic()  # retry later
         except (OSError, sqlite3.Error, DeltaError, BaseTooLarge) as error:
             log.error("%s: compaction failed: %s", folder.path, error)
-            ended.since = time.monotonic()
+            ended.idle_since = time.monotonic()
 
 
-def _next_time(begun: float, seconds: float) -> float:
-    """Return when a periodic task should next run.
+def _next_time(interval: float, cpu_seconds: float) -> float:
+    """Return when a periodic task that has just used ``cpu_seconds`` should next run.
 
-    The usual delay is ``seconds``, but it is extended to keep the task's CPU use within
-    CPU_FRACTION. ``begun`` is the thread's CPU time when the task started.
+    The usual delay is ``interval``, but it is extended to keep the task within CPU_FRACTION.
     """
-    return time.monotonic() + max(seconds, (time.thread_time() - begun) / CPU_FRACTION)
+    return time.monotonic() + max(interval, cpu_seconds / CPU_FRACTION)

@@ -28,8 +28,8 @@ def compact_finished_job(job: JobContext, digest: str, waited_seconds: float) ->
     ``digest`` identifies the job's result, and ``waited_seconds`` is how long the compaction has
     been due. Raises the same exceptions as `SharedCompaction`.
     """
-    statuses = job.counter.ask_all(lambda store: store.status(job.origins))
-    if [status.digest for status in statuses.values()] != [digest] * len(job.replicas.all):
+    up_to_date = [status for status in job.statuses().values() if status.digest == digest]
+    if len(up_to_date) != len(job.replicas.all):
         return False  # compaction needs every replica to be reachable and up to date
 
     if is_smaller_uncompacted(job.spec, job.replicas):
@@ -64,13 +64,17 @@ def is_smaller_uncompacted(spec: JobSpec, replicas: ReplicaSet) -> bool:
 
     # Each replica estimates the sizes differently. Ask them all, so that the drivers agree.
     answers = replicas.ask_all(lambda replica: replica.job(spec.name).delta_bytes(spec.origins))
-    sizes = [size for answer in answers.values() for size in answer.values()]
+    sizes: list[int] = []
+    for sizes_by_origin in answers.values():
+        sizes += sizes_by_origin.values()
     return bool(sizes) and bases_would_be_larger(extent.distinct, max(sizes))
 
 
 def _compact(job: JobContext, waited_seconds: float) -> int | None:
     """Return the number of splits that were compacted, or None if this host has to wait."""
-    if job.spec.stream or len(job.present) < len(job.origins):
+    # Streams do not share the work among the hosts, and neither can a job that has lost a host.
+    has_lost_hosts = len(job.present) < len(job.origins)
+    if job.spec.stream or has_lost_hosts:
         return compact(job.counter, job.host, job.origins, fills_gaps=bool(job.spec.stream))
 
     shared = SharedCompaction(job.counter, job.host, job.origins)

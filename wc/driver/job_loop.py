@@ -72,20 +72,24 @@ class JobRun:
 
     def __init__(self, job: JobContext) -> None:
         self.job = job
+        self._started = time.time()
+        self._interval = PollInterval(time.monotonic())
+
         self._adoption = Adoption(job, self._outbox)
         self._compaction = self.compaction_class(job)
-        self._started = time.time()
-        self._informed: set[str] = set()  # replicas on which the job is registered
-        self._interval = PollInterval(time.monotonic())
-        stale = pacing.interval(STALE_SECONDS, len(job.replicas.all))
-        self._queue_stall, self._retract_stall = StallTimer(stale), StallTimer(stale)
-        self._round_at = 0.0  # monotonic time of the next round
-        self._agreed: object = None  # local status and unreachable hosts at the last convergence
-        self._work_seconds = 0.0  # time spent compacting and summing in this iteration
         self._report = ProgressReport(job)
         self._convergence = Convergence(job, self._interval)
         self._saved = SavedResult(job.replicas, job.spec)
         self.publisher = Publisher(job, self._interval, self._report)
+
+        stale_seconds = pacing.interval(STALE_SECONDS, len(job.replicas.all))
+        self._queue_stall = StallTimer(stale_seconds)
+        self._retract_stall = StallTimer(stale_seconds)
+        self._registered_on: set[str] = set()  # the replicas that know about the job
+        self._round_at = 0.0  # monotonic time of the next round
+        self._agreed: object = None  # local status and unreachable hosts at the last convergence
+        self._work_seconds = 0.0  # time spent compacting and summing in this iteration
+
         self.outbox: Outbox
         self._manifest_mtime_ns = 0
         self._load_manifest()
@@ -103,126 +107,147 @@ class JobRun:
             # Free the large sums now, because a reference cycle keeps this object alive.
             self.publisher.release()
             self._compaction.release()
-            for outbox in (self.outbox, *self._adoption.outboxes.values()):
+            for outbox in self._all_outboxes():
                 outbox.close()
 
     def _run(self, stopping: Callable[[], bool]) -> None:
         while not stopping() and self.job.folder.path.exists():
             hold_points.at("before-turn")
             begun = time.monotonic()
-            self._work_seconds = self.publisher.waited_seconds = 0.0
-            try:
-                if self._turn():
-                    return
-            except FileNotFoundError:
-                if self.job.folder.path.exists():
-                    raise
-            except Unavailable as error:
-                log.warning("%s: %s", self.job.name, error)
-                self._report.write_failure(error)
-                self._interval.lengthen()
-            except DeltaError:
-                if not remove_damaged(self.job.store, self.job.origins):
-                    raise
-            worked = self._work_seconds + self.publisher.waited_seconds
-            polled = time.monotonic() - begun - worked
-            # Time spent on summing or compacting already gave the other drivers a turn to poll.
-            pause = pacing.pause(polled, len(self.job.origins)) - worked
-            self._wait(max(host_speed.scaled(self._interval.seconds), pause))
+            self._work_seconds = 0.0
+            self.publisher.waited_seconds = 0.0
+            if self._try_turn():
+                return
+            self._wait(self._pause_after(time.monotonic() - begun))
+
+    def _try_turn(self) -> bool:
+        """Like ``_turn``, but return False after an error that a later iteration can get past."""
+        try:
+            return self._turn()
+        except FileNotFoundError:
+            if self.job.folder.path.exists():  # otherwise, the job has just been deleted
+                raise
+        except Unavailable as error:
+            log.warning("%s: %s", self.job.name, error)
+            self._report.write_failure(error)
+            self._interval.lengthen()
+        except DeltaError:
+            # Once the corrupt counts are removed, their splits are copied or counted again.
+            if not remove_damaged(self.job.store, self.job.origins):
+                raise
+        return False
+
+    def _pause_after(self, turn_seconds: float) -> float:
+        """Return how many seconds to wait after an iteration that took ``turn_seconds``."""
+        work_seconds = self._work_seconds + self.publisher.waited_seconds
+        poll_seconds = turn_seconds - work_seconds
+        # Time spent on summing or compacting already gave the other drivers a turn to poll.
+        pause = pacing.pause(poll_seconds, len(self.job.origins)) - work_seconds
+        return max(host_speed.scaled(self._interval.seconds), pause)
 
     def _wait(self, seconds: float) -> None:
-        """Wait for the next iteration, or until the job can probably finish.
-
-        Near the end of a job, this keeps checking the local replica, which is much cheaper than an
-        iteration.
-        """
-        deadline, pause = time.monotonic() + seconds, host_speed.scaled(GLANCE_SECONDS)
+        """Wait up to ``seconds`` for the next iteration, or less if the job can probably finish."""
         if self._interval.has_just_settled:  # the other replicas are about to settle too
-            deadline = min(deadline, time.monotonic() + pause)
-        elif self._interval.is_near_end and self.is_batch:
-            with suppress(Unavailable):  # the next iteration reports it
-                while time.monotonic() + pause < deadline:
-                    time.sleep(pause)
-                    asked = time.monotonic()
-                    if self.job.store.status(self.job.origins).settled:
-                        return
-                    took = time.monotonic() - asked
-                    pause = max(pause, pacing.pause(took, len(self.job.origins)))
+            seconds = min(seconds, host_speed.scaled(GLANCE_SECONDS))
+        deadline = time.monotonic() + seconds
+
+        may_finish_soon = self._interval.is_near_end and self.is_batch
+        if may_finish_soon and self._settles_before(deadline):
+            return
         time.sleep(max(0.0, deadline - time.monotonic()))
+
+    def _settles_before(self, deadline: float) -> bool:
+        """Watch the local replica, and return True as soon as it has no outstanding splits.
+
+        This is much cheaper than an iteration. If the replica is slow, we check it less often.
+        """
+        pause = host_speed.scaled(GLANCE_SECONDS)
+        with suppress(Unavailable):  # the next iteration reports it
+            while time.monotonic() + pause < deadline:
+                time.sleep(pause)
+                asked_at = time.monotonic()
+                if self.job.store.status(self.job.origins).settled:
+                    return True
+                reply_seconds = time.monotonic() - asked_at
+                pause = max(pause, pacing.pause(reply_seconds, len(self.job.origins)))
+        return False
 
     def _turn(self) -> bool:
         """Run one iteration of the loop. Return True if the job has finished on this host."""
         self._load_manifest()
         self._register()
-        status = self._status()
-        if self._saved.restore(status):  # before anything is recounted, as the input may be gone
-            status = self._status()
-        if status.origins[self.job.host].copied_revision > self.outbox.manifest.revision:
+        status = self._status_after_restoring()
+        local_splits = status.origins[self.job.host]
+        if local_splits.copied_revision > self.outbox.manifest.revision:
             self._restore_manifest()
             return False
-        self._replaced.note_progress(status.origins[self.job.host])
+
+        # Find out what has been lost before sending it again.
+        self._replaced.note_progress(local_splits)
         away = self._adoption.away()
-        self._losses.update(status.origins[self.job.host], away)
-        if is_round := time.monotonic() >= self._round_at:
-            seconds = pacing.interval(ROUND_SECONDS, len(self.job.replicas.all))
-            self._round_at = time.monotonic() + seconds
-        all_sent = self._send(self.outbox, status, is_round)
-        if without_manifest := self._adoption.update(away):
-            # Another replica may have the manifest.
-            self._convergence.repair(sorted(without_manifest))
-        for outbox in self._adoption.outboxes.values():
-            all_sent &= self._send(outbox, status, is_round)
+        self._losses.update(local_splits, away)
+
+        is_round = self._start_round_if_due()
+        all_sent = self._send_all(status, away, is_round)
         self._retract_for_others(status)
-        fold_seconds = self._compact_and_sum(status)
+        sum_seconds = self._compact_and_sum(status)
+
         status = self._status()
         self._report.note(status, away)
-        self._interval.update(status, fold_seconds, time.monotonic())
-        if not all_sent and self.is_batch:
-            self._interval.shorten()  # refill the queue before the workers drain it
+        self._adjust_interval(status, sum_seconds, all_sent)
         self._report.write()
         self._losses.add_applied(self._report.progress.applied)
-        outboxes = (self.outbox, *self._adoption.outboxes.values())
-        stalled = self._queue_stall.expired(status.digest, time.monotonic())
-        settled = [self._settle(outbox, status, stalled) for outbox in outboxes]
-        if not self._may_finish(status, away) or not all(settled) or self._recount_replaced():
+
+        if not self._is_work_done(status, away):
             return False
         away &= self._adoption.away()  # hosts may have come back during a long iteration
-        state = status.comparable, away
-        if is_round or (status.settled and state != self._agreed):
-            self._agreed = state if self._convergence.check(status, away, self.outbox) else None
-        if state != self._agreed or not self.publisher.publish(status):
+        if not self._replicas_agree(status, away, is_round):
             return False
-        hold_points.at("before-outcome")
-        dead = self.job.store.dead()
-        if self._status().comparable != status.comparable:
-            return False  # failed splits that are being retried could look like successes
-        self._end(status, self._outcome(status, away, dead))
+        return self._finish(status, away)
+
+    def _start_round_if_due(self) -> bool:
+        """Return True if this iteration is a round, in which case the next one is scheduled."""
+        if time.monotonic() < self._round_at:
+            return False
+        seconds = pacing.interval(ROUND_SECONDS, len(self.job.replicas.all))
+        self._round_at = time.monotonic() + seconds
         return True
+
+    def _adjust_interval(self, status: JobStatus, sum_seconds: float, all_sent: bool) -> None:
+        self._interval.update(status, sum_seconds, time.monotonic())
+        if self.is_batch and not all_sent:
+            self._interval.shorten()  # refill the queue before the workers drain it
 
     # Starting the job.
 
     def _load_manifest(self) -> None:
-        """Read the manifest if it has changed."""
-        written = self.job.folder.manifest_path.stat().st_mtime_ns
-        if written != self._manifest_mtime_ns:
-            if self._manifest_mtime_ns:
-                self.outbox.close()
-            manifest = self.job.folder.manifest()
-            # The command that renamed the manifest may not have synced the directory yet. A power
-            # cut could then roll back split numbers that the replicas have already seen.
-            atomic_file.sync(self.job.folder.path)
-            self.outbox = self._outbox(self.job.host, manifest)
-            self._report.begin(self.outbox)
-            self._losses = LostSplitCounter(self.job, manifest)
-            self._replaced = ReplacedFiles(self.job, manifest)
-            self._manifest_mtime_ns = written
-            self._informed.clear()
+        """Read the manifest if it has changed, and replace everything that depends on it."""
+        mtime_ns = self.job.folder.manifest_path.stat().st_mtime_ns
+        if mtime_ns == self._manifest_mtime_ns:
+            return
+        if self._manifest_mtime_ns:  # there is no outbox before the first load
+            self.outbox.close()
+
+        manifest = self.job.folder.manifest()
+        # The command that renamed the manifest may not have synced the directory yet. A power
+        # cut could then roll back split numbers that the replicas have already seen.
+        atomic_file.sync(self.job.folder.path)
+
+        self.outbox = self._outbox(self.job.host, manifest)
+        self._report.begin(self.outbox)
+        self._losses = LostSplitCounter(self.job, manifest)
+        self._replaced = ReplacedFiles(self.job, manifest)
+        self._manifest_mtime_ns = mtime_ns
+        self._registered_on.clear()  # so that every replica gets the new manifest
 
     def _restore_manifest(self) -> None:
         """Switch to the replica's manifest, which is newer after a later backup was imported."""
         copy = self.job.store.manifest_copy(self.job.host)
-        if copy and copy[0] > manifest_file.revision(self.job.folder.manifest_path):
-            revision, packed = copy
+        if copy is None:
+            return
+
+        revision, packed = copy
+        if revision > manifest_file.revision(self.job.folder.manifest_path):
             self.job.folder.write_restored(revision)
             self.job.folder.replace_manifest(manifest_file.unpack(packed))
 
@@ -234,21 +259,51 @@ class JobRun:
         self.publisher.note_recounts(status)
         return status
 
+    def _status_after_restoring(self) -> JobStatus:
+        """Return the local status, after restoring any lost counts from the saved result.
+
+        This must happen before anything is recounted, because the input may be gone.
+        """
+        status = self._status()
+        if self._saved.restore(status):
+            return self._status()
+        return status
+
     def _register(self) -> None:
         """Ensure that every replica knows about the job and has this host's manifest."""
 
-        def inform(replica: Replica) -> None:
-            if replica.name not in self._informed or (
-                replica.name == self.job.host and not replica.registry.is_open(self.job.name)
-            ):
+        def register_on(replica: Replica) -> None:
+            if self._needs_registration(replica):
                 replica.registry.open(self.job.spec)
 
-        before = len(self._informed)
-        self._informed.update(self.job.replicas.ask_all(inform))
-        if len(self._informed) > before:
+        replicas_before = len(self._registered_on)
+        self._registered_on.update(self.job.replicas.ask_all(register_on))
+        if len(self._registered_on) > replicas_before:
             self.outbox.share()
 
+    def _needs_registration(self, replica: Replica) -> bool:
+        if replica.name not in self._registered_on:
+            return True
+        # The local replica is checked every time, because Redis may have lost the job.
+        return replica.name == self.job.host and not replica.registry.is_open(self.job.name)
+
     # Sending and tracking splits.
+
+    def _all_outboxes(self) -> list[Outbox]:
+        return [self.outbox, *self._adoption.outboxes.values()]
+
+    def _send_all(self, status: JobStatus, away: set[str], is_round: bool) -> bool:
+        """Enqueue this host's splits, and any that it adopts. Return True if none are left."""
+        all_sent = self._send(self.outbox, status, is_round)
+
+        without_manifest = self._adoption.update(away)
+        if without_manifest:  # another replica may have the manifest
+            self._convergence.repair(sorted(without_manifest))
+
+        for outbox in self._adoption.outboxes.values():
+            if not self._send(outbox, status, is_round):
+                all_sent = False
+        return all_sent
 
     def _send(self, outbox: Outbox, status: JobStatus, is_round: bool) -> bool:
         """Enqueue as many splits as the queue has room for. Return True if none are left.
@@ -258,23 +313,28 @@ class JobRun:
         """
         origin = status.origins[outbox.origin]
         is_sealed = origin.total is not None and origin.revision >= outbox.manifest.revision
-        if (all_sent := outbox.enqueue(origin.high)) and (is_round or not is_sealed):
-            outbox.seal()
-        return all_sent
+        if not outbox.enqueue(origin.high):
+            return False
 
-    def _settle(self, outbox: Outbox, own: JobStatus, stalled: bool) -> bool:
+        if is_round or not is_sealed:
+            outbox.seal()
+        return True
+
+    def _settle(self, outbox: Outbox, local: JobStatus, stalled: bool) -> bool:
         """Requeue lost splits, and return True if all of the outbox's splits are finished.
 
-        The result is based on ``own``, the local replica's status. ``stalled`` means that no split
-        has finished recently.
+        The result is based on ``local``, the local replica's status. ``stalled`` means that no
+        split has finished recently.
         """
-        status = own.origins[outbox.origin]
+        status = local.origins[outbox.origin]
         if status.retracted < len(outbox.manifest.retracted()):
             outbox.retract()
             return False
         if status.settled:
             return True
-        if outbox.enqueue(status.high) and outbox.backlog() == 0:
+
+        all_sent = outbox.enqueue(status.high)
+        if all_sent and outbox.backlog() == 0:
             # The queue is empty, yet some dots are not settled.
             self._convergence.repair([outbox.origin])
             outbox.requeue()
@@ -290,31 +350,81 @@ class JobRun:
 
         A host that has been replaced has lost its archive, but this host may still have the deltas.
         """
-        due = {n for n, o in status.origins.items() if o.retracted < o.retracted_total}
         if not self._retract_stall.expired(status.digest, time.monotonic()):
             return
-        for origin in sorted(due - {self.job.host, *self._adoption.outboxes}):
-            if (copy := self.job.store.manifest_copy(origin)) is not None:
-                with suppress(ManifestError):  # the copy is damaged; the origin has the original
-                    self._outbox(origin, manifest_file.unpack(copy[1])).retract()
+
+        for name, origin in sorted(status.origins.items()):
+            has_outbox = name == self.job.host or name in self._adoption.outboxes
+            if not has_outbox and origin.retracted < origin.retracted_total:
+                self._retract_for(name)
+
+    def _retract_for(self, origin: str) -> None:
+        copy = self.job.store.manifest_copy(origin)
+        if copy is None:
+            return
+
+        _revision, packed = copy
+        with suppress(ManifestError):  # the copy is damaged; the origin has the original
+            self._outbox(origin, manifest_file.unpack(packed)).retract()
 
     def _compact_and_sum(self, status: JobStatus) -> float:
         """Process the splits counted so far. Return how many seconds the summing took."""
         work_started = time.monotonic()
         try:
             self._compaction.run_if_due(status, self.publisher.leadership.is_growing)
-        except Disputed:  # a stream cannot leave this until the end, which may never come
+        except Disputed:
+            # Replicas disagree about a split. Settle that now, because a stream may never end.
             self._convergence.repair_own_splits()
-        fold_started = time.monotonic()
+
+        sum_started = time.monotonic()
         if self._compaction.has_bases_ahead:
-            self.publisher.release()  # the sum will have to start again from the next bases
+            self.publisher.release()  # the next compaction would make the running sum useless
         elif self.publisher.leadership.is_leader():
             self.publisher.update_sum()  # incrementally, so that little is left at the end
             self._compaction.note_vocabulary(status, len(self.publisher.view.tally))
+
         self._work_seconds = time.monotonic() - work_started
-        return time.monotonic() - fold_started
+        return time.monotonic() - sum_started
 
     # Finishing the job.
+
+    def _is_work_done(self, status: JobStatus, away: set[str]) -> bool:
+        """Requeue what is lost or out of date. Return True if this driver has nothing to send."""
+        stalled = self._queue_stall.expired(status.digest, time.monotonic())
+        # Every outbox needs its turn, so do not stop at the first one that is unfinished.
+        settled = [self._settle(outbox, status, stalled) for outbox in self._all_outboxes()]
+
+        if not self._may_finish(status, away) or not all(settled):
+            return False
+        return not self._recount_replaced()
+
+    def _replicas_agree(self, status: JobStatus, away: set[str], is_round: bool) -> bool:
+        """Return True if all splits are counted, and the reachable replicas match ``status``.
+
+        Asking every replica is expensive, so between rounds we rely on an earlier agreement for as
+        long as nothing has changed.
+        """
+        state = (status.comparable, away)
+        has_changed = state != self._agreed
+        if is_round or (status.settled and has_changed):
+            is_converged = self._convergence.check(status, away, self.outbox)
+            self._agreed = state if is_converged else None
+        return state == self._agreed
+
+    def _finish(self, status: JobStatus, away: set[str]) -> bool:
+        """Publish the counts and record the outcome. Return False if that has to wait."""
+        if not self.publisher.publish(status):
+            return False
+        hold_points.at("before-outcome")
+
+        dead = self.job.store.dead()
+        # If the user has just asked to retry the failed splits, they are missing from `dead`, and
+        # the job would look complete.
+        if self._status().comparable != status.comparable:
+            return False
+
+        self._end(status, self._outcome(status, away, dead))
+        return True
 
     def _may_finish(self, status: JobStatus, away: set[str]) -> bool:  # noqa: ARG002
         """Return False to keep the job running. Subclasses can do their own work here."""
@@ -323,7 +433,8 @@ class JobRun:
     def _recount_replaced(self) -> bool:
         """Schedule a recount of files replaced during the job. Return True if there are any."""
         spec = self.job.spec
-        seqs = self._replaced.recount() if spec.has_deltas and not spec.tasks else []
+        can_recount = spec.has_deltas and not spec.tasks
+        seqs = self._replaced.recount() if can_recount else []
         self._losses.forget(seqs)
         return bool(seqs)
 
@@ -385,11 +496,13 @@ class JobRun:
 
     def _save_if_small(self, status: JobStatus) -> bool:
         """Save the result unless it is large. Return True if it has been saved, now or earlier."""
-        job, store = self.job, self.job.store
-        size = sum(store.delta_bytes(job.origins).values())
-        size += sum(map(store.base_bytes, job.origins))
-        if not job.spec.has_deltas and (extent := store.extent()):  # it only has published totals
-            size, status = WORD_BYTES * extent.words, replace(status, published=status.digest)
+        job = self.job
+        size = job.stored_delta_bytes() + job.stored_base_bytes()
+        if not job.spec.has_deltas and (extent := job.store.extent()):
+            # The workers added their counts straight to the published totals, so save those.
+            size = WORD_BYTES * extent.words
+            status = replace(status, published=status.digest)
+
         if size <= SMALL_BYTES:
             self._saved.save(status)
         return is_saved(job.config.jobs, job.spec, status)

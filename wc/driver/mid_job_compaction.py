@@ -30,8 +30,10 @@ GROWING_SHARE = 0.4
 WORD_BYTES = 27
 #: A base with fewer words than this is cheap to write, even if it saves no memory.
 MANY_WORDS = 100_000
-#: The normal interval between steps, and the delay after an error.
-STEP_SECONDS, RETRY_SECONDS = 0.5, 5.0
+#: The normal interval between steps.
+STEP_SECONDS = 0.5
+#: The delay after an error.
+RETRY_SECONDS = 5.0
 
 
 def bases_would_be_larger(distinct_words: int, delta_bytes: float) -> bool:
@@ -79,13 +81,9 @@ class MidJobCompaction:
         """
         if time.monotonic() < self._step_at:
             return
-        pause = STEP_SECONDS
+
         try:
-            folded = self._fold(status, self._limits(status, is_growing))
-            if folded:
-                log.info("%s: compacted %s", self._job.name, plural(folded, "split"))
-            elif folded is not None:
-                pause = self.idle_seconds
+            pause = self._step(status, is_growing)
         except Disputed:
             self._step_at = time.monotonic() + RETRY_SECONDS
             raise
@@ -98,12 +96,26 @@ class MidJobCompaction:
             self.has_bases_ahead = False
         self._step_at = time.monotonic() + pause
 
+    def _step(self, status: JobStatus, is_growing: Callable[[], bool]) -> float:
+        """Compact the splits that are due, and return the seconds until the next step."""
+        compacted = self._fold(status, self._limits(status, is_growing))
+        if compacted is None:  # none were due
+            return STEP_SECONDS
+        if compacted == 0:
+            return self.idle_seconds
+
+        log.info("%s: compacted %s", self._job.name, plural(compacted, "split"))
+        return STEP_SECONDS
+
     def note_vocabulary(self, status: JobStatus, words: int) -> None:
         """Tell the drivers whether a base of ``words`` words would be larger than its deltas.
 
         Raises Unavailable if the replica does not respond.
         """
-        if words >= MANY_WORDS and self._awaits_first_base(status) and not status.settled:
+        if words < MANY_WORDS or status.settled:
+            return
+
+        if self._awaits_first_base(status):
             is_growing = bases_would_be_larger(words, self._largest_backlog(status))
             with suppress(Rejected):  # Redis is probably full, so compaction should not wait
                 self._job.own.sum_offer(self._job.name).note_growing(is_growing)
@@ -122,14 +134,20 @@ class MidJobCompaction:
 
     def _largest_backlog(self, status: JobStatus) -> float:
         """Estimate the most bytes of deltas that any one host has to compact."""
-        return self._mean_delta_bytes * max(map(_unfolded, status.origins.values()))
+        return self._mean_delta_bytes * max(map(_uncompacted, status.origins.values()))
 
     def _fits_uncompacted(self, status: JobStatus) -> bool:
         """Return True if Redis is expected to have room for all of the job's deltas."""
-        splits = sum(_unfolded(origin) + _remaining(origin) for origin in status.origins.values())
+        splits = sum(
+            _uncompacted(origin) + _remaining(origin) for origin in status.origins.values()
+        )
         return self._mean_delta_bytes * splits < GROWING_SHARE * self._redis_bytes
 
     def _fold(self, status: JobStatus, limits: dict[str, int]) -> int | None:  # noqa: ARG002
+        """Do this host's part for the origins in ``limits``, which are due for compaction.
+
+        Returns how many of this host's splits were compacted, or None if it is not among them.
+        """
         self.has_bases_ahead = bool(limits)
         if self._shared.kept in limits:
             self._shared.keep()
@@ -162,25 +180,28 @@ class MidJobCompaction:
         return limits
 
     def _measure_deltas(self, status: JobStatus) -> None:
-        if deltas := sum(map(_unfolded, status.origins.values())):
+        if deltas := sum(map(_uncompacted, status.origins.values())):
             sizes = self._job.store.delta_bytes(list(status.origins))
             self._mean_delta_bytes = sum(sizes.values()) / deltas
 
     def _threshold(self, status: JobStatus, is_growing: Callable[[], bool]) -> float | None:
         """Return the size in bytes at which an origin is compacted, or None if none should be."""
         available_bytes = self._redis_bytes / (MEMORY_PARTS * len(status.origins))
-        if available_bytes <= self._max_bytes:
+        if available_bytes <= self._max_bytes:  # Redis is short of memory
             return available_bytes
         if self.has_bases_ahead or not self._awaits_first_base(status):
             return self._max_bytes
 
+        # Put off the first compaction while new words keep arriving, as it would save no memory.
         backlog_bytes = self._largest_backlog(status)
         if backlog_bytes < self._max_bytes:
             return None
         if self._fits_uncompacted(status) and is_growing():
             self._has_waited = True
             return None
-        # After such a wait, catching up pays off only if much of the job remains.
+
+        # Catching up after a wait pays off only if much of the job remains. `_limits` checks that
+        # relative to the threshold, so use the whole backlog.
         return backlog_bytes if self._has_waited else self._max_bytes
 
 
@@ -189,14 +210,17 @@ def _reaches_limit_in_time(origin: OriginStatus, limit: int, most_remaining: int
 
     ``most_remaining`` is the number of splits that the slowest origin has left.
     """
-    if _unfolded(origin) + _remaining(origin) < limit:
+    remaining = _remaining(origin)
+    if _uncompacted(origin) + remaining < limit:
         return False
-    # If this origin is done, the slowest origin determines how much longer the job takes.
-    splits_after_limit = _unfolded(origin) + (_remaining(origin) or most_remaining) - limit
+
+    if remaining == 0:  # the slowest origin determines how much longer the job takes
+        remaining = most_remaining
+    splits_after_limit = _uncompacted(origin) + remaining - limit
     return min(splits_after_limit, most_remaining) >= limit / 2
 
 
-def _unfolded(origin: OriginStatus) -> int:
+def _uncompacted(origin: OriginStatus) -> int:
     return origin.applied - origin.through
 
 

@@ -31,54 +31,65 @@ class ProgressReport:
         # Read the progress now. A sample of zero would make the timeline count every file twice.
         with suppress(Unavailable):
             progress.read(self._job.store)
-        self._outbox, self.progress = outbox, progress
+        self._outbox = outbox
+        self.progress = progress
 
     def write(self, phase: Phase | None = None) -> None:
         """Update the progress file. Raises Unavailable if the local replica does not respond."""
         progress = self.progress.read(self._job.store)
-        self._write(progress | {"phase": phase or progress["phase"]})
+        if phase is not None:
+            progress["phase"] = phase
+        self._write(progress)
 
     def write_failure(self, error: Unavailable) -> None:
         """Report that the local replica is not responding."""
         self._write(self.progress.size | {"phase": "unreachable"}, error)
 
     def _write(self, progress: HostProgress, failure: Unavailable | None = None) -> None:
-        """Write the progress file, including any reasons why the driver or workers are waiting."""
-        replicas = self._job.replicas.failure_reasons()
-        if failure is not None:
-            replicas.setdefault(failure.replica, failure.reason)
-        troubles = {f"replica {name}": reason for name, reason in replicas.items()}
-        waits = self._job.folder.read_waits()
-        troubles |= {f"{self._job.host}/{process}": reason for process, reason in waits.items()}
-        if reason := self._outbox.blocked_reason():
-            troubles[f"{self._job.host}/driver"] = reason
-        troubles |= self._unconfirmed
-        progress |= {"troubles": troubles, "sample": self.recorder.latest}
+        progress["troubles"] = self._troubles(failure)
+        progress["sample"] = self.recorder.latest
         try:
             self._job.folder.write_progress(progress)
         except OSError as error:  # a full disk must not stop the job
             log.warning("%s: %s", self._job.folder.name, error)
 
-    def note(self, own: JobStatus, away: set[str]) -> None:
+    def _troubles(self, failure: Unavailable | None) -> dict[str, str]:
+        """Return the reasons why the driver or workers are waiting, by replica or process."""
+        host = self._job.host
+        failing_replicas = self._job.replicas.failure_reasons()
+        if failure is not None:
+            failing_replicas.setdefault(failure.replica, failure.reason)
+
+        troubles = {f"replica {name}": reason for name, reason in failing_replicas.items()}
+        for worker, reason in self._job.folder.read_waits().items():
+            troubles[f"{host}/{worker}"] = reason
+        if reason := self._outbox.blocked_reason():
+            troubles[f"{host}/driver"] = reason
+        return troubles | self._unconfirmed
+
+    def note(self, status: JobStatus, away: set[str]) -> None:
         """Record how many splits have been enqueued and which hosts are blocking the job.
 
         The job cannot finish until every host has confirmed the current manifest revision. An
         unreachable host that has not yet done so blocks the job, because the other hosts cannot
         tell which revision it is using.
         """
-        self._high = own.origins[self._job.host].high
-        revision, job = self._outbox.manifest.revision, self._job.folder.name
+        self._high = status.origins[self._job.host].high
+
+        job = self._job.folder.name
+        revision = self._outbox.manifest.revision
         reason = (
             f"unreachable, so it cannot confirm revision {revision}; if the host is permanently "
             f"lost, run `fab provision` and then `fab start-job --update --name {job}`"
         )
         unconfirmed = {
             f"origin {name}": reason
-            for name in sorted(away & own.origins.keys())
-            if own.origins[name].revision < revision
+            for name in sorted(away & status.origins.keys())
+            if status.origins[name].revision < revision
         }
-        if new := unconfirmed.keys() - self._unconfirmed.keys():
-            log.warning("%s: waiting for %s: %s", job, ", ".join(sorted(new)), reason)
+
+        if newly_blocking := unconfirmed.keys() - self._unconfirmed.keys():
+            log.warning("%s: waiting for %s: %s", job, ", ".join(sorted(newly_blocking)), reason)
         self._unconfirmed = unconfirmed
 
     def _figures(self) -> Sample:

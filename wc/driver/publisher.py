@@ -28,12 +28,14 @@ from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import SHORTEST, PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
 from wc.errors import Rejected, Unavailable
+from wc.jobs.spec import JobSpec
 
 log = logging.getLogger(__name__)
 
-#: How long an up-to-date driver waits for the leader's sum or heartbeat, and the heartbeat
-#: interval.
-SUM_TIMEOUT, BEAT_SECONDS = 5.0, 1.0
+#: How long an up-to-date driver waits for the leader's sum or heartbeat, in seconds.
+SUM_TIMEOUT = 5.0
+#: The interval between the leader's heartbeats.
+BEAT_SECONDS = 1.0
 #: How long a driver polls for the sum before it returns to its other duties.
 WAIT_SECONDS = 0.5
 #: Wait for the leader only if the deltas and bases are at least this large. Smaller jobs are faster
@@ -54,9 +56,12 @@ class Publisher:
     """Keeps one driver's running sum of a job's counts, and publishes it."""
 
     def __init__(self, job: JobContext, interval: PollInterval, report: ProgressReport) -> None:
-        self._job, self._interval, self._report = job, interval, report
+        self._job = job
+        self._interval = interval
+        self._report = report
         self.leadership = SumLeadership(job)
-        self.view, self._recounted = View(job.origins), 0
+        self.view = View(job.origins)
+        self._recounted = 0  # how many splits had been removed for a recount when the sum began
         self.is_publishing = False
         #: When the totals became available, as a Unix timestamp.
         self.counted_at = time.time()
@@ -65,8 +70,10 @@ class Publisher:
 
     def note_recounts(self, status: JobStatus) -> None:
         """Discard the running sum if it may include splits that were removed to be recounted."""
-        if (recounted := status.stats.get("recounted", 0)) != self._recounted:
-            self._recounted, self.view = recounted, View(self._job.origins)
+        recounted = status.stats.get("recounted", 0)
+        if recounted != self._recounted:
+            self._recounted = recounted
+            self.release()
 
     def release(self) -> None:
         """Discard the running sum to free its memory."""
@@ -88,28 +95,33 @@ class Publisher:
         """Publish the counts. Return False if the totals are not available yet."""
         if status.published == status.digest:
             return True
-        if not self._job.spec.has_deltas:
+        if not self._job.spec.has_deltas:  # the workers have written the totals themselves
             self.counted_at = time.time()
             self._job.store.note_published(status.digest)
             return True
+
         total = self._sum(status)
         if total is None:
             return False
         self._report.write(phase="publishing")
         hold_points.at("before-publish")
+        self._write(total, status.digest)
+        return True
+
+    def _write(self, total: Sum, digest: str) -> None:
+        """Write the sorted set, and remove any copy of the sum that was shared with others."""
+        job = self._job
         begun = time.monotonic()
         self.is_publishing = True
         try:
-            extent = self._job.store.publish(
-                self._job.host, total.tally, status.digest, self._job.spec.publish, total.distinct
-            )
+            limit = job.spec.publish
+            extent = job.store.publish(job.host, total.tally, digest, limit, total.distinct)
         finally:
             self.is_publishing = False
-        self._job.own.sum_offer(self._job.name).withdraw()
+        job.own.sum_offer(job.name).withdraw()
+
         seconds = time.monotonic() - begun
-        words = plural(extent.words, "word")
-        log.info("%s: published %s in %.1f s", self._job.name, words, seconds)
-        return True
+        log.info("%s: published %s in %.1f s", job.name, plural(extent.words, "word"), seconds)
 
     def _sum(self, status: JobStatus) -> Sum | None:
         """Return the job's total word counts. Words that will not be published may be omitted.
@@ -117,26 +129,39 @@ class Publisher:
         Returns None if another driver is still computing the totals, or if this replica has lost
         some counts.
         """
-        if self.leadership.is_follower():
-            begun = time.monotonic()
-            offered = self.leadership.wait_for_sum(status.digest)
-            self.waited_seconds += time.monotonic() - begun
-            if offered is not None:
-                self.counted_at = time.time()
-                log.info("%s: using the totals computed by another driver", self._job.name)
-                return offered
-            if not self.leadership.is_late(status.digest):
-                self._interval.shorten()
-                return None
-        if not self.update_sum():  # adds the dots applied since the last update
+        if not self.leadership.is_follower():
+            return self._sum_locally(status)
+
+        begun = time.monotonic()
+        offered = self.leadership.wait_for_sum(status.digest)
+        self.waited_seconds += time.monotonic() - begun
+        if offered is not None:
+            self.counted_at = time.time()
+            log.info("%s: using the totals computed by another driver", self._job.name)
+            return offered
+
+        if self.leadership.is_late(status.digest):
+            return self._sum_locally(status)
+        self._interval.shorten()
+        return None
+
+    def _sum_locally(self, status: JobStatus) -> Sum | None:
+        """Complete the running sum, and offer it to any drivers that may be waiting for it.
+
+        Returns None if this replica has lost some counts.
+        """
+        if not self.update_sum():
             return None
         self.counted_at = time.time()
+        tally = self.view.tally
+
+        # If more splits have arrived since `status` was read, the sum does not match its digest.
         is_current = self._job.store.status(self._job.origins).digest == status.digest
         # During compaction, a job can look small here and still look large on another replica.
         if is_current and (status.has_bases or self.leadership.is_large()):
             with self.leadership.summing():
-                return self.leadership.offer(status.digest, self.view.tally, self._job.spec.publish)
-        return Sum(self.view.tally, len(self.view.tally))
+                return self.leadership.offer(status.digest, tally, self._job.spec.publish)
+        return Sum(tally, len(tally))
 
 
 class SumLeadership:
@@ -166,9 +191,10 @@ class SumLeadership:
 
     def is_large(self) -> bool:
         """Return True if sharing the job's sum is faster than computing it on every host."""
-        store, origins = self._job.store, self._job.origins
-        size = sum(store.delta_bytes(origins).values())
-        return size >= LEADER_BYTES or size + sum(map(store.base_bytes, origins)) >= LEADER_BYTES
+        delta_bytes = self._job.stored_delta_bytes()
+        if delta_bytes >= LEADER_BYTES:  # no need to ask about the bases
+            return True
+        return delta_bytes + self._job.stored_base_bytes() >= LEADER_BYTES
 
     @contextmanager
     def summing(self) -> Iterator[None]:
@@ -202,22 +228,26 @@ class SumLeadership:
         to publish, or 0 for all. If the limit is small, the leader shares only the top words, so
         there is less to sort.
         """
-        total = Sum(tally, len(tally))
-        if self.is_leader() and len(self._job.replicas.available()) > 1:
-            if 0 < limit <= FEW_WORDS:
-                total = Sum(tally.first(limit), total.distinct)
-            job = self._job
-            try:
-                job.own.sum_offer(job.name).write(state, total.tally.pack(), total.distinct)
-            except Rejected as error:  # probably out of memory, so the others sum locally
-                log.warning("%s: cannot share the totals with other drivers: %s", job.name, error)
-        return total
+        job = self._job
+        distinct = len(tally)
+        has_followers = self.is_leader() and len(job.replicas.available()) > 1
+        if not has_followers:
+            return Sum(tally, distinct)
+
+        if 0 < limit <= FEW_WORDS:
+            tally = tally.first(limit)
+        try:
+            job.own.sum_offer(job.name).write(state, tally.pack(), distinct)
+        except Rejected as error:  # probably out of memory, so the others sum locally
+            log.warning("%s: cannot share the totals with other drivers: %s", job.name, error)
+        return Sum(tally, distinct)
 
     def take(self, state: str) -> Sum | None:
         """Return the leader's totals if their digest matches ``state``, or None otherwise."""
         leader = self._leader()
         try:
-            if (offered := leader.sum_offer(self._job.name).read(state)) is None:
+            offered = leader.sum_offer(self._job.name).read(state)
+            if offered is None:
                 return None
             packed, distinct = offered
             return Sum(tally_of(packed), distinct)
@@ -235,15 +265,21 @@ class SumLeadership:
         """Return True if the driver should stop waiting for the leader's sum."""
         try:
             leader = self._leader()
-            working = leader.registry.is_open(self._job.name)
+            is_working = leader.registry.is_open(self._job.name)
             beats = leader.sum_offer(self._job.name).beats()
         except Unavailable:
             return True
-        return not working or self._leader_stall.expired((state, beats), time.monotonic())
+
+        if not is_working:
+            return True
+        return self._leader_stall.expired((state, beats), time.monotonic())
 
     def _leader(self) -> Replica:
-        ranked = (self._job.replicas.by_name[origin] for origin in self._ranked)
-        return next((replica for replica in ranked if replica.available()), self._job.own)
+        for origin in self._ranked:
+            replica = self._job.replicas.by_name[origin]
+            if replica.available():
+                return replica
+        return self._job.own
 
 
 def _rank(job: str, origin: str) -> bytes:
@@ -254,21 +290,29 @@ def _rank(job: str, origin: str) -> bytes:
     return hashlib.sha1(f"{job}/{origin}".encode(), usedforsecurity=False).digest()
 
 
-def publish_earlier_jobs(own: Replica) -> None:
+def publish_earlier_jobs(replica: Replica) -> None:
     """Publish the totals of completed jobs that started before this host joined the cluster.
 
     This host has no splits in those jobs, so it does not run their job loops. Its replica receives
     the counts through repair.
     """
-    for spec in own.registry.jobs():
-        if own.name in spec.origins or not spec.has_deltas:
-            continue
-        store = own.job(spec.name)
-        status = store.status(spec.origins)
-        if not status.settled or status.published == status.digest:
-            continue
-        view = View(spec.origins)
-        view.refresh(store)
-        if not view.incomplete and store.status(spec.origins).digest == status.digest:
-            store.publish(own.name, view.tally, status.digest, spec.publish)
-            log.info("%s: published the counts (this host joined after the job started)", spec.name)
+    for spec in replica.registry.jobs():
+        if spec.has_deltas and replica.name not in spec.origins:
+            _publish_if_complete(replica, spec)
+
+
+def _publish_if_complete(replica: Replica, spec: JobSpec) -> None:
+    store = replica.job(spec.name)
+    status = store.status(spec.origins)
+    if not status.settled or status.published == status.digest:
+        return
+
+    view = View(spec.origins)
+    view.refresh(store)
+    if view.incomplete:
+        return
+    if store.status(spec.origins).digest != status.digest:  # it changed while we added it up
+        return
+
+    store.publish(replica.name, view.tally, status.digest, spec.publish)
+    log.info("%s: published the counts (this host joined after the job started)", spec.name)

@@ -38,7 +38,7 @@ class ReplacedFiles:
     def __init__(self, job: JobContext, manifest: Manifest) -> None:
         self._job = job
         self._splits = dict(manifest.cut_files())
-        self._changed = {file: inode_changed_ns(file) for file in self._splits}
+        self._ctimes = {file: inode_changed_ns(file) for file in self._splits}
         self._recounts: Counter[InputFile] = Counter()
         self.mixed: dict[str, SplitError] = {}
         self._manifest = manifest
@@ -47,38 +47,59 @@ class ReplacedFiles:
 
     def note_progress(self, status: OriginStatus) -> None:
         """Remember which splits need counting. Call this before any of them are enqueued."""
-        is_complete = status.settled and not status.dead and status.total == self._manifest.total
-        if any(self._already_counted) and not is_complete:
-            settled = self._job.settled_anywhere(self._job.host, self._manifest)
-            self._already_counted = bitmap.intersection([self._already_counted, settled])
+        if not any(self._already_counted):
+            return
+        has_all_splits = status.settled and status.total == self._manifest.total
+        if has_all_splits and not status.dead:
+            return
+
+        settled = self._job.settled_anywhere(self._job.host, self._manifest)
+        self._already_counted = bitmap.intersection([self._already_counted, settled])
 
     def _was_read(self, file: InputFile) -> bool:
         return not all(bitmap.contains(self._already_counted, seq) for seq in self._splits[file])
 
     def recount(self) -> list[int]:
         """Discard the counts of newly replaced files, and return the splits to recount."""
-        replaced = []
-        for file, before in self._changed.items():
-            if self._was_read(file) and (changed := inode_changed_ns(file)) not in (0, before):
-                self._changed[file] = changed
-                replaced.append(file)
+        replaced = self._newly_replaced()
         if not replaced:
             return []
-        dots = self._job.counter.dot_sets(self._job.host)
-        folded = max((sets.through for sets in dots.values()), default=0)
+
+        job = self._job
+        dot_sets = job.counter.dot_sets(job.host).values()
+        last_compacted = max((dots.through for dots in dot_sets), default=0)
         seqs: list[int] = []
         for file in replaced:
             splits = self._splits[file]
-            if splits[0] > folded and self._recounts[file] < MAX_RECOUNTS:
+            is_compacted = splits.start <= last_compacted
+            if is_compacted or self._recounts[file] >= MAX_RECOUNTS:
+                self._give_up(file)
+            else:
                 self._recounts[file] += 1
                 seqs += splits
-                continue
-            error = (
-                f"{printable(file.path)} changed while it was being counted. "
-                f"Run `fab start-job --update --name {self._job.name}` to recount it."
-            )
-            self.mixed[f"{self._job.host}/{splits[0]}"] = {"error": error}
+
         if seqs:
-            log.warning("%s: recounting %d splits from replaced files", self._job.name, len(seqs))
-            self._job.counter.ask_all(lambda store: store.unapply(self._job.host, seqs))
+            log.warning("%s: recounting %d splits from replaced files", job.name, len(seqs))
+            job.counter.ask_all(lambda store: store.unapply(job.host, seqs))
         return seqs
+
+    def _newly_replaced(self) -> list[InputFile]:
+        """Return the files that were read and have a new ctime, and remember those ctimes."""
+        replaced = []
+        for file, earlier_ctime in self._ctimes.items():
+            if not self._was_read(file):
+                continue
+            ctime = inode_changed_ns(file)  # 0 if it cannot be determined
+            if ctime and ctime != earlier_ctime:
+                self._ctimes[file] = ctime
+                replaced.append(file)
+        return replaced
+
+    def _give_up(self, file: InputFile) -> None:
+        """Record that a file's counts may be a mixture of its old and new contents."""
+        first_split = self._splits[file].start
+        error = (
+            f"{printable(file.path)} changed while it was being counted. "
+            f"Run `fab start-job --update --name {self._job.name}` to recount it."
+        )
+        self.mixed[f"{self._job.host}/{first_split}"] = {"error": error}

@@ -28,12 +28,15 @@ class ResumedJobs:
 
     def admit(self, waiting: Collection[str], running: Container[str]) -> list[str]:
         """Return the jobs in ``waiting`` that should start now."""
+        # Forget the turns that have ended, and the jobs that have finished.
         self._deadlines = {job: end for job, end in self._deadlines.items() if job in running}
         self._turns = Counter({job: self._turns[job] for job in [*waiting, *self._deadlines]})
 
-        # Sorting by name makes the hosts work on the same jobs.
+        # Jobs that have had fewer turns go first. Breaking ties by name makes all the hosts work on
+        # the same jobs.
         queue = sorted(waiting, key=lambda job: (self._turns[job], job))
-        admitted = queue[: SLOTS - len(self._deadlines)]
+        free_slots = SLOTS - len(self._deadlines)
+        admitted = queue[:free_slots]
         for job in admitted:
             self._turns[job] += 1
             self._deadlines[job] = time.monotonic() + TURN_SECONDS * self._turns[job]

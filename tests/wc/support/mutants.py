@@ -241,8 +241,8 @@ PROCESSES = (
     PythonBug(
         "a driver publishes before all splits are counted",
         "wc.driver.convergence:Convergence.check",
-        "return settled and digests",
-        "return digests",
+        "return all_settled and all_match",
+        "return all_match",
         is_elusive=True,
     ),
     PythonBug(

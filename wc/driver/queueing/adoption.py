@@ -26,6 +26,8 @@ log = logging.getLogger(__name__)
 
 #: Allow for a command noticing an outage this much earlier than the driver does.
 NOTICE_SECONDS = 5.0
+#: Lower than the revision of any manifest.
+NO_REVISION = -1
 
 
 class Adoption:
@@ -45,8 +47,10 @@ class Adoption:
         StreamOutbox.finish).
         """
         self._is_stopped = True
-        for origin in [name for name, o in self.outboxes.items() if not o.manifest.revision]:
-            self.outboxes.pop(origin).close()
+        for origin, outbox in list(self.outboxes.items()):
+            is_final = outbox.manifest.revision > 0
+            if not is_final:
+                self.outboxes.pop(origin).close()
 
     def away(self) -> set[str]:
         """Return the other replicas that have been failing for ``adopt_after_seconds``, by name."""
@@ -60,12 +64,20 @@ class Adoption:
         Returns the origins that could not be adopted because their manifests are missing here.
         Raises Unavailable if a request to a replica fails.
         """
-        adopted = away.intersection(self._job.origins) if self._is_adopter(away) else set()
-        adopted = set(filter(self._is_allowed, adopted))
+        adopted: set[str] = set()
+        if self._is_adopter(away):
+            unreachable = away.intersection(self._job.origins)
+            adopted = {origin for origin in unreachable if self._is_allowed(origin)}
+
         for origin in self.outboxes.keys() - adopted:
             log.info("%s: %s is reachable again, handing its splits back", self._job.name, origin)
             self.outboxes.pop(origin).close()
-        return {origin for origin in sorted(adopted) if not self._adopt(origin)}
+
+        without_manifest = set()
+        for origin in sorted(adopted):
+            if not self._adopt(origin):
+                without_manifest.add(origin)
+        return without_manifest
 
     def _is_allowed(self, origin: str) -> bool:
         """Return True if repair is automatic, or the user allowed adoption during this outage."""
@@ -81,34 +93,53 @@ class Adoption:
         return self._job.spec.shared and self._job.host == min(present, default="")
 
     def _adopt(self, origin: str) -> bool:
-        outbox = self.outboxes.get(origin)
-        known = outbox.manifest.revision if outbox else 0 if self._is_stopped else -1
+        """Ensure that an origin has an up-to-date outbox. Return False if we lack its manifest."""
         try:
-            manifest = self._manifest(origin, known)
+            manifest = self._manifest_after(origin, self._revision_to_exceed(origin))
         except ManifestError as error:
             log.error("%s: %s: %s", self._job.name, origin, error)
             return False
-        if manifest is not None:
-            if outbox is not None:
-                outbox.close()
-            self.outboxes[origin] = self._outbox(origin, manifest)
-            self.outboxes[origin].share()
-            repair_logs.note_adopted(self._job.folder.path, origin)
-            log.warning("%s: %s is unreachable, adopting its splits", self._job.name, origin)
-        elif outbox is None:
-            if origin not in self._without_manifest:
-                log.warning(
-                    "%s: cannot adopt %s's splits without a copy of its manifest",
-                    self._job.name,
-                    origin,
-                )
-            self._without_manifest.add(origin)
-            return False
-        return True
 
-    def _manifest(self, origin: str, revision: int) -> Manifest | None:
-        """Return an origin's manifest if it is newer than ``revision``, which is -1 for any."""
+        if manifest is not None:
+            self._open_outbox(origin, manifest)
+        if origin in self.outboxes:
+            return True
+
+        if origin not in self._without_manifest:
+            self._without_manifest.add(origin)
+            log.warning(
+                "%s: cannot adopt %s's splits without a copy of its manifest",
+                self._job.name,
+                origin,
+            )
+        return False
+
+    def _open_outbox(self, origin: str, manifest: Manifest) -> None:
+        """Start sending the splits in ``manifest``, instead of those in any earlier revision."""
+        if origin in self.outboxes:
+            self.outboxes[origin].close()
+        outbox = self._outbox(origin, manifest)
+        self.outboxes[origin] = outbox
+        outbox.share()
+
+        repair_logs.note_adopted(self._job.folder.path, origin)
+        log.warning("%s: %s is unreachable, adopting its splits", self._job.name, origin)
+
+    def _revision_to_exceed(self, origin: str) -> int:
+        """Return the latest revision of an origin's manifest that needs no new outbox."""
+        if origin in self.outboxes:
+            return self.outboxes[origin].manifest.revision
+        if self._is_stopped:
+            return 0  # wait for the stream's final manifest, which has a later revision
+        return NO_REVISION
+
+    def _manifest_after(self, origin: str, revision: int) -> Manifest | None:
+        """Return an origin's manifest if we have one that is newer than ``revision``."""
         copy = self._job.store.manifest_copy(origin)
         if copy is not None:
-            return manifest_file.unpack(copy[1]) if copy[0] > revision else None
-        return self._job.folder.planned_manifest(origin) if revision < 0 else None
+            copied_revision, packed = copy
+            return manifest_file.unpack(packed) if copied_revision > revision else None
+
+        if revision == NO_REVISION:
+            return self._job.folder.planned_manifest(origin)
+        return None

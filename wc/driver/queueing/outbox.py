@@ -26,9 +26,14 @@ from wc.protocol.replies import Sample
 
 log = logging.getLogger(__name__)
 
-#: The maximum number of splits and files per enqueue call (a shared split contains several files),
-#: and the number of queued files at which backpressure starts.
-ENQUEUE_SPLITS, ENQUEUE_FILES, BACKLOG_FILES = 500, 5_000, 20_000
+#: The maximum numbers of splits and files per enqueue call. A shared split contains several files.
+ENQUEUE_SPLITS = 500
+ENQUEUE_FILES = 5_000
+#: The number of queued files at which backpressure starts.
+BACKLOG_FILES = 20_000
+
+#: A split and its sequence number.
+NumberedSplit = tuple[int, Split]
 
 
 class Outbox:
@@ -43,11 +48,12 @@ class Outbox:
 
     def blocked_reason(self) -> str:
         """Explain why some splits cannot be retracted, or return "" if nothing is blocked."""
-        if not (lost := max(self._refused.values(), default=0)):
+        count = max(self._refused.values(), default=0)
+        if not count:
             return ""
         return (
-            f"{plural(lost, 'compacted split')} from {self.origin} cannot be retracted yet because "
-            "the original counts are not on any replica or in this host's archive"
+            f"{plural(count, 'compacted split')} from {self.origin} cannot be retracted yet "
+            "because the original counts are not on any replica or in this host's archive"
         )
 
     def enqueue(self, high: int) -> bool:
@@ -57,23 +63,30 @@ class Outbox:
         queued = self.backlog()
         if queued > BACKLOG_FILES:
             return False
-        settled = self._job.settled_anywhere(self.origin, self.manifest)
-        total = self.manifest.total
-        # Skip dots that repair can copy from a replica. Always enqueue the last split, so that the
-        # high-water mark reaches the end of the manifest.
-        missing = (
-            (seq, split)
-            for seq, split in self.manifest.splits(high + 1, total)
-            if seq == total or not bitmap.contains(settled, seq)
-        )
-        for splits, files_per_split in _batches(missing):
+
+        for batch in _batches(self._unsettled_after(high)):
+            # The queue only knows how many splits it has, so assume that they are like these.
+            files_per_split = max(split.file_count for _, split in batch)
             if queued * files_per_split > BACKLOG_FILES:
                 return False
-            queued += len(splits)
-            self._queue.enqueue(self.origin, splits)
+
+            self._queue.enqueue(self.origin, batch)
+            queued += len(batch)
             self._wake_workers(queued)
             hold_points.at("after-enqueue")
         return True
+
+    def _unsettled_after(self, high: int) -> Iterator[NumberedSplit]:
+        """Yield the splits after seq ``high``, except those that repair can copy from a replica.
+
+        The last split is always included, so that the queue's high-water mark reaches the end of
+        the manifest.
+        """
+        settled = self._job.settled_anywhere(self.origin, self.manifest)
+        last = self.manifest.total
+        for seq, split in self.manifest.splits(high + 1, last):
+            if seq == last or not bitmap.contains(settled, seq):
+                yield seq, split
 
     def _wake_workers(self, queued: int) -> None:
         """Wake this host's workers, and also the other hosts' workers if they may be needed.
@@ -85,7 +98,9 @@ class Outbox:
         job.own.registry.wake(job.name)
         if not job.spec.shared:
             return
-        if job.spec.workers or queued > job.config.current_workers_per_host():
+
+        has_chosen_workers = bool(job.spec.workers)  # they may all be on other hosts
+        if has_chosen_workers or queued > job.config.current_workers_per_host():
             others = [replica for replica in job.replicas.available() if replica is not job.own]
             job.replicas.ask_all(lambda replica: replica.registry.wake(job.name), others)
 
@@ -103,9 +118,15 @@ class Outbox:
         settled = self._job.settled_anywhere(self.origin, self.manifest)
         unsettled = bitmap.members(bitmap.difference(sent, settled))
         dead = self._job.store.dead()
-        seqs = (seq for seq in unsettled if f"{self.origin}/{seq}" not in dead)
-        splits, _ = next(_batches((seq, self.manifest.split(seq)) for seq in seqs), ([], 0))
-        if added := self._queue.requeue(self.origin, splits):
+        lost = (
+            (seq, self.manifest.split(seq))
+            for seq in unsettled
+            if f"{self.origin}/{seq}" not in dead
+        )
+
+        first_batch = next(_batches(lost), [])
+        added = self._queue.requeue(self.origin, first_batch)  # skips those that are still queued
+        if added:
             self._wake_workers(added)
             log.warning(
                 "%s: requeued %s from %s", self._job.name, plural(added, "lost split"), self.origin
@@ -120,7 +141,9 @@ class Outbox:
 
     def seal(self) -> None:
         """Mark the manifest as fully enqueued by recording its split count on all replicas."""
-        revision, total, retracted = self.manifest.revision, self.manifest.total, self.retracted()
+        revision = self.manifest.revision
+        total = self.manifest.total
+        retracted = self.retracted()
         self._job.counter.ask_all(lambda store: store.seal(self.origin, revision, total, retracted))
 
     def figures(self) -> Sample:
@@ -142,20 +165,23 @@ class Outbox:
     def share(self) -> None:
         """Copy the manifest to every replica where it is missing or out of date."""
         revision = self.manifest.revision
-        pack = cache(manifest_file.pack)
+        pack = cache(manifest_file.pack)  # compress it at most once, and only if it is needed
 
-        def keep(store: ResultStore) -> None:
-            if store.status([self.origin]).origins[self.origin].copied_revision < revision:
+        def update_copy(store: ResultStore) -> None:
+            stored = store.status([self.origin]).origins[self.origin]
+            if stored.copied_revision < revision:
                 store.keep_manifest(self.origin, revision, pack(self.manifest))
 
-        self._job.counter.ask_all(keep)
+        self._job.counter.ask_all(update_copy)
 
     def retract(self) -> None:
         """Apply the manifest's retractions to every replica."""
         retracted = self.manifest.retracted()
         if not retracted:
             return
-        for name, refused in self._job.counter.retract(self.origin, retracted).items():
+
+        refusals = self._job.counter.retract(self.origin, retracted)
+        for name, refused in refusals.items():
             if refused and refused != self._refused.get(name):
                 log.warning(
                     "%s: %s from %s cannot be retracted on %s yet because the original counts are "
@@ -168,18 +194,16 @@ class Outbox:
             self._refused[name] = refused
 
 
-def _batches(
-    splits: Iterable[tuple[int, Split]],
-) -> Iterator[tuple[list[tuple[int, Split]], int]]:
-    """Yield batches of splits, each with the largest number of files in any of its splits."""
-    batch: list[tuple[int, Split]] = []
-    files = max_files = 0
+def _batches(splits: Iterable[NumberedSplit]) -> Iterator[list[NumberedSplit]]:
+    """Divide splits into batches that are small enough for one enqueue call."""
+    batch: list[NumberedSplit] = []
+    files = 0
     for seq, split in splits:
         batch.append((seq, split))
         files += split.file_count
-        max_files = max(max_files, split.file_count)
         if len(batch) == ENQUEUE_SPLITS or files >= ENQUEUE_FILES:
-            yield batch, max_files
-            batch, files, max_files = [], 0, 0
+            yield batch
+            batch = []
+            files = 0
     if batch:
-        yield batch, max_files
+        yield batch
