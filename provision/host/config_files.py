@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
-from typing import Any
 
 import jinja2
 
@@ -13,7 +12,7 @@ from provision.connect.factory import capabilities
 from provision.host.layout import CREDENTIALS, SERVER_KEY, cuts_folder, secret_path, tls_files
 from provision.host.redis_users import PROGRAMS
 from provision.host.stored_config import ServerAddress
-from provision.inventory.schema import Host, Inventory
+from provision.inventory.schema import Host, Inventory, RedisSettings
 from provision.software.cache import DATA, version
 from wc.protocol.versions import FORMAT
 
@@ -31,17 +30,17 @@ _TEMPLATES = jinja2.Environment(  # noqa: S701 - configuration files, not HTML
 )
 
 
-def render(name: str, values: dict[str, Any]) -> bytes:
+def render(name: str, values: Mapping[str, object]) -> bytes:
     """Render supervisor/`name`.j2. Raises jinja2.UndefinedError for a missing value."""
     return _TEMPLATES.get_template(f"{name}.j2").render(values).encode()
 
 
 def wc_json(inventory: Inventory, host: Host) -> bytes:
     """Return the content of a host's wc.json (see wc/host/config.py). It contains no secrets."""
-    folder, workers = inventory.folder(host), inventory.workers_of(host)
-    redis, port = inventory.redis, inventory.redis.port
-    by_cost = redis.checkpoint_seconds == "auto"
-    seconds = SOONEST_CHECKPOINT if by_cost else redis.checkpoint_seconds
+    folder = inventory.folder(host)
+    workers = inventory.workers_of(host)
+    redis = inventory.redis
+
     config = {
         "format": FORMAT,
         "version": version(),
@@ -50,25 +49,35 @@ def wc_json(inventory: Inventory, host: Host) -> bytes:
         "data": folder,
         "jobs": f"{folder}/jobs",
         "log": f"{folder}/log",
-        "replicas": _json_addresses(inventory.replicas, port),
-        "servers": _json_addresses(inventory.redis_hosts, port),
+        "replicas": _json_addresses(inventory.replicas, redis.port),
+        "servers": _json_addresses(inventory.redis_hosts, redis.port),
         "origins": [origin.name for origin in inventory.origins],
         "secrets": {user: secret_path(folder, user) for user in ("admin", *PROGRAMS)},
         "credentials": secret_path(folder, CREDENTIALS),
-        "checkpoint_seconds": seconds if redis.durability == "checkpoint" else 0,
-        "checkpoint_by_cost": by_cost,
+        "checkpoint_seconds": _checkpoint_seconds(redis),
+        "checkpoint_by_cost": redis.checkpoint_seconds == "auto",
         "saves_results": redis.durability != "none",
         **asdict(inventory.host_settings),
         "workers_per_host": workers.per_host,
         "workers_most": workers.max_per_host,
     }
+
     if not capabilities(inventory).has_firewall:
         config["cuts"] = cuts_folder(folder)
     if inventory.cluster.counting and redis.replication == "wait":
         config["sentinels"] = _json_addresses(inventory.redis_hosts, redis.sentinel_port)
     if redis.tls:
         config["tls"] = tls_files(folder)
-    return (json.dumps(config, indent=2) + "\n").encode()
+    return _json_file(config)
+
+
+def _checkpoint_seconds(redis: RedisSettings) -> int | str:
+    """Return how long the driver waits before a checkpoint, or 0 if it takes none."""
+    if redis.durability != "checkpoint":
+        return 0
+    if redis.checkpoint_seconds == "auto":
+        return SOONEST_CHECKPOINT
+    return redis.checkpoint_seconds
 
 
 def servers_json(inventory: Inventory, host: Host, program: str) -> bytes:
@@ -76,23 +85,29 @@ def servers_json(inventory: Inventory, host: Host, program: str) -> bytes:
 
     `program` is the path of the Redis server. The launcher is wc/backends/sentinel/start.py.
     """
-    data, servers = inventory.folder(host), inventory.redis_hosts
+    folder = inventory.folder(host)
+    servers = inventory.redis_hosts
+
     setup = {
         "service": inventory.cluster.name,
         "host": host.name,
         "program": program,
-        "etc": f"{data}/etc",
-        "work": f"{data}/sentinel",
-        "data": f"{data}/redis",
-        "secret": secret_path(data, "peer"),  # the Redis user for connections between servers
+        "etc": f"{folder}/etc",
+        "work": f"{folder}/sentinel",
+        "data": f"{folder}/redis",
+        "secret": secret_path(folder, "peer"),  # the Redis user for connections between servers
         "quorum": len(servers) // 2 + 1,
         "servers": _json_addresses(servers, inventory.redis.port),
         "sentinels": _json_addresses(servers, inventory.redis.sentinel_port),
         "down_after": DOWN_AFTER_SECONDS,
     }
     if inventory.redis.tls:
-        setup["tls"] = tls_files(data, SERVER_KEY)
-    return (json.dumps(setup, indent=2) + "\n").encode()
+        setup["tls"] = tls_files(folder, SERVER_KEY)
+    return _json_file(setup)
+
+
+def _json_file(document: Mapping[str, object]) -> bytes:
+    return (json.dumps(document, indent=2) + "\n").encode()
 
 
 def addresses(hosts: Sequence[Host], port: int) -> list[ServerAddress]:

@@ -68,6 +68,7 @@ def execute(connector: Connector, batch: Sequence[Change]) -> Iterator[Change]:
         yield batch[0]
         return
 
+    # The script reads the contents of all the files from its input, one after another.
     script = "\n".join(map(_script_line, batch))
     contents = b"".join(action.content for action in batch if isinstance(action, WriteFile))
     try:
@@ -77,9 +78,12 @@ def execute(connector: Connector, batch: Sequence[Change]) -> Iterator[Change]:
         actions = format_list([action.reason for action in batch])
         raise ConnectorError(f"Could not {actions}: {error.reason}") from None
     except CommandFailed as error:
-        finished = min(error.result.stdout.count("\n"), len(batch) - 1)
-        yield from batch[:finished]
-        raise _failure(batch[finished], error) from None
+        # The script prints an empty line for each action that succeeds.
+        successes = error.result.stdout.count("\n")
+        failed_index = min(successes, len(batch) - 1)
+        yield from batch[:failed_index]
+        raise _failure(batch[failed_index], error) from None
+
     yield from batch
 
 
@@ -87,6 +91,7 @@ def _script_line(action: Change) -> str:
     """Return a command that performs an action, and prints only an empty line if it succeeds."""
     if isinstance(action, Command):
         return f"( {action.command}\n) </dev/null >&2 && echo || exit"
+
     put = put_command(
         action.content, action.path, owner=action.owner, group=action.group, mode=action.mode
     )
@@ -99,6 +104,7 @@ def _execute_alone(connector: Connector, action: Change) -> None:
             action.content, action.path, owner=action.owner, group=action.group, mode=action.mode
         )
         return
+
     try:
         connector.run(
             action.command, stdin=action.stdin, outside=action.outside, timeout=action.timeout

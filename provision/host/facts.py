@@ -8,6 +8,7 @@ from the agent (provision/agent/inspection.py).
 from __future__ import annotations
 
 import json
+import posixpath
 import re
 import shlex
 from base64 import b64decode
@@ -58,6 +59,9 @@ DAMAGED = (
     " -e 'reading the append only file' -e 'Unable to obtain the AOF file'"
     " -e 'AOF MANIFEST FILE ERROR'"
 )
+#: The meaning of the letters that `find -printf %y` prints.
+PATH_KINDS = {"f": "file", "d": "directory", "l": "link"}
+CHECKSUM_LINE = re.compile(r"(?P<sha256>[0-9a-f]{64})  (?P<path>.+)")
 
 
 @dataclass(frozen=True)
@@ -74,6 +78,20 @@ class PathFact:
     group: str
     target: str = ""
     sha256: str = ""
+
+    def has_content(self, sha256: str | None) -> bool:
+        """Return True if this is a regular file whose content has the given hash."""
+        return self.kind == "file" and self.sha256 == sha256
+
+    def has_permissions(self, owner: str, group: str, mode: int) -> bool:
+        return (self.owner, self.group, self.mode) == (owner, group, f"{mode:o}")
+
+    def allows(self, owner: str, group: str, mode: int) -> bool:
+        """Return True if the path has this owner and group, and at least the rights in `mode`."""
+        if (self.owner, self.group) != (owner, group):
+            return False
+        missing_rights = mode & ~int(self.mode, 8)
+        return not missing_rights
 
 
 @dataclass(frozen=True)
@@ -117,6 +135,22 @@ class LibraryFact:
     def is_admin_locked_out(self) -> bool:
         """True if a change at run time keeps the `admin` user from logging in."""
         return bool(self.changed_settings) and not self.responds
+
+
+@dataclass(frozen=True)
+class DiskFact:
+    """The state of a host's disk image (`[cluster] disk`)."""
+
+    supports_loop_devices: bool = False
+    has_image: bool = False
+    image_size: int = 0  # in bytes
+    is_mounted: bool = False
+    holds_data: bool = False  # whether all data has been moved to the image
+    is_incomplete: bool = False  # whether one of the data directories cannot be reached
+
+    @property
+    def is_usable(self) -> bool:
+        return self.is_mounted and self.holds_data and not self.is_incomplete
 
 
 @dataclass(frozen=True)
@@ -167,13 +201,23 @@ class Facts:
     ca_certificate: bytes = b""
     host_certificate: bytes = b""
     clock: int = 0  # the host's time, in seconds since the epoch
-    disk: frozenset[str] = frozenset()  # the keywords printed by `disk_script`
+    disk: DiskFact = field(default_factory=DiskFact)
     stale: bool = False  # whether the host has changed since these facts were gathered
 
     @property
     def is_provisioned(self) -> bool:
         """True if the host has a readable wc.json."""
         return bool(self.config.settings)
+
+    def has_program(self, name: str) -> bool:
+        """Return True if supervisord is running and has the program, in whatever state."""
+        return self.programs is not None and name in self.programs
+
+    def with_program_stopped(self, name: str) -> Facts:
+        """Return the facts as they will be once a program has been stopped."""
+        if self.programs is None or name not in self.programs:
+            return self
+        return replace(self, programs=self.programs | {name: "STOPPED"})
 
 
 @dataclass(frozen=True)
@@ -190,38 +234,55 @@ def gather(connector: Connector, facts: Sequence[Fact], *, outside: bool = False
 
     Raises ConnectorError if the host is unreachable or does not respond in time.
     """
-    lines = []
+    commands = []
     for fact in facts:
-        lines.append(f"printf '\\n%s\\n' {shlex.quote(MARKER + fact.name)}")
-        lines.append(f"{{ {fact.command}\n}} 2>/dev/null </dev/null")
-    script = "\n".join([*lines, "true"])
-    answer = connector.run(script, outside=outside, timeout=GATHER_SECONDS).stdout
-    sections: dict[str, str] = {}
-    for section in answer.split(f"\n{MARKER}")[1:]:
-        name, _, body = section.partition("\n")
-        sections[name] = body
-    return Facts(**{fact.name: fact.parse(sections.get(fact.name, "")) for fact in facts})
+        commands.append(f"printf '\\n%s\\n' {shlex.quote(MARKER + fact.name)}")
+        commands.append(f"{{ {fact.command}\n}} 2>/dev/null </dev/null")
+    commands.append("true")  # the script must succeed even if the last fact's command fails
+
+    result = connector.run("\n".join(commands), outside=outside, timeout=GATHER_SECONDS)
+    outputs = _split_at_markers(result.stdout)
+
+    values = {fact.name: fact.parse(outputs.get(fact.name, "")) for fact in facts}
+    return Facts(**values)
+
+
+def _split_at_markers(text: str) -> dict[str, str]:
+    """Return the output of each fact's command, by the name of the fact."""
+    _, *sections = text.split(f"\n{MARKER}")
+    outputs = {}
+    for section in sections:
+        name, _, output = section.partition("\n")
+        outputs[name] = output
+    return outputs
 
 
 def needed_programs(inventory: Inventory) -> list[str]:
     """Return the system programs that the cluster's hosts need."""
-    names = [*system_programs.EVERY]
-    names += system_programs.FIREWALL if capabilities(inventory).has_firewall else ()
-    names += system_programs.USERS if inventory.redis_user != "root" else ()
-    names += system_programs.DISKS if inventory.cluster.disk else ()
-    has_own_server = server_commands.named_server(inventory) or server_commands.is_raft(inventory)
-    if has_own_server or not inventory.has_word_count:
+    names = list(system_programs.EVERY)
+    if capabilities(inventory).has_firewall:
+        names += system_programs.FIREWALL
+    if not server_commands.is_single_user(inventory):
+        names += system_programs.USERS
+    if inventory.cluster.disk:
+        names += system_programs.DISKS
+
+    brings_server = server_commands.named_server(inventory) or server_commands.is_raft(inventory)
+    if brings_server or not inventory.has_word_count:
         names.remove("redis-server")
     return names
 
 
 def machine_facts(inventory: Inventory, host: Host | None = None) -> list[Fact]:
     """Return the facts about the software on a machine, and about `host`'s own Redis server."""
-    python, server = server_commands.python(inventory), server_commands.server(inventory, host)
+    python = server_commands.python(inventory)
+    server = server_commands.server(inventory, host)
     missing = system_programs.missing_script(needed_programs(inventory), python, server)
+    # Single-user clusters do not have the privileges to install packages.
+    find_apt = ":" if server_commands.is_single_user(inventory) else "command -v apt-get"
+
     return [
-        # Single-user clusters do not have the privileges to install packages.
-        Fact("may_install", "command -v apt-get" if inventory.redis_user != "root" else ":", bool),
+        Fact("may_install", find_apt, bool),
         Fact("package_manager", system_programs.MANAGER, str.strip),
         Fact("missing", missing, lines),
         Fact("server", f"echo {server}", str.strip),
@@ -233,51 +294,49 @@ def machine_facts(inventory: Inventory, host: Host | None = None) -> list[Fact]:
 
 def host_facts(inventory: Inventory, host: Host) -> list[Fact]:
     """Return the facts to gather from a host."""
-    cluster, folder = inventory.cluster_folder(host), inventory.folder(host)
-    quoted = " ".join(shlex.quote(path) for path in managed_paths(inventory, host))
-    etc = f"{folder}/etc"
-    base = server_commands.python(inventory)
-    owners = "root|root" if inventory.cluster.one_user else "%u|%g"
-    foreign = f"for f in {cluster} {folder}; do [ ! -d $f ] || ours $f {host.data} || echo $f; done"
     return [
         *machine_facts(inventory, host),
-        Fact("python_path", f"echo {base}", str.strip),
-        Fact("python", f"{base} -V", version),
+        *_platform_facts(inventory),
+        Fact("users", _users_script(inventory), users),
+        Fact("paths", _paths_script(inventory, host), paths),
+        *integrity_facts(inventory, host),
+        Fact("has_lost_supervisord", _lost_supervisord_script(inventory.folder(host)), bool),
+        *placement_facts(inventory, host),
+        Fact("unused_environments", unused_script(inventory.cluster_folder(host)), words),
+        Fact("foreign", _foreign_folders_script(inventory, host), words),
+        Fact("exposed", exposed_script(host.data, inventory.cluster.one_user), words),
+        *_installation_facts(inventory, host),
+    ]
+
+
+def _platform_facts(inventory: Inventory) -> list[Fact]:
+    """Return the facts about a host's Python, Redis release, privileges and hardware."""
+    python = server_commands.python(inventory)
+    return [
+        Fact("python_path", f"echo {python}", str.strip),
+        Fact("python", f"{python} -V", version),
         Fact("server_version", f"{server_commands.run_server(inventory)} --version", product),
         Fact("is_root", "id -u", lambda text: text.strip() == "0"),
         Fact("machine", "uname -m", str.strip),
         Fact("memory", MEMORY, least),
-        Fact(
-            "users",
-            f"for u in {inventory.worker_user} {inventory.redis_user}; do e=$(getent passwd $u) &&"
-            ' echo "$u|$(id -gn $u)|$(id -u $u)|$(echo "$e" | cut -d: -f5)"; done',
-            users,
-        ),
-        Fact(
-            "paths",
-            f"find {quoted} -maxdepth 0 -printf '%p|%y|%m|{owners}|%l\\n';"
-            f" for f in {quoted}; do [ -f $f ] && echo $f; done | xargs -r sha256sum --",
-            paths,
-        ),
-        *integrity_facts(inventory, host),
-        Fact("has_lost_supervisord", _lost_supervisord_script(folder), bool),
-        *placement_facts(inventory, host),
-        Fact("unused_environments", unused_script(cluster), words),
-        Fact("foreign", f"{OURS}\n{foreign}", words),
-        Fact("exposed", exposed_script(host.data, inventory.cluster.one_user), words),
+    ]
+
+
+def _installation_facts(inventory: Inventory, host: Host) -> list[Fact]:
+    """Return the facts about what earlier runs have installed on a host, and about its Redis."""
+    folder = inventory.folder(host)
+    etc = f"{folder}/etc"
+    tls = tls_files(folder)
+    return [
         Fact("config", f"cat {etc}/wc.json", stored_config),
-        Fact("ca_certificate", f"base64 {tls_files(folder)['ca']}", b64decode),
-        Fact("host_certificate", f"base64 {tls_files(folder)['certificate']}", b64decode),
+        Fact("ca_certificate", f"base64 {tls['ca']}", b64decode),
+        Fact("host_certificate", f"base64 {tls['certificate']}", b64decode),
         Fact("clock", "date +%s", least),
         Fact("append_only", f"sed -n 's/^appendonly //p' {etc}/redis.conf", str.strip),
         Fact("programs_conf", f"cat {etc}/programs.conf", str),
         Fact("has_raft_log", f"ls {folder}/redis/raftlog.db", bool),
-        Fact(
-            "redis_users",
-            f"sed -n 's/^user \\([a-z]*\\) on .*/\\1/p' {etc}/users.acl",
-            words,
-        ),
-        Fact("disk", disk_script(folder), words),
+        Fact("redis_users", f"sed -n 's/^user \\([a-z]*\\) on .*/\\1/p' {etc}/users.acl", words),
+        Fact("disk", disk_script(folder), disk),
         Fact("pending", f"ls {folder}/run/pending", words),
         Fact("damaged", f"{is_damaged(folder)} && echo yes", bool),
         Fact("library", _library_command(inventory, host), library),
@@ -294,13 +353,14 @@ def integrity_facts(inventory: Inventory, host: Host) -> list[Fact]:
 
 def placement_facts(inventory: Inventory, host: Host) -> list[Fact]:
     """Return the facts about whether a host can use its data directory and its address."""
-    options = f'{nearest_existing(host.data)}; findmnt -no OPTIONS -T "$p" | tail -n 1'
-    facts = [Fact("is_noexec", f"{options} | grep -w noexec", bool)]
-    if not capabilities(inventory).is_local:
-        is_local = f"ip route get {host.address} | grep -q ^local"  # this sends no packets
-        command = f"command -v ip >/dev/null && ! {is_local} && echo yes"
-        facts.append(Fact("lacks_address", command, bool))
-    return facts
+    mount_options = f'{nearest_existing(host.data)}; findmnt -no OPTIONS -T "$p" | tail -n 1'
+    is_noexec = Fact("is_noexec", f"{mount_options} | grep -w noexec", bool)
+    if capabilities(inventory).is_local:
+        return [is_noexec]
+
+    has_address = f"ip route get {host.address} | grep -q ^local"  # this sends no packets
+    lacks_address = f"command -v ip >/dev/null && ! {has_address} && echo yes"
+    return [is_noexec, Fact("lacks_address", lacks_address, bool)]
 
 
 def nearest_existing(path: str) -> str:
@@ -308,7 +368,33 @@ def nearest_existing(path: str) -> str:
     return f'p={shlex.quote(path)}; until [ -e "$p" ]; do p=$(dirname "$p"); done'
 
 
+def _users_script(inventory: Inventory) -> str:
+    """Return a script that prints `name|group|uid|comment` for each of our users that exists."""
+    return (
+        f"for u in {inventory.worker_user} {inventory.redis_user}; do e=$(getent passwd $u) &&"
+        ' echo "$u|$(id -gn $u)|$(id -u $u)|$(echo "$e" | cut -d: -f5)"; done'
+    )
+
+
+def _paths_script(inventory: Inventory, host: Host) -> str:
+    """Return a script that prints the metadata of all managed paths, and then the files' hashes."""
+    quoted = shlex.join(managed_paths(inventory, host))
+    # In a single-user cluster, "root" stands for the current user.
+    owners = "root|root" if inventory.cluster.one_user else "%u|%g"
+    return (
+        f"find {quoted} -maxdepth 0 -printf '%p|%y|%m|{owners}|%l\\n';"
+        f" for f in {quoted}; do [ -f $f ] && echo $f; done | xargs -r sha256sum --"
+    )
+
+
+def _foreign_folders_script(inventory: Inventory, host: Host) -> str:
+    """Return a script that prints the cluster's or the host's directory if it is not ours."""
+    folders = f"{inventory.cluster_folder(host)} {inventory.folder(host)}"
+    return f"{OURS}\nfor f in {folders}; do [ ! -d $f ] || ours $f {host.data} || echo $f; done"
+
+
 def _lost_supervisord_script(folder: str) -> str:
+    """Return a script that prints something if supervisord runs although run/ was deleted."""
     # The path is assembled at run time, or this script would find its own command line.
     search = f"f={folder}; echo $f/env/bin/supervisord | grep -lsFf - /proc/[0-9]*/cmdline"
     return f"[ -d {folder}/run ] || {{ {search}; }}"
@@ -318,17 +404,19 @@ def _library_command(inventory: Inventory, host: Host) -> str:
     """Return the command that checks a host's Redis. Hosts without Redis skip it."""
     if host not in inventory.redis_hosts:
         return ":"
-    command = server_commands.admin_command(inventory, host, "check")
-    if server_commands.is_raft(inventory):
-        return command
 
+    full_check = server_commands.admin_command(inventory, host, "check")
+    if server_commands.is_raft(inventory):
+        return full_check
+
+    # The full check is slow to start, so it only runs if the quick one fails.
     folder = inventory.folder(host)
     redis_config = f"{folder}/etc/redis.conf"
     quick_check = (
         f"{folder}/env/bin/python -P -m wc.backends.redis.quick_check"
         f" {folder}/redis/reader.sock {secret_path(folder, 'admin')} {redis_config}"
     )
-    return f"{quick_check} || {command} --redis-config {redis_config}"
+    return f"{quick_check} || {full_check} --redis-config {redis_config}"
 
 
 def disk_script(folder: str) -> str:
@@ -340,14 +428,16 @@ def disk_script(folder: str) -> str:
     - `linked`: all data has been moved to the image.
     - `incomplete`: one of the data directories cannot be reached.
     """
-    links = " && ".join(f"[ -L {folder}/{name} ]" for name in ON_DISK)
-    directories = " && ".join(f"[ -d {folder}/{name} ]" for name in ON_DISK)
-    return (
-        f"{directories} || echo incomplete;"
-        f" [ -e /dev/loop-control ] && echo loop; [ -e {folder}/disk.img ] && echo image &&"
-        f" stat -c %s {folder}/disk.img; [ -d {folder}/disk ] && mountpoint -q {folder}/disk &&"
-        f" echo image mounted; {links} && [ ! -e {folder}/disk.tmp ] && echo linked"
-    )
+    are_links = " && ".join(f"[ -L {folder}/{name} ]" for name in ON_DISK)
+    are_directories = " && ".join(f"[ -d {folder}/{name} ]" for name in ON_DISK)
+    checks = [
+        f"{are_directories} || echo incomplete",
+        "[ -e /dev/loop-control ] && echo loop",
+        f"[ -e {folder}/disk.img ] && echo image && stat -c %s {folder}/disk.img",
+        f"[ -d {folder}/disk ] && mountpoint -q {folder}/disk && echo image mounted",
+        f"{are_links} && [ ! -e {folder}/disk.tmp ] && echo linked",
+    ]
+    return "; ".join(checks)
 
 
 def is_damaged(folder: str) -> str:
@@ -356,10 +446,8 @@ def is_damaged(folder: str) -> str:
     It checks the last completed startup attempt, because supervisord may be in the middle of
     another one. Data written by an incompatible server is not considered corrupt.
     """
-    return (
-        f"! {is_foreign(folder)} && tail -n 50 {folder}/log/redis.log"
-        f" | grep -e '{LOADED}' {DAMAGED} | tail -n 1 | grep -q {DAMAGED}"
-    )
+    last_outcome = f"tail -n 50 {folder}/log/redis.log | grep -e '{LOADED}' {DAMAGED} | tail -n 1"
+    return f"! {is_foreign(folder)} && {last_outcome} | grep -q {DAMAGED}"
 
 
 def is_foreign(folder: str) -> str:
@@ -369,10 +457,11 @@ def is_foreign(folder: str) -> str:
     """
     log = f"tail -n 50 {folder}/log/redis.log"
     saved = f"{folder}/redis/dump.rdb {folder}/redis/appendonlydir/*.rdb"
-    return (
-        f"{{ {log} | grep -q 'handle RDB format version' || {{ {log} | grep -q 'Redis version='"
-        f" && head -qc 6 {saved} 2>/dev/null | grep -q VALKEY; }}; }}"
-    )
+
+    is_too_new = f"{log} | grep -q 'handle RDB format version'"
+    runs_redis = f"{log} | grep -q 'Redis version='"
+    is_from_valkey = f"head -qc 6 {saved} 2>/dev/null | grep -q VALKEY"
+    return f"{{ {is_too_new} || {{ {runs_redis} && {is_from_valkey}; }}; }}"
 
 
 def redis_failure(folder: str) -> str:
@@ -380,11 +469,16 @@ def redis_failure(folder: str) -> str:
 
     If Redis cannot read its data, the command also suggests a fix.
     """
+    if_damaged = "The saved Redis data is damaged. Run `fab provision` again to move it aside."
+    if_foreign = (
+        "This Redis cannot read data saved by a different server version. Set [redis] server to"
+        " that version, or destroy the cluster."
+    )
     return (
-        f"{{ tail -n 5 {folder}/log/redis.log >&2; {is_damaged(folder)} &&"
-        " echo 'The saved Redis data is damaged. Run `fab provision` again to move it aside.' >&2;"
-        f" {is_foreign(folder)} && echo 'This Redis cannot read data saved by a different server"
-        " version. Set [redis] server to that version, or destroy the cluster.' >&2; exit 1; }"
+        f"{{ tail -n 5 {folder}/log/redis.log >&2;"
+        f" {is_damaged(folder)} && echo '{if_damaged}' >&2;"
+        f" {is_foreign(folder)} && echo '{if_foreign}' >&2;"
+        " exit 1; }"
     )
 
 
@@ -394,14 +488,16 @@ def unused_script(cluster_folder: str) -> str:
     An environment is in use if a host has a symlink to it, or if its path appears in the command
     line of a running process.
     """
+    is_linked = f"readlink {cluster_folder}/*/env {cluster_folder}/*/etc/*.env | grep -qxF $e"
+    is_running = "echo $e/ | grep -lsFf - /proc/[0-9]*/cmdline | grep -q ."
     return (
         f"for e in {cluster_folder}/env/*/.complete; do e=${{e%/.complete}}; [ -d $e ] || continue;"
-        f" readlink {cluster_folder}/*/env {cluster_folder}/*/etc/*.env | grep -qxF $e && continue;"
-        " echo $e/ | grep -lsFf - /proc/[0-9]*/cmdline | grep -q . || basename $e; done"
+        f" {is_linked} && continue; {is_running} || basename $e; done"
     )
 
 
 def version(text: str) -> tuple[int, ...]:
+    """Return the first version number in `text` as (major, minor, patch), or ()."""
     match = re.search(r"(\d+)\.(\d+)\.(\d+)", text)
     return tuple(int(part) for part in match.groups()) if match else ()
 
@@ -417,7 +513,10 @@ def product(text: str) -> str:
     Return "" if the output contains no version.
     """
     match = re.search(r"v=(\d+\.\d+)", text)
-    return f"{'Redis' if text.startswith('Redis') else 'Valkey'} {match[1]}" if match else ""
+    if not match:
+        return ""
+    name = "Redis" if text.startswith("Redis") else "Valkey"
+    return f"{name} {match[1]}"
 
 
 def lines(text: str) -> tuple[str, ...]:
@@ -450,19 +549,44 @@ def paths(text: str) -> dict[str, PathFact]:
 
     A symlink into the host's disk image is reported as the directory it points to.
     """
-    kinds = {"f": "file", "d": "directory", "l": "link"}
-    facts: dict[str, PathFact] = {}
+    listed: dict[str, PathFact] = {}
     digests: dict[str, str] = {}
     for line in text.splitlines():
-        if match := re.fullmatch(r"([0-9a-f]{64})  (.+)", line):
-            digests[match[2]] = match[1]
+        if checksum := CHECKSUM_LINE.fullmatch(line):
+            digests[checksum["path"]] = checksum["sha256"]
         elif line.count("|") == 5:
-            path, kind, mode, owner, group, target = line.split("|")
-            facts[path] = PathFact(kinds.get(kind, "other"), mode, owner, group, target)
-    for path in [path for path, fact in facts.items() if fact.target.startswith("disk/")]:
-        if moved := facts.get(f"{path.rpartition('/')[0]}/{facts.pop(path).target}"):
-            facts[path] = moved
-    return {path: replace(fact, sha256=digests.get(path, "")) for path, fact in facts.items()}
+            path, letter, mode, owner, group, target = line.split("|")
+            listed[path] = PathFact(PATH_KINDS.get(letter, "other"), mode, owner, group, target)
+
+    resolved = _follow_links_to_disk(listed)
+    return {path: replace(fact, sha256=digests.get(path, "")) for path, fact in resolved.items()}
+
+
+def _follow_links_to_disk(listed: dict[str, PathFact]) -> dict[str, PathFact]:
+    """Replace each link into the disk image with its target. Leave it out if that is missing."""
+    resolved = {}
+    for path, fact in listed.items():
+        if not fact.target.startswith("disk/"):
+            resolved[path] = fact
+            continue
+
+        target = f"{posixpath.dirname(path)}/{fact.target}"
+        if target in listed:
+            resolved[path] = listed[target]
+    return resolved
+
+
+def disk(text: str) -> DiskFact:
+    """Parse the output of `disk_script`."""
+    keywords = words(text)
+    return DiskFact(
+        supports_loop_devices="loop" in keywords,
+        has_image="image" in keywords,
+        image_size=least(text),
+        is_mounted="mounted" in keywords,
+        holds_data="linked" in keywords,
+        is_incomplete="incomplete" in keywords,
+    )
 
 
 def stored_config(text: str) -> StoredConfig:
@@ -484,7 +608,7 @@ def library(text: str) -> LibraryFact:
 def json_object(text: str) -> dict[str, Any]:
     """Parse a JSON object. Return {} if there is none, which is normal on a new host."""
     try:
-        answer = json.loads(text)
+        document = json.loads(text)
     except ValueError:
         return {}
-    return answer if isinstance(answer, dict) else {}
+    return document if isinstance(document, dict) else {}

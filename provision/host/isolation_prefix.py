@@ -15,9 +15,12 @@ from provision.inventory.schema import Host, Inventory
 
 def for_programs(inventory: Inventory, host: Host) -> list[str]:
     """Return the command prefix that isolates a user program. The prefix requires root."""
+    settings = _settings(inventory, host)
+    if not _mentions(inventory, host, "/dev/shm"):  # noqa: S108
+        settings.append("memory")
+    settings.append("user")
+
     python = f"{inventory.folder(host)}/env/bin/python"
-    memory = [] if _mentions(inventory, host, "/dev/shm") else ["memory"]  # noqa: S108
-    settings = [*_settings(inventory, host), *memory, "user"]
     return [python, "-I", "-m", isolation.__name__, *settings, "--"]
 
 
@@ -33,9 +36,13 @@ def for_commands(inventory: Inventory, host: Host) -> list[str]:
 
 
 def _settings(inventory: Inventory, host: Host) -> list[str]:
+    """Return the isolation script's arguments for the host's name, its peers and its sockets."""
     settings = []
     if capabilities(inventory).has_namespace:
-        settings += [f"name={host.name}", *(f"host={h.name}:{h.address}" for h in inventory.hosts)]
+        settings.append(f"name={host.name}")
+        settings += [f"host={peer.name}:{peer.address}" for peer in inventory.hosts]
+
+    # Each host needs its own directory for PostgreSQL's sockets, or their names would clash.
     if inventory.programs_of(host) and not _mentions(inventory, host, "/run/postgresql"):
         settings.append(f"sockets={inventory.folder(host)}/run/postgresql")
     return settings

@@ -12,29 +12,82 @@ from provision.software import raft
 #: The program that starts and stops extra workers on hosts that allow scaling.
 SCALER = "scaler"
 
+#: The archive in etc/ that holds a student's solution.
+SOLUTION = "solution.files"
+#: The file in etc/secrets/ that holds object store credentials.
+CREDENTIALS = "credentials"
+#: The private keys in etc/secrets/. The client and server keys differ only in their owner.
+CA_KEY = "ca.key"
+CLIENT_KEY = "client.key"
+SERVER_KEY = "server.key"
+
+#: The directories and links that provisioning manages in a host's directory.
+MANAGED_FOLDERS = (
+    "etc",
+    "etc/secrets",
+    "log",
+    "run",
+    "redis",
+    "sentinel",
+    "jobs",
+    "crash",
+    "env",
+    "programs",
+    *(f"disk/{name}" for name in ON_DISK),
+)
+#: The files that provisioning manages in etc/, apart from those of the user's programs.
+MANAGED_FILES = (
+    "redis.conf",
+    "users.acl",
+    "wc.json",
+    "programs.conf",
+    "supervisord.conf",
+    ROSTER,
+    "servers.json",
+    "sentinel.conf",
+    "sentinel.acl",
+    SOLUTION,
+    raft.SERVER,
+    raft.MODULE,
+)
+
 
 def program_names(inventory: Inventory, host: Host) -> list[str]:
     """Return the supervisorctl names of the programs that should always be running on a host."""
-    own = [program.name for program in inventory.programs_of(host)]
+    user_programs = [program.name for program in inventory.programs_of(host)]
+    return word_count_programs(inventory, host) + user_programs
+
+
+def word_count_programs(inventory: Inventory, host: Host) -> list[str]:
+    """Return the supervisorctl names of the word count's programs on a host."""
     if not inventory.cluster.counting:
-        return own
-    names = ["redis"] if host in inventory.redis_hosts else []
-    names += ["sentinel"] if inventory.redis.replication == "wait" else []
-    names += ["driver"] if host in inventory.origins else []
-    names += ["commands"]
-    names += ["repair"] if host in (*inventory.repairing, *inventory.saving) else []
-    names += [SCALER] if scales(inventory, host) else []
-    workers = inventory.workers_of(host).per_host
-    names += [f"workers:worker-{number}" for number in range(workers)]
-    return names + own
+        return []
+
+    is_needed = {
+        "redis": host in inventory.redis_hosts,
+        "sentinel": inventory.redis.replication == "wait",
+        "driver": host in inventory.origins,
+        "commands": True,
+        "repair": host in inventory.repairing or host in inventory.saving,
+        SCALER: scales(inventory, host),
+    }
+    daemons = [name for name in is_needed if is_needed[name]]
+
+    worker_count = inventory.workers_of(host).per_host
+    workers = [f"workers:worker-{number}" for number in range(worker_count)]
+    return daemons + workers
 
 
 def readiness_checks(inventory: Inventory, host: Host) -> dict[str, str]:
     """Return the readiness checks for a host's user programs, in `AwaitReady` format."""
     checks = {}
     for program in inventory.programs_of(host):
-        kind, _, where = program.on(host.name).ready.partition(":")
-        checks[program.name] = kind if kind in ("", "run") else f"{kind}:{host.address}:{where}"
+        kind, _, target = program.on(host.name).ready.partition(":")
+        if kind in ("tcp", "http"):
+            checks[program.name] = f"{kind}:{host.address}:{target}"
+        else:
+            # There is either no check, or a "run" check whose script is already on the host.
+            checks[program.name] = kind
     return checks
 
 
@@ -57,60 +110,43 @@ class ProgramPaths:
         self.work = f"{folder}/programs/{name}"
         #: Records which files were installed and whether the program's `init` command has run.
         self.state = f"{self.work}.state"
-        #: The start script and the file archive.
-        self.start, self.archive = f"{folder}/etc/{name}.sh", f"{folder}/etc/{name}.tar"
+        #: The script that starts the program.
+        self.start = f"{folder}/etc/{name}.sh"
+        #: The archive of the program's files.
+        self.archive = f"{folder}/etc/{name}.tar"
         #: The script that runs the program's `ready = "run:..."` check.
         self.check = f"{folder}/etc/{name}.ready.sh"
         #: The symlink to the program's virtual environment.
         self.packages = f"{folder}/etc/{name}.env"
 
+    @property
+    def all(self) -> list[str]:
+        return [self.work, self.state, self.start, self.archive, self.check, self.packages]
+
 
 def managed_paths(inventory: Inventory, host: Host) -> list[str]:
     """Return all paths whose content, owner or mode is managed by provisioning."""
-    folder, cluster = inventory.folder(host), inventory.cluster_folder(host)
-    etc = (
-        *("redis.conf", "users.acl", "wc.json", "programs.conf", "supervisord.conf", ROSTER),
-        *("servers.json", "sentinel.conf", "sentinel.acl", SOLUTION, raft.SERVER, raft.MODULE),
-    )
-    inside = (
-        *("etc", "etc/secrets", "log", "run", "redis", "sentinel", "jobs", "crash", "env"),
-        "programs",
-        *(f"disk/{name}" for name in ON_DISK),
-    )
-    programs = [ProgramPaths(folder, program.name) for program in inventory.programs_of(host)]
-    return [
-        host.data,
-        f"{host.data}/{MARK}",
-        cluster,
-        f"{cluster}/{MARK}",
-        f"{cluster}/env",
-        folder,
-        f"{folder}/{MARK}",
-        *(f"{folder}/{name}" for name in inside),
-        *(f"{folder}/etc/{name}" for name in etc),
-        *(secret_path(folder, user) for user in (*USERS, CREDENTIALS)),
-        *tls_paths(folder),
-        *(path for paths in programs for path in vars(paths).values()),
-        unit_path(inventory.cluster.name),
-        unit_link(inventory.cluster.name),
-    ]
+    cluster_folder = inventory.cluster_folder(host)
+    folder = inventory.folder(host)
 
+    paths = [host.data, f"{host.data}/{MARK}"]
+    paths += [cluster_folder, f"{cluster_folder}/{MARK}", f"{cluster_folder}/env"]
+    paths += [folder, f"{folder}/{MARK}"]
+    paths += [f"{folder}/{name}" for name in MANAGED_FOLDERS]
+    paths += [f"{folder}/etc/{name}" for name in MANAGED_FILES]
+    paths += [secret_path(folder, name) for name in (*USERS, CREDENTIALS)]
+    paths += tls_paths(folder)
 
-#: The archive in etc/ that holds a student's solution.
-SOLUTION = "solution.files"
+    for program in inventory.programs_of(host):
+        paths += ProgramPaths(folder, program.name).all
 
-
-#: The file in etc/secrets/ that holds object store credentials.
-CREDENTIALS = "credentials"
+    paths += [unit_path(inventory.cluster.name), unit_link(inventory.cluster.name)]
+    return paths
 
 
 def secret_path(folder: str, user: str) -> str:
     """Return the path of a secret. A password file is named after its Redis user."""
     return f"{folder}/etc/secrets/{user}"
-
-
-#: The private keys in etc/secrets/. The client and server keys differ only in their owner.
-CA_KEY, CLIENT_KEY, SERVER_KEY = "ca.key", "client.key", "server.key"
 
 
 def tls_folder(folder: str) -> str:

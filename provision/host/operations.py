@@ -17,7 +17,7 @@ from faultline_common.reporting.exit_codes import ProvisionError
 from provision import system_programs
 from provision.agent.system_commands import UNLOCK_DIRECTORIES
 from provision.connect.placement import MARK
-from provision.host.facts import Facts, PathFact, unused_script
+from provision.host.facts import Facts, unused_script
 from provision.host.integrity import INTACT, IS_INTACT
 from provision.software.wheels import Bundle
 
@@ -50,6 +50,22 @@ if [ ! -e $policy ] || grep -qs 'faultline' $policy; then
 fi
 apt update && apt install -y --no-install-recommends {names} || exit 1
 {after}
+"""
+# The group may still exist if the user was removed manually. setsid lets useradd finish even if
+# the script is killed, which could otherwise leave a user without a group.
+CREATE_USER = """
+id -u {name} >/dev/null 2>&1 && exit 0
+group=--user-group
+if line=$(getent group {name}); then
+    group='--gid {name}'
+    if [ -n "${{line##*:}}" ]; then
+        echo "The group {name} already exists and has members (${{line##*:}})." \\
+            'Remove it with `groupdel {name}`.' >&2
+        exit 1
+    fi
+fi
+setsid useradd --system $group --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin \\
+    --comment {comment} {name}
 """
 
 
@@ -125,6 +141,7 @@ class PreconditionError(ProvisionError):
 
 
 def locked(script: str, lock: str = MACHINE_LOCK) -> str:
+    """Return a command that runs `script` while it holds a lock."""
     return f"{lock} sh -c {shlex.quote(script)}"
 
 
@@ -138,10 +155,13 @@ def packages(facts: Facts) -> Iterator[Action]:
         return
     if not facts.may_install:
         raise PreconditionError(system_programs.refusal(facts.package_manager, facts.missing))
+
     names = system_programs.packages(facts.package_manager, facts.missing)
     after = ":"
     if facts.systemd and "redis-server" in names:
+        # Debian's own Redis service would take our port at the next boot.
         after = "systemctl disable --quiet redis-server || :"
+
     script = APT + APT_INSTALL.format(names=" ".join(names), after=after)
     yield Command(f"install {', '.join(names)}", locked(script), outside=True, timeout=APT_SECONDS)
 
@@ -152,35 +172,21 @@ def cluster_user(facts: Facts, name: str, comment: str) -> Iterator[Action]:
     Raises PreconditionError if the user exists with a different comment, which means that someone
     else created it.
     """
-    user = facts.users.get(name)
     if name == "root":
         yield NoOp("root is the only user here")
         return
-    if user and user.comment != comment:
+
+    user = facts.users.get(name)
+    if user is None:
+        script = CREATE_USER.format(name=name, comment=shlex.quote(comment))
+        yield Command(f"create user {name}", locked(script), is_quick=True)
+    elif user.comment == comment:
+        yield NoOp(f"user {name} exists")
+    else:
         raise PreconditionError(
             f"The user {name} already exists and was not created by faultline (its comment is"
             f' "{user.comment}", not "{comment}"). Choose another cluster name, or remove the user.'
         )
-    if user:
-        yield NoOp(f"user {name} exists")
-        return
-    # The group may still exist if the user was removed manually. setsid lets useradd finish even if
-    # this command is killed, which could otherwise leave a user without a group.
-    create = f"""
-id -u {name} >/dev/null 2>&1 && exit 0
-group=--user-group
-if line=$(getent group {name}); then
-    group='--gid {name}'
-    if [ -n "${{line##*:}}" ]; then
-        echo "The group {name} already exists and has members (${{line##*:}})." \\
-            'Remove it with `groupdel {name}`.' >&2
-        exit 1
-    fi
-fi
-setsid useradd --system $group --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin \\
-    --comment {shlex.quote(comment)} {name}
-"""
-    yield Command(f"create user {name}", locked(create), is_quick=True)
 
 
 def existing_user(facts: Facts, name: str) -> Iterator[Action]:
@@ -204,21 +210,32 @@ def base_folder(facts: Facts, path: str) -> Iterator[Action]:
     Raises PreconditionError if non-root users could replace the directory.
     """
     if facts.exposed:
-        exposed = sorted(facts.exposed)
-        words = " ".join(exposed)
-        chown = f"chown root {words} && " if facts.is_root else ""
-        raise PreconditionError(
-            f"The data directory {path} is unsafe, because non-root users can write to"
-            f" {', '.join(exposed)} and could plant symlinks there. If they do not need to, run"
-            f" `{chown}chmod go-w {words}`. Otherwise, set `data` to another directory."
-        )
+        raise PreconditionError(_unsafe_base_message(facts, path))
+
     current = facts.paths.get(path)
-    if not current:
+    if current is None:
         yield Command(f"create {path}", locked(_create_base_script(facts, path)), is_quick=True)
-    elif f"{path}/{MARK}" in facts.paths and current.kind == "directory":
+        return
+
+    is_ours = current.kind == "directory" and f"{path}/{MARK}" in facts.paths
+    if is_ours:
         yield from directory(facts, path, "root", "root", _base_mode(facts))
     else:
         yield NoOp(f"{path} exists")
+
+
+def _unsafe_base_message(facts: Facts, path: str) -> str:
+    exposed = sorted(facts.exposed)
+    arguments = " ".join(exposed)
+    fix = f"chmod go-w {arguments}"
+    if facts.is_root:
+        fix = f"chown root {arguments} && {fix}"
+
+    return (
+        f"The data directory {path} is unsafe, because non-root users can write to"
+        f" {', '.join(exposed)} and could plant symlinks there. If they do not need to, run"
+        f" `{fix}`. Otherwise, set `data` to another directory."
+    )
 
 
 def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterator[Action]:
@@ -227,8 +244,9 @@ def cluster_folder(facts: Facts, base: str, path: str, kind: str = "") -> Iterat
     This also creates the shared `base` directory, in case it was just removed when another cluster
     was destroyed.
     """
+    is_missing = path not in facts.paths
     for action in marked_folder(facts, path, kind):
-        if isinstance(action, Command) and path not in facts.paths:
+        if is_missing and isinstance(action, Command):
             script = f"{_create_base_script(facts, base)} && {action.command}"
             yield replace(action, command=locked(script))
         else:
@@ -247,12 +265,15 @@ def marked_folder(facts: Facts, path: str, content: str = "") -> Iterator[Action
             " another user controls it). Move it out of the way, or choose another `data` directory"
             f" or cluster name. If it is this cluster's, run `chown root {path} && touch {marker}`."
         )
-    (action,) = directory(facts, path, "root", "root", 0o755)
-    if isinstance(action, Command) and path not in facts.paths:
-        mark = f"printf %s '{content}' >{marker} && chmod 644 {marker}"
-        yield replace(action, command=f"{action.command} && {mark}")
+
+    (directory_action,) = directory(facts, path, "root", "root", 0o755)
+    is_missing = path not in facts.paths
+    if is_missing and isinstance(directory_action, Command):
+        # Create the marker in the same command, so that the directory is never left without it.
+        write_marker = f"printf %s '{content}' >{marker} && chmod 644 {marker}"
+        yield replace(directory_action, command=f"{directory_action.command} && {write_marker}")
     else:
-        yield action
+        yield directory_action
         yield from file(facts, marker, content.encode())
 
 
@@ -261,34 +282,37 @@ def _base_mode(facts: Facts) -> int:
 
 
 def _create_base_script(facts: Facts, base: str) -> str:
-    make = f"mkdir -p {base} && chmod {_base_mode(facts):o} {base} && touch {base}/{MARK}"
+    """Return a script that creates and marks the base directory, unless it exists."""
+    create = f"mkdir -p {base} && chmod {_base_mode(facts):o} {base} && touch {base}/{MARK}"
+    script = f"{{ [ -d {base} ] || {{ {create}; }}; }}"
+    if facts.is_root:
+        return script
+
     # Without root, the parent may be world-writable, so check that nobody else got there first.
-    own = "" if facts.is_root else f" && [ -O {base} ] && [ ! -L {base} ]"
-    return f"{{ [ -d {base} ] || {{ {make}; }}; }}{own}"
+    return f"{script} && [ -O {base} ] && [ ! -L {base} ]"
 
 
 def directory(
     facts: Facts, path: str, owner: str, group: str, mode: int, *, notify: tuple[str, ...] = ()
 ) -> Iterator[Action]:
+    """Ensure that a directory exists with the given owner and mode.
+
+    The programs in `notify` are restarted if they may have been unable to use it.
+    """
     current = facts.paths.get(path)
     if current and current.kind != "directory":
         raise PreconditionError(f"{path} exists but is not a directory. {MOVE_IT}")
-    if current and (current.mode, current.owner, current.group) == (f"{mode:o}", owner, group):
+    if current and current.has_permissions(owner, group, mode):
         yield NoOp(f"{path} is up to date")
         return
-    reason = f"set the owner and mode of {path}" if current else f"create {path}"
-    owned = f" -o {owner} -g {group}" if facts.is_root else ""
+
+    owner_options = f" -o {owner} -g {group}" if facts.is_root else ""
     # With fewer than five digits, the mode would not clear a directory's setgid bit.
-    command = f"install -d{owned} -m {mode:05o} {path}"
-    restarts = notify if _lacks_access(current, owner, group, mode) else ()
-    yield Command(reason, command, notify=restarts, is_quick=True)
+    command = f"install -d{owner_options} -m {mode:05o} {path}"
 
-
-def _lacks_access(current: PathFact | None, owner: str, group: str, mode: int) -> bool:
-    """Return True if programs may have been unable to use a path, and so need a restart."""
-    if not current or (current.owner, current.group) != (owner, group):
-        return True
-    return bool(mode & ~int(current.mode, 8))
+    reason = f"set the owner and mode of {path}" if current else f"create {path}"
+    was_usable = current is not None and current.allows(owner, group, mode)
+    yield Command(reason, command, notify=() if was_usable else notify, is_quick=True)
 
 
 def file(
@@ -310,21 +334,29 @@ def file(
     """
     if isinstance(content, bytes):
         sha256 = hashlib.sha256(content).hexdigest()
+
     current = facts.paths.get(path)
     if current and current.kind == "directory":
         raise PreconditionError(f"{path} is a directory, not a file. {MOVE_IT}")
-    if not current or current.kind != "file" or current.sha256 != sha256:
+
+    if current is None or not current.has_content(sha256):
         reason = f"change {path}" if current else f"create {path}"
         data = content if isinstance(content, bytes) else content()
         yield WriteFile(reason, path, data, owner, group, mode, secret, notify)
-    elif (current.mode, current.owner, current.group) == (f"{mode:o}", owner, group):
-        yield NoOp(f"{path} is up to date")
-    else:
-        quoted = shlex.quote(path)
-        chown = f"chown {owner}:{group} {quoted} && " if facts.is_root else ""
-        command = f"{chown}chmod {mode:o} {quoted}"
-        restarts = notify if _lacks_access(current, owner, group, mode) else ()
+    elif not current.has_permissions(owner, group, mode):
+        command = _permissions_command(facts, path, owner, group, mode)
+        restarts = () if current.allows(owner, group, mode) else notify
         yield Command(f"set the owner and mode of {path}", command, notify=restarts, is_quick=True)
+    else:
+        yield NoOp(f"{path} is up to date")
+
+
+def _permissions_command(facts: Facts, path: str, owner: str, group: str, mode: int) -> str:
+    quoted = shlex.quote(path)
+    chmod = f"chmod {mode:o} {quoted}"
+    if not facts.is_root:
+        return chmod
+    return f"chown {owner}:{group} {quoted} && {chmod}"
 
 
 def link(facts: Facts, path: str, target: str) -> Iterator[Action]:
@@ -335,6 +367,7 @@ def link(facts: Facts, path: str, target: str) -> Iterator[Action]:
     if current and current.target == target:
         yield NoOp(f"{path} points to {target}")
         return
+
     new = f"{path}.new"
     yield Command(f"point {path} to {target}", f"ln -sfn {target} {new} && mv -fT {new} {path}")
 
@@ -359,9 +392,12 @@ def environment(
     if facts.environments.get(name) == INTACT:
         yield NoOp(f"{target} is installed")
         return
+
     upload = f"{run}/{name}.pyz"
     yield WriteFile(f"upload the Python environment {name}", upload, bundle.content)
-    # Another local host, or an interrupted run, may install it first and delete the bundle.
+
+    # Check again under the lock, because another local host or an interrupted run may have
+    # installed the environment in the meantime, and deleted the upload.
     script = f"""{IS_INTACT}
 set -e
 if ! is_intact {target}; then
@@ -383,12 +419,18 @@ def unused_environments(
     `current` and `linked` identify environments that are known to be in use. The facts may be out
     of date, so the removal command checks again on the host before it deletes anything.
     """
-    others = facts.environments.keys() - {current, *linked}
-    if not (others if facts.stale else facts.unused_environments):
+    if facts.stale:
+        # The programs may just have moved to a new environment, so any other one could be unused.
+        candidates = frozenset(facts.environments) - {current, *linked}
+    else:
+        candidates = facts.unused_environments
+    if not candidates:
         yield NoOp("no unused environments")
         return
-    script = f"{unused_script(cluster_folder)} | sed 's#^#{cluster_folder}/env/#' | xargs -r rm -rf"
-    yield Command("remove unused environments", locked(script, f"flock {cluster_folder}/env"))
+
+    environments = f"{cluster_folder}/env"
+    script = f"{unused_script(cluster_folder)} | sed 's#^#{environments}/#' | xargs -r rm -rf"
+    yield Command("remove unused environments", locked(script, f"flock {environments}"))
 
 
 def port_is_free(facts: Facts, folder: str, port: int, key: str = "port") -> Iterator[Action]:

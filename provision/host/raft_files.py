@@ -22,30 +22,44 @@ REMEDY = (
 
 def stage(inventory: Inventory, host: Host) -> Stage:
     """Return the stage that installs the files. Later stages depend on the server's version."""
-    return Stage(partial(_install, inventory, host), gather_again=True, step=steps.REDIS_RAFT)
+    actions = partial(install, inventory=inventory, host=host)
+    return Stage(actions, step=steps.REDIS_RAFT, gather_again=True)
 
 
-def _install(inventory: Inventory, host: Host, facts: Facts) -> Iterator[Action]:
+def install(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
     """Upload the files that differ, and replace the old ones only if a node starts with them.
 
     The host may have a different CPU or older libraries than the controller.
     """
-    paths, uploads = server_commands.raft_paths(inventory, host), {}
+    paths = server_commands.raft_paths(inventory, host)
+    uploads = {}
     for name in server_commands.copied_raft_files(inventory):
-        for action in operations.file(facts, paths[name], raft.path(name).read_bytes(), mode=0o755):
-            if isinstance(action, WriteFile):
-                new = uploads[name] = f"{paths[name]}.new"
-                yield WriteFile(f"upload {name}", new, action.content, mode=action.mode)
-            else:
-                yield action
-    if not uploads:
-        return
-    tried = paths | uploads
-    trial = raft.trial(tried[raft.SERVER], tried[raft.MODULE], server_commands.as_nobody(inventory))
+        content = raft.path(name).read_bytes()
+        (action,) = operations.file(facts, paths[name], content, mode=0o755)
+        if isinstance(action, WriteFile):
+            uploads[name] = f"{paths[name]}.new"
+            yield WriteFile(f"upload {name}", uploads[name], content, mode=action.mode)
+        else:
+            yield action
+
+    if uploads:
+        script = _test_and_install_script(inventory, paths, uploads)
+        runs_raft = facts.config.replication == "raft"
+        notify = (REDIS,) if runs_raft else ()
+        yield Command("test and install Redis and RedisRaft", script, notify=notify)
+
+
+def _test_and_install_script(
+    inventory: Inventory, paths: dict[str, str], uploads: dict[str, str]
+) -> str:
+    """Return a script that moves the `uploads` to their `paths`, or deletes them if they fail.
+
+    Both arguments map file names to paths on the host.
+    """
+    new_files = paths | uploads
+    nobody = server_commands.as_nobody(inventory)
+    trial = raft.trial(new_files[raft.SERVER], new_files[raft.MODULE], nobody)
+
     refuse = f"rm -f {' '.join(uploads.values())}; echo {shlex.quote(REMEDY)} >&2; exit 1"
-    moves = " && ".join(f"mv -fT {new} {paths[name]}" for name, new in uploads.items())
-    yield Command(
-        "test and install Redis and RedisRaft",
-        f"({trial}) || {{ {refuse}; }}; {moves}",
-        notify=(REDIS,) if facts.config.replication == "raft" else (),
-    )
+    moves = " && ".join(f"mv -fT {upload} {paths[name]}" for name, upload in uploads.items())
+    return f"({trial}) || {{ {refuse}; }}; {moves}"

@@ -55,11 +55,25 @@ WAIT = {
     """,
 }
 
-SINCE = {"client|setinfo": (7, 2, 0)}  # Redis does not start with an unknown command in its ACL
+#: The first version that has each newer command. Redis does not start with an unknown command in
+#: its ACL.
+SINCE = {"client|setinfo": (7, 2, 0)}
+
+_COMMANDS = {"worker": WORKER, "driver": WORKER + DRIVER, "reader": READER, "peer": PEER}
 
 
 def commands(user: str, redis: tuple[int, ...], replication: str = "crdt") -> list[str]:
     """Return a Redis user's ACL rules. `redis` is the server version as (major, minor, patch)."""
-    names = {"worker": WORKER, "driver": WORKER + DRIVER, "reader": READER}.get(user, PEER)
-    names += {"raft": RAFT, "wait": WAIT}.get(replication, {}).get(user, "")
-    return [f"+{name}" for name in dict.fromkeys(names.split()) if redis >= SINCE.get(name, ())]
+    names = _COMMANDS[user].split()
+    if replication == "raft":
+        names += RAFT[user].split()
+    elif replication == "wait":
+        names += WAIT[user].split()
+
+    supported = [name for name in names if redis >= SINCE.get(name, ())]
+    return [f"+{name}" for name in dict.fromkeys(supported)]
+
+
+def commands_by_user(redis: tuple[int, ...], replication: str) -> dict[str, list[str]]:
+    """Return the ACL rules of every user except `admin`, which may run any command."""
+    return {user: commands(user, redis, replication) for user in USERS if user != "admin"}

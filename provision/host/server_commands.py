@@ -8,6 +8,8 @@ files are launched by root, so they must not be writable by other users.
 from __future__ import annotations
 
 import shlex
+from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from provision import system_programs
@@ -20,6 +22,21 @@ from provision.system_programs import NOBODY
 NO_TLS = "-e 'Bad directive' -e 'Failed finding TLS support'"
 #: An error message that the Raft module contains only if it was built without TLS.
 NO_RAFT_TLS = "'Build RedisRaft with TLS'"
+#: A shell expression for the empty string.
+EMPTY_WORD = "''"
+
+
+@dataclass(frozen=True)
+class ConfiguredFile:
+    """A file on the hosts that the inventory can name.
+
+    `key` is its setting. The `user`, "Redis" or "worker", must pass `test` for the file.
+    """
+
+    key: str
+    path: str
+    user: str
+    test: str
 
 
 def named_server(inventory: Inventory) -> str:
@@ -35,11 +52,13 @@ def raft_paths(inventory: Inventory, host: Host) -> dict[str, str]:
 
 def copied_raft_files(inventory: Inventory) -> list[str]:
     """Return the names of the Raft files that the hosts get from the controller."""
-    uses_raft = is_raft(inventory) and inventory.cluster.counting
-    return [name for name, path in _named_raft(inventory).items() if uses_raft and not path]
+    if not (is_raft(inventory) and inventory.cluster.counting):
+        return []
+    return [name for name, path in _named_raft(inventory).items() if not path]
 
 
 def _named_raft(inventory: Inventory) -> dict[str, str]:
+    """Return the path that the inventory sets for each Raft file, or "" if it sets none."""
     return {raft.SERVER: inventory.redis.raft_server, raft.MODULE: inventory.redis.raft_module}
 
 
@@ -66,13 +85,27 @@ def server(inventory: Inventory, host: Host | None = None) -> str:
     server, the string is also empty unless `host` is given and has its copy already.
     """
     if raft.SERVER in copied_raft_files(inventory):
-        return f'"$(ls {raft_paths(inventory, host)[raft.SERVER]})"' if host else "''"
+        if host is None:
+            return EMPTY_WORD
+        copy = raft_paths(inventory, host)[raft.SERVER]
+        return f'"$(ls {copy})"'
+
     if not inventory.has_word_count:
-        return "''"
-    is_local, one_user = capabilities(inventory).is_local, inventory.redis_user == "root"
-    more = system_programs.own_servers(one_user) if is_local else ()
+        return EMPTY_WORD
+    if path := named_server(inventory):
+        return path
+    return _search_for_server(inventory)
+
+
+def _search_for_server(inventory: Inventory) -> str:
+    """Return a shell expression that finds a suitable Redis server on a host."""
+    if capabilities(inventory).is_local:
+        search = system_programs.redis_word(system_programs.own_servers(is_single_user(inventory)))
+    else:
+        search = system_programs.redis_word(())
+
     # The search runs each candidate, so remember its result for the rest of the script.
-    return named_server(inventory) or f'"${{faultline_server:={system_programs.redis_word(more)}}}"'
+    return f'"${{faultline_server:={search}}}"'
 
 
 def python(inventory: Inventory) -> str:
@@ -80,12 +113,16 @@ def python(inventory: Inventory) -> str:
 
     It expands to an empty string if no suitable interpreter is found.
     """
-    is_local, one_user = capabilities(inventory).is_local, inventory.redis_user == "root"
-    if path := inventory.cluster.python:  # root runs it only if other users cannot modify it
-        first = [f'$([ -n "$({_unsafe_paths_script(inventory, path)})" ] || echo {path})']
+    if path := inventory.cluster.python:
+        # Root runs this interpreter, so skip it if other users can modify it.
+        is_unsafe = f'[ -n "$({_unsafe_paths_script(inventory, path)})" ]'
+        preferred = [f"$({is_unsafe} || echo {path})"]
+    elif capabilities(inventory).is_local:
+        controller_pythons = system_programs.own_python(is_single_user(inventory))
+        preferred = [shlex.quote(python) for python in controller_pythons]
     else:
-        first = [*map(shlex.quote, system_programs.own_python(one_user) if is_local else ())]
-    return system_programs.python_word(first)
+        preferred = []
+    return system_programs.python_word(preferred)
 
 
 def exposed_script(folder: str, one_user: bool = False) -> str:
@@ -99,17 +136,27 @@ def exposed_script(folder: str, one_user: bool = False) -> str:
     """
     if one_user:
         return f"find {folder} -maxdepth 0 ! -uid $(id -u) -print -o -perm /022 -print"
+
     path = PurePosixPath(folder)
-    below_root = " ".join(map(str, [path, *path.parents[:-1]]))
+    parents_below_root = path.parents[:-1]
+    directories = " ".join(str(directory) for directory in (path, *parents_below_root))
+
+    has_other_owner = "! -uid 0 ! -uid $(stat -c %u /)"
+    is_writable_and_not_sticky = "-perm /022 ! -perm -1000"
     return (
-        f"find -L {below_root} -maxdepth 0 ! -uid 0 ! -uid $(stat -c %u /) -print"
-        " -o -perm /022 ! -perm -1000 -print || :"
+        f"find -L {directories} -maxdepth 0 {has_other_owner} -print"
+        f" -o {is_writable_and_not_sticky} -print || :"
     )
 
 
 def _unsafe_paths_script(inventory: Inventory, path: str) -> str:
     """Return a script that prints the components of `path` that non-root users can modify."""
-    return ":" if inventory.redis_user == "root" else exposed_script(path)
+    return ":" if is_single_user(inventory) else exposed_script(path)
+
+
+def is_single_user(inventory: Inventory) -> bool:
+    """Return True if the cluster cannot create users, so everything runs as the current user."""
+    return inventory.redis_user == "root"
 
 
 def is_raft(inventory: Inventory) -> bool:
@@ -123,7 +170,8 @@ def admin(inventory: Inventory) -> str:
 
 def admin_command(inventory: Inventory, host: Host, action: str) -> str:
     """Return the command that runs an action of the `admin` module on a host."""
-    folder, module = inventory.folder(host), admin(inventory)
+    folder = inventory.folder(host)
+    module = admin(inventory)
     return f"{folder}/env/bin/python -P -m {module} {action} --config {folder}/etc/wc.json"
 
 
@@ -135,50 +183,75 @@ def run_server(inventory: Inventory, host: Host | None = None) -> str:
 
 def as_nobody(inventory: Inventory) -> str:
     """Return the command prefix that drops privileges, or "" in a single-user cluster."""
-    return "" if inventory.redis_user == "root" else NOBODY
+    return "" if is_single_user(inventory) else NOBODY
 
 
 def problems_script(inventory: Inventory) -> str:
     """Return a script that checks the configured binaries and prints one line per problem."""
-    redis, checks = inventory.redis, []
-    files = {"[redis] server": (redis.server, "x")}
-    if is_raft(inventory):
-        files = {
-            "[redis] raft_server": (redis.raft_server, "x"),
-            "[redis] raft_module": (redis.raft_module, "r"),
-        }
-    files["[cluster] python"] = (inventory.cluster.python, "x")
-    for key, (path, access) in files.items():
-        if not path:
-            continue
-        setting = f'{key} = "{path}"'
-        user = "The Redis user" if "redis" in key else "The worker user"
-        missing = shlex.quote(f"{setting}: The file does not exist on this host. Copy it there.")
-        closed = shlex.quote(
-            f"{setting}: {user} cannot access this file. Move it, or fix the permissions on the"
-            " file and its parent directories."
-        )
-        exposed = shlex.quote(f"{setting}: This path is unsafe, because non-root users can modify ")
-        checks.append(
-            f"if [ ! -f {path} ]; then echo {missing}; else"
-            f" {as_nobody(inventory)} test -{access} {path} || echo {closed};"
-            f" for p in $({_unsafe_paths_script(inventory, path)}); do echo {exposed}$p.; done; fi"
-        )
-    if path := inventory.cluster.python:
-        other = shlex.quote(
-            f'[cluster] python must be CPython 3.11 or later (not free-threaded), got "{path}".'
-        )
-        is_reported = f'[ ! -f {path} ] || [ -n "$({_unsafe_paths_script(inventory, path)})" ]'
-        checks.append(f"{is_reported} || [ {python(inventory)} = {path} ] || echo {other}")
-    if redis.tls:
+    files = [file for file in _configurable_files(inventory) if file.path]
+    checks = [_file_problem_script(inventory, file) for file in files]
+
+    if inventory.cluster.python:
+        checks.append(_python_problem_script(inventory))
+
+    if inventory.redis.tls:
         checks.append(_tls_problem_script(inventory))
-    if redis.tls and is_raft(inventory) and redis.raft_module:
-        problem = shlex.quote(
-            f"{redis.raft_module} was built without TLS, but [redis] tls is true. Set [redis]"
-            " raft_module to a module that was built with `cmake -DBUILD_TLS=1`."
-        )
-        checks.append(f"grep -qsF {NO_RAFT_TLS} {redis.raft_module} && echo {problem}")
-    return "; ".join(checks) or ":"
+        if is_raft(inventory) and inventory.redis.raft_module:
+            checks.append(_raft_tls_problem_script(inventory.redis.raft_module))
+
+    return "; ".join(checks) if checks else ":"
+
+
+def _configurable_files(inventory: Inventory) -> Iterator[ConfiguredFile]:
+    """Yield the files that the cluster uses. A path is "" unless the inventory sets it."""
+    redis = inventory.redis
+    if is_raft(inventory):
+        yield ConfiguredFile("[redis] raft_server", redis.raft_server, user="Redis", test="-x")
+        yield ConfiguredFile("[redis] raft_module", redis.raft_module, user="Redis", test="-r")
+    else:
+        yield ConfiguredFile("[redis] server", redis.server, user="Redis", test="-x")
+    yield ConfiguredFile("[cluster] python", inventory.cluster.python, user="worker", test="-x")
+
+
+def _file_problem_script(inventory: Inventory, file: ConfiguredFile) -> str:
+    """Return a script that prints a message if a file is missing, inaccessible or unsafe."""
+    setting = f'{file.key} = "{file.path}"'
+    if_missing = shlex.quote(f"{setting}: The file does not exist on this host. Copy it there.")
+    if_inaccessible = shlex.quote(
+        f"{setting}: The {file.user} user cannot access this file. Move it, or fix the permissions"
+        " on the file and its parent directories."
+    )
+    if_unsafe = shlex.quote(f"{setting}: This path is unsafe, because non-root users can modify ")
+
+    is_accessible = f"{as_nobody(inventory)} test {file.test} {file.path}"
+    unsafe_paths = _unsafe_paths_script(inventory, file.path)
+    return (
+        f"if [ ! -f {file.path} ]; then echo {if_missing}; else"
+        f" {is_accessible} || echo {if_inaccessible};"
+        f" for p in $({unsafe_paths}); do echo {if_unsafe}$p.; done; fi"
+    )
+
+
+def _python_problem_script(inventory: Inventory) -> str:
+    """Return a script that prints a message if `[cluster] python` is the wrong kind of Python."""
+    path = inventory.cluster.python
+    problem = shlex.quote(
+        f'[cluster] python must be CPython 3.11 or later (not free-threaded), got "{path}".'
+    )
+
+    # A missing or unsafe file gets a message of its own.
+    has_other_problem = f'[ ! -f {path} ] || [ -n "$({_unsafe_paths_script(inventory, path)})" ]'
+    is_accepted = f"[ {python(inventory)} = {path} ]"
+    return f"{has_other_problem} || {is_accepted} || echo {problem}"
+
+
+def _raft_tls_problem_script(module: str) -> str:
+    """Return a script that prints a message if the Raft module was built without TLS."""
+    problem = shlex.quote(
+        f"{module} was built without TLS, but [redis] tls is true. Set [redis] raft_module to a"
+        " module that was built with `cmake -DBUILD_TLS=1`."
+    )
+    return f"grep -qsF {NO_RAFT_TLS} {module} && echo {problem}"
 
 
 def _tls_problem_script(inventory: Inventory) -> str:

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 
 from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.deferral import DeferPrograms
 from provision.agent.programs.lifecycle import KillPrograms, RestartPrograms, StartPrograms
+from provision.agent.programs.supervisord import short_name
 from provision.agent.programs.terminate import TerminateAll
 from provision.agent.protocol import EXTRA_WORKERS
 from provision.connect import agent
@@ -23,7 +24,11 @@ from provision.host.facts import Facts, redis_failure
 from provision.host.layout import SCALER
 from provision.host.operations import Action, Command, NoOp
 
-RELOAD, UPDATE = "reload", "update"  # supervisord.conf changed; programs.conf changed
+#: Pending, like the name of a program, after a change that requires a reload of supervisord.
+RELOAD = "reload"
+#: Pending after a change to programs.conf.
+UPDATE = "update"
+
 REDIS = "redis"
 DRIVER = "driver"
 REPAIR = "repair"
@@ -33,6 +38,8 @@ RESTART_ORDER = (SENTINEL, REDIS, DRIVER, REPAIR, WORKERS)
 #: The states of a program that is down. After a long crash loop, BACKOFF can last for hours.
 STOPPED = {"STOPPED", "EXITED", "FATAL", "BACKOFF"}
 START_SECONDS = 60  # Python takes seconds to start on an emulated machine
+#: A shell command that has no effect.
+DO_NOTHING = ":"
 #: A Python program that connects to a Unix socket.
 CONNECT = "import socket, sys; socket.socket(socket.AF_UNIX).connect(sys.argv[1])"
 
@@ -73,14 +80,19 @@ def defer(folder: str, seconds: Mapping[str, float]) -> Command:
     return Command(f"make {', '.join(seconds)} wait for earlier programs", command)
 
 
+def fail_with_log(folder: str, name: str) -> str:
+    """Return a shell command that prints the end of a program's log, and exits with an error."""
+    return f"{{ tail -n 5 {folder}/log/{name}.log >&2; exit 1; }}"
+
+
 def supervised(
     facts: Facts,
     folder: str,
     users: list[str],
     programs: list[str],
     unit: str | None,
-    save_redis: str = ":",
-    own: Collection[str] = (),
+    save_redis: str = DO_NOTHING,
+    user_programs: Collection[str] = (),
     updated: Collection[str] | None = None,
 ) -> Iterator[Action]:
     """Start or reload supervisord, and start or restart `programs` as needed.
@@ -88,53 +100,220 @@ def supervised(
     - `users`: the users whose leftover processes must be stopped if supervisord has died.
     - `unit`: supervisord's systemd unit, or None if it runs as a standalone daemon.
     - `save_redis`: a command to run before anything that might restart Redis.
-    - `own`: the user's programs. They are allowed to exit at first, because their readiness is
-      checked later.
+    - `user_programs`: the programs that may exit at first. Their readiness is checked later.
     - `updated`: the result of `updated_sections` for programs.conf, or None if it is unknown.
     """
-    pending = facts.pending
-    clear = f"rm -rf {folder}/run/pending"
-    groups = tuple(program_groups(programs))
+    supervisord = _Supervisord(folder, programs, unit, save_redis, user_programs)
+
     if facts.programs is None:
         # A killed supervisord leaves its programs running, and Redis holds its port.
         if f"{folder}/run" in facts.paths or facts.has_lost_supervisord:
             yield terminate(shlex.quote(facts.python_path), folder, users)
-        yield Command("start supervisord", f"{_start(folder, unit)} && {clear}", restarts=groups)
-        return
-    missing = set(programs) - facts.programs.keys()
-    if RELOAD in pending:
-        # Give the old server time to close its socket, or we could mistake it for the new one.
-        command = f"{supervisorctl(folder)} reload && sleep 0.2 && {_wait(folder)}"
-        if unit:
-            command = f"systemctl daemon-reload && systemctl restart {unit} && {_wait(folder)}"
-        command = f"{save_redis} && {command} && {clear}"
-        yield Command(_restarting("reload supervisord", groups), command, restarts=groups)
-        return
-    restarts = set(groups) & pending
-    done: set[str] = set()
-    if UPDATE in pending and only_resizes(updated):
-        yield _resize(folder, programs, updated or ())
-    elif UPDATE in pending or missing:
-        changed = tuple(key for key in groups if updated is None or key in updated)
-        # The update restarts these with their new files. A second restart would be a second outage.
-        done = restarts.intersection(updated or (), RESTART_ORDER)
-        if any(map(worker_groups.is_added, sections(facts.programs_conf))):
-            done.discard(WORKERS)  # the update may skip some of their groups
-        restarts -= done
-        update = f"{save_redis} && {{ {_update(folder, sorted(done))}; }}"
-        running = [key for key in changed if key in program_groups(facts.programs)]
-        yield Command(_restarting("update programs", running), update, restarts=changed)
-    # User programs are restarted last, in alphabetical order.
-    built_in = [key for key in RESTART_ORDER if key in restarts]
-    for key in (*built_in, *sorted(restarts.difference(RESTART_ORDER))):
-        yield _restart(folder, key, programs, save_redis, is_awaited=key not in own)
-    stopped = [name for name in programs if facts.programs.get(name) in STOPPED]
-    for name in stopped:
-        if _group(name) not in (*restarts, *done):
-            starting = StartPrograms(names=[name], awaited=[] if name in own else [name])
-            yield _control(folder, f"start {name}", starting)
-    if not (pending or missing or stopped):
+        yield supervisord.start()
+    elif RELOAD in facts.pending:
+        yield supervisord.reload()
+    else:
+        yield from _update_programs(supervisord, facts, facts.programs, updated)
+
+
+def _update_programs(
+    supervisord: _Supervisord,
+    facts: Facts,
+    states: Mapping[str, str],
+    updated: Collection[str] | None,
+) -> Iterator[Action]:
+    """Bring the programs of a running supervisord up to date. `states` has their current states."""
+    missing = [name for name in supervisord.programs if name not in states]
+    stopped = [name for name in supervisord.programs if states.get(name) in STOPPED]
+    if not (facts.pending or missing or stopped):
         yield NoOp("supervisord and its programs are running")
+        return
+
+    outdated_groups = facts.pending.intersection(supervisord.groups)
+    restarted_by_update: set[str] = set()
+    if UPDATE in facts.pending and only_resizes(updated):
+        yield supervisord.resize(updated or ())
+    elif UPDATE in facts.pending or missing:
+        restarted_by_update = _restarted_by_update(facts, outdated_groups, updated)
+        yield supervisord.update(updated, states, must_restart=restarted_by_update)
+
+    for group in _in_restart_order(outdated_groups - restarted_by_update):
+        yield supervisord.restart(group)
+
+    for name in stopped:
+        if _group(name) not in outdated_groups:  # otherwise, the restart has started it
+            yield supervisord.start_program(name)
+
+
+def _restarted_by_update(
+    facts: Facts, outdated_groups: Iterable[str], updated: Collection[str] | None
+) -> set[str]:
+    """Return the word count's outdated groups that applying programs.conf will restart anyway.
+
+    Restarting them separately as well would cause a second outage.
+    """
+    if updated is None:
+        return set()
+
+    groups = {group for group in outdated_groups if group in updated and group in RESTART_ORDER}
+    has_added_workers = any(worker_groups.is_added(name) for name in sections(facts.programs_conf))
+    if has_added_workers:
+        groups.discard(WORKERS)  # the update may skip some of their sections
+    return groups
+
+
+def _in_restart_order(groups: Collection[str]) -> list[str]:
+    """Sort groups of programs. The user's programs come last, in alphabetical order."""
+    built_in = [group for group in RESTART_ORDER if group in groups]
+    others = sorted(group for group in groups if group not in RESTART_ORDER)
+    return built_in + others
+
+
+@dataclass(frozen=True)
+class _Supervisord:
+    """Builds the commands that control a host's supervisord. See `supervised` for the fields."""
+
+    folder: str
+    programs: Sequence[str]
+    unit: str | None
+    save_redis: str
+    user_programs: Collection[str]
+
+    @property
+    def groups(self) -> tuple[str, ...]:
+        return tuple(program_groups(self.programs))
+
+    def start(self) -> Command:
+        """Return a command that starts supervisord, and waits until it responds."""
+        start = self._start_with_systemd() if self.unit else self._start_as_daemon()
+        command = f"{start} && {self._clear_all_pending()}"
+        return Command("start supervisord", command, restarts=self.groups)
+
+    def _start_with_systemd(self) -> str:
+        return (
+            f"systemctl daemon-reload && systemctl enable --quiet {self.unit}"
+            " && sync -f /etc/systemd/system"  # or a hard reset could lose the new link
+            f" && systemctl restart {self.unit} && {self._wait()}"
+        )
+
+    def _start_as_daemon(self) -> str:
+        start = f"{self.folder}/env/bin/python -I -m provision.agent.logout {self.folder}"
+
+        # supervisord sleeps for a second before it starts any program, unless a client connects.
+        wake = f"env/bin/python -I -S -c {shlex.quote(CONNECT)} run/supervisor.sock"
+
+        # It listens before it daemonizes, so we only need to wait if it fails to start. That
+        # happens if an interrupted run is starting another instance at the same time.
+        return f"cd {self.folder} && {{ {start} && {wake} || {self._wait()}; }}"
+
+    def reload(self) -> Command:
+        """Return a command that restarts supervisord and all of its programs."""
+        if self.unit:
+            reload = f"systemctl daemon-reload && systemctl restart {self.unit}"
+        else:
+            # Give the old server time to close its socket, or we could mistake it for the new one.
+            reload = f"{supervisorctl(self.folder)} reload && sleep 0.2"
+
+        command = f"{self.save_redis} && {reload} && {self._wait()} && {self._clear_all_pending()}"
+        reason = _with_restarts("reload supervisord", self.groups)
+        return Command(reason, command, restarts=self.groups)
+
+    def resize(self, worker_sections: Collection[str]) -> Command:
+        """Return a command that adds or removes groups of workers, and restarts nothing."""
+        workers = self._programs_in(WORKERS)
+        command = self._update_script(only=worker_sections)
+        return Command(f"change the number of workers to {len(workers)}", command)
+
+    def update(
+        self, updated: Collection[str] | None, existing: Iterable[str], must_restart: Iterable[str]
+    ) -> Command:
+        """Return a command that applies programs.conf.
+
+        `updated` has the sections that have changed, or is None if any of them may have. `existing`
+        has the programs that supervisord has now. The groups in `must_restart` are restarted even
+        if supervisord sees no change.
+        """
+        changed = tuple(group for group in self.groups if updated is None or group in updated)
+        existing_groups = program_groups(existing)
+        interrupted = [group for group in changed if group in existing_groups]
+
+        script = self._update_script(must_restart=sorted(must_restart))
+        command = f"{self.save_redis} && {{ {script}; }}"
+        return Command(_with_restarts("update programs", interrupted), command, restarts=changed)
+
+    def _update_script(self, must_restart: Sequence[str] = (), only: Collection[str] = ()) -> str:
+        """Return a script that applies programs.conf, and restarts the groups in `must_restart`.
+
+        If `only` names any groups, all other groups are left alone.
+        """
+        control = supervisorctl(self.folder)
+        update = shlex.join(["update", *only])
+
+        # Retry, because `update` fails while programs are stopping, as extra workers may be.
+        lines = [
+            f"n=0; until output=$({control} {update}); do n=$((n + 1))",
+            '[ $n -lt 8 ] || { echo "$output" >&2; exit 1; }; sleep 1; done',
+        ]
+
+        # supervisord skips a group if the file was only restored to what it had already read.
+        for group in must_restart:
+            was_updated = f"echo \"$output\" | grep -q '^{group}: '"
+            lines.append(f"{was_updated} || {control} restart '{group}:*'")
+
+        lines += [self._clear_pending(name) for name in (*must_restart, UPDATE)]
+        return "; ".join(lines)
+
+    def restart(self, group: str) -> Command:
+        """Return a command that restarts the programs in `group`."""
+        names = self._programs_in(group)
+        awaited = [] if group in self.user_programs else names
+        request = RestartPrograms(names=names, awaited=awaited)
+        if group == WORKERS and SCALER in self.programs:
+            # Extra workers read the same files. The scaler starts them again if needed.
+            request.stop_group = EXTRA_WORKERS
+
+        reason = f"restart {WORKERS}:*" if group == WORKERS else f"restart {group}"
+        before = self.save_redis if group == REDIS else DO_NOTHING
+        return self._agent_command(reason, request, before=before, after=self._clear_pending(group))
+
+    def start_program(self, name: str) -> Command:
+        awaited = [] if name in self.user_programs else [name]
+        return self._agent_command(f"start {name}", StartPrograms(names=[name], awaited=awaited))
+
+    def _agent_command(
+        self,
+        reason: str,
+        request: StartPrograms | RestartPrograms,
+        *,
+        before: str = DO_NOTHING,
+        after: str = DO_NOTHING,
+    ) -> Command:
+        """Build a command that starts or restarts programs, and prints a log excerpt on failure."""
+        first_program = short_name(request.names[0])
+        # A user program can also be named redis, but it is never awaited.
+        if first_program == REDIS and request.awaited:
+            fail = redis_failure(self.folder)
+        else:
+            fail = fail_with_log(self.folder, first_program)
+
+        command = f"{before} && {agent.shell_command(self.folder, request)} && {after}"
+        restarts = tuple(program_groups(request.names))
+        return Command(reason, f"{{ {command}; }} || {fail}", restarts=restarts)
+
+    def _programs_in(self, group: str) -> list[str]:
+        return [name for name in self.programs if _group(name) == group]
+
+    def _clear_pending(self, name: str) -> str:
+        return f"rm -f {self.folder}/run/pending/{name}"
+
+    def _clear_all_pending(self) -> str:
+        return f"rm -rf {self.folder}/run/pending"
+
+    def _wait(self) -> str:
+        """Return a shell command that waits until supervisord responds."""
+        poll = f"until {supervisorctl(self.folder)} pid >/dev/null; do sleep 0.1; done"
+        fail = fail_with_log(self.folder, "supervisord")
+        return f"{{ timeout {START_SECONDS} sh -c {shlex.quote(poll)} || {fail}; }}"
 
 
 def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
@@ -143,10 +322,12 @@ def no_stale_faults(facts: Facts, folder: str) -> Iterator[Action]:
     Starting a single program heals the fault that stopped it. Starting supervisord does not, so
     provisioning has to heal those faults explicitly.
     """
-    ids = sorted(fault["id"] for fault in facts.faults if fault["stale"] or fault["keeps_down"])
-    if not ids:
+    leftovers = [fault for fault in facts.faults if fault["stale"] or fault["keeps_down"]]
+    if not leftovers:
         yield NoOp("no leftover faults")
         return
+
+    ids = sorted(fault["id"] for fault in leftovers)
     command = agent.shell_command(folder, EndFaults(ids=ids, wait=False))
     yield Command(f"heal leftover faults: {', '.join(ids)}", command)
 
@@ -159,13 +340,21 @@ def program_groups(programs: Iterable[str]) -> list[str]:
 def sections(config: str) -> dict[str, list[str]]:
     """Return the settings of each program in a programs.conf file, without comments."""
     settings: dict[str, list[str]] = {}
-    lines: list[str] = []
+    current_section: list[str] = []
     for line in config.splitlines():
-        if heading := re.fullmatch(r"\[\w+:(.+)\]", line):
-            lines = settings[heading[1]] = []
+        if heading := re.fullmatch(r"\[\w+:(?P<name>.+)\]", line):
+            current_section = []
+            settings[heading["name"]] = current_section
         elif line and not line.startswith(";"):
-            lines.append(line)
+            current_section.append(line)
     return settings
+
+
+def has_read_programs_conf(facts: Facts) -> bool:
+    """Return False if supervisord is known to be running with another version of the file."""
+    if UPDATE in facts.pending:
+        return False
+    return worker_groups.are_loaded(sections(facts.programs_conf), facts.programs)
 
 
 def updated_sections(old_config: str, new_config: str) -> list[str]:
@@ -175,101 +364,25 @@ def updated_sections(old_config: str, new_config: str) -> list[str]:
     """
     old = sections(old_config)
     new = sections(new_config)
-    names = [name for name in new | old if old.get(name) != new.get(name)]
-    if any(worker_groups.is_added(name) and name in old and name in new for name in names):
-        names.append(WORKERS)
-    return names
+    updated = [name for name in new | old if old.get(name) != new.get(name)]
+
+    in_both = [name for name in updated if name in old and name in new]
+    if any(worker_groups.is_added(name) for name in in_both):
+        updated.append(WORKERS)
+    return updated
 
 
 def only_resizes(updated: Collection[str] | None) -> bool:
     """Return True if an update only adds or removes groups of workers, and so restarts nothing."""
-    return bool(updated) and all(map(worker_groups.is_added, updated or ()))
+    if not updated:
+        return False
+    return all(worker_groups.is_added(name) for name in updated)
 
 
-def _start(folder: str, unit: str | None) -> str:
-    """Return a command that starts supervisord, and waits until it responds."""
-    if unit:
-        return (
-            f"systemctl daemon-reload && systemctl enable --quiet {unit}"
-            " && sync -f /etc/systemd/system"  # or a hard reset could lose the new link
-            f" && systemctl restart {unit} && {_wait(folder)}"
-        )
-    # supervisord starts listening before it daemonizes, so there is no need to wait. If an
-    # instance from an interrupted run wins the race, this one fails and we wait for the winner.
-    start = f"{folder}/env/bin/python -I -m provision.agent.logout {folder}"
-    # It sleeps for a second before it starts any program, unless a client connects.
-    wake = f"env/bin/python -I -S -c {shlex.quote(CONNECT)} run/supervisor.sock"
-    return f"cd {folder} && {{ {start} && {wake} || {_wait(folder)}; }}"
-
-
-def _restart(
-    folder: str, group: str, programs: list[str], save_redis: str, *, is_awaited: bool
-) -> Command:
-    """Return a command that restarts those of a host's `programs` that are in `group`."""
-    names = [name for name in programs if _group(name) == group]
-    request = RestartPrograms(names=names, awaited=names if is_awaited else [])
-    if group == WORKERS and SCALER in programs:
-        # Extra workers read the same files. The scaler starts them again if needed.
-        request.stop_group = EXTRA_WORKERS
-    reason = f"restart {WORKERS}:*" if group == WORKERS else f"restart {group}"
-    before = save_redis if group == REDIS else ":"
-    return _control(folder, reason, request, before, _not_pending(folder, group))
-
-
-def _resize(folder: str, programs: list[str], groups: Collection[str]) -> Command:
-    count = sum(_group(name) == WORKERS for name in programs)
-    return Command(f"change the number of workers to {count}", _update(folder, [], only=groups))
-
-
-def _update(folder: str, restarted: list[str], only: Collection[str] = ()) -> str:
-    """Return a command that applies programs.conf, and makes sure that `restarted` do restart.
-
-    supervisord leaves a program alone if the file was only restored to what it had already read.
-    If `only` names any groups, all other groups are left alone.
-    """
-    control = supervisorctl(folder)
-    update = shlex.join(["update", *only])
-    # `update` fails while programs are stopping, for example on the scaler's request.
-    lines = [f"n=0; until output=$({control} {update}); do n=$((n + 1))"]
-    lines.append('[ $n -lt 8 ] || { echo "$output" >&2; exit 1; }; sleep 1; done')
-    for key in restarted:
-        lines.append(f"echo \"$output\" | grep -q '^{key}: ' || {control} restart '{key}:*'")
-    lines += [_not_pending(folder, key) for key in (*restarted, UPDATE)]
-    return "; ".join(lines)
-
-
-def _restarting(reason: str, names: Collection[str]) -> str:
+def _with_restarts(reason: str, names: Collection[str]) -> str:
     return f"{reason} and restart {', '.join(names)}" if names else reason
 
 
 def _group(name: str) -> str:
     """Return a program's group name, such as `workers` for `workers:worker-0`."""
     return name.partition(":")[0]
-
-
-def _not_pending(folder: str, key: str) -> str:
-    """Return a shell command that clears a pending restart."""
-    return f"rm -f {folder}/run/pending/{key}"
-
-
-def _control(
-    folder: str,
-    reason: str,
-    request: StartPrograms | RestartPrograms,
-    before: str = ":",
-    then: str = ":",
-) -> Command:
-    """Build a command that starts or restarts programs, and prints a log excerpt on failure."""
-    name = request.names[0].rpartition(":")[2]
-    show_log = f"{{ tail -n 5 {folder}/log/{name}.log >&2; exit 1; }}"
-    failed = redis_failure(folder) if name == REDIS and request.awaited else show_log
-    command = f"{before} && {agent.shell_command(folder, request)} && {then}"
-    restarts = tuple(program_groups(request.names))
-    return Command(reason, f"{{ {command}; }} || {failed}", restarts=restarts)
-
-
-def _wait(folder: str) -> str:
-    """Return a shell command that waits until supervisord responds."""
-    poll = f"until {supervisorctl(folder)} pid >/dev/null; do sleep 0.1; done"
-    failed = f"{{ tail -n 5 {folder}/log/supervisord.log >&2; exit 1; }}"
-    return f"{{ timeout {START_SECONDS} sh -c {shlex.quote(poll)} || {failed}; }}"

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from itertools import pairwise
 from typing import NamedTuple
 
 WORKERS = "workers"
@@ -42,19 +41,26 @@ def are_loaded(existing: Sections, programs: Collection[str] | None) -> bool:
     """
     if programs is None:
         return True
+
     groups = [name for name in existing if name == WORKERS or is_added(name)]
-    configured = sum(_size(existing[name]) for name in groups)
-    return configured == sum(name.startswith(f"{WORKERS}:") for name in programs)
+    configured_workers = sum(_size(existing[name]) for name in groups)
+    loaded_workers = [name for name in programs if name.startswith(f"{WORKERS}:")]
+    return configured_workers == len(loaded_workers)
 
 
 def plan(existing: Sections, count: int) -> list[WorkerGroup]:
     """Return the groups for `count` workers, keeping as many existing groups as possible."""
-    starts = [0]
-    while size := _size(existing.get(_name(starts[-1]), ())):
-        if starts[-1] + size >= count:
+    groups = []
+    next_worker = 0
+    while size := _size(existing.get(_name(next_worker), ())):
+        if next_worker + size >= count:
             break
-        starts.append(starts[-1] + size)
-    return [WorkerGroup(first, end - first) for first, end in pairwise([*starts, count])]
+        groups.append(WorkerGroup(first=next_worker, size=size))
+        next_worker += size
+
+    # The last group gets all the remaining workers.
+    groups.append(WorkerGroup(first=next_worker, size=count - next_worker))
+    return groups
 
 
 def _name(first: int) -> str:
@@ -62,6 +68,7 @@ def _name(first: int) -> str:
 
 
 def _size(settings: Sequence[str]) -> int:
+    """Return the number of workers in a section, or 0 if its settings do not say."""
     for setting in settings:
         if match := re.fullmatch(r"numprocs = ([0-9]{1,3})", setting):
             return int(match[1])

@@ -46,7 +46,7 @@ def test_only_an_ssh_host_gets_a_systemd_unit(tmp_path: Path, connection: str, u
     inventory = load(tmp_path / "inventory.toml")
     site = Site(inventory, inventory.hosts[0], PASSWORDS)
     facts = replace(Facts(), systemd=True)
-    assert (site._unit(facts) is not None) == unit
+    assert (site.supervisord.systemd_unit(facts) is not None) == unit
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,9 @@ def test_the_repair_daemon_runs_only_if_it_is_enabled_and_there_are_several_repl
     inventory = load(tmp_path / "inventory.toml")
     for host in inventory.hosts:
         site = Site(inventory, host, PASSWORDS)
-        programs = config_files.render("programs.conf", site._values(Facts(), "/env")).decode()
+        programs = config_files.render(
+            "programs.conf", site.template_values(Facts(), "/env")
+        ).decode()
         assert ("-m wc.replication.anti_entropy" in programs) == runs
         assert ("repair" in program_names(inventory, host)) == runs
         config: dict[str, Any] = json.loads(config_files.wc_json(inventory, site.host))
@@ -93,7 +95,9 @@ def test_a_host_gets_a_scaler_only_if_it_has_a_driver_and_spare_workers(
     inventory = load(tmp_path / "inventory.toml")
     for host in inventory.hosts:
         site = Site(inventory, host, PASSWORDS)
-        programs = config_files.render("programs.conf", site._values(Facts(), "/env")).decode()
+        programs = config_files.render(
+            "programs.conf", site.template_values(Facts(), "/env")
+        ).decode()
         for part in ("[eventlistener:", "[program:extra-workers]", "stdout_capture_maxbytes"):
             assert (part in programs) == (host.name in scaled), part
         assert ("scaler" in program_names(inventory, host)) == (host.name in scaled)
@@ -122,7 +126,7 @@ def test_most_of_the_memory_is_divided_among_the_redis_servers_on_a_machine(
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
     site = Site(inventory, inventory.hosts[0], PASSWORDS)
-    values = site._values(replace(Facts(), memory=10_000_000_000), "/env")
+    values = site.template_values(replace(Facts(), memory=10_000_000_000), "/env")
     assert f"maxmemory {expected}\n" in config_files.render("redis.conf", values).decode()
 
 
@@ -182,7 +186,7 @@ def test_each_durability_setting_configures_redis_and_the_driver(
     (tmp_path / "inventory.toml").write_text(text)
     inventory = load(tmp_path / "inventory.toml")
     site = Site(inventory, inventory.hosts[0], PASSWORDS)
-    values = site._values(replace(Facts(), redis=(7, 0, 15)), "/env")
+    values = site.template_values(replace(Facts(), redis=(7, 0, 15)), "/env")
     rendered = config_files.render("redis.conf", values).decode().splitlines()
     assert [line for line in lines if line not in rendered] == []
     config = json.loads(config_files.wc_json(inventory, site.host))
@@ -211,7 +215,7 @@ def test_redis_is_stopped_before_its_damaged_data_is_moved(tmp_path: Path, state
     )
     stop, move, start = (one.reason for one in site.programs(facts) if isinstance(one, Command))
     assert (stop, start) == ("stop redis", "start redis")
-    assert f"damaged {site.folder}/redis/dump.rdb" in move
+    assert f"damaged {site.context.folder}/redis/dump.rdb" in move
 
 
 def _acl(values: dict[str, Any]) -> list[str]:

@@ -1,0 +1,37 @@
+"""Choose the bundle of Python packages that suits a host's interpreter and CPU."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import lru_cache
+from threading import Lock
+from zlib import crc32
+
+from provision.host.facts import Facts
+from provision.software.wheels import Bundle, Platform, bundle
+
+_building = Lock()
+
+
+def bundle_for(facts: Facts, pip: tuple[str, ...] = ()) -> Bundle:
+    """Return the bundle for a host's own Python environment, or for a program's `pip` packages.
+
+    Unless the host uses the system Python, a hash of the interpreter's path is appended to the
+    bundle's name.
+    """
+    with _building:  # hosts of the same platform share one bundle
+        built = _build(pip, Platform(facts.python, facts.machine))
+
+    if facts.python_path.startswith("/usr/bin/"):
+        return built
+    path_hash = crc32(facts.python_path.encode())
+    return replace(built, name=f"{built.name}-{path_hash:x}")
+
+
+@lru_cache(maxsize=16)
+def _build(pip: tuple[str, ...], platform: Platform) -> Bundle:
+    if not pip:
+        return bundle(platform)
+    from provision.software import pip_bundles  # noqa: PLC0415 - slow, and few programs need it
+
+    return pip_bundles.bundle(pip, platform)

@@ -1,0 +1,186 @@
+"""What every host has: packages, directories, a disk, a Python environment and wc.json."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from provision.connect.contract import run_as
+from provision.connect.factory import capabilities
+from provision.connect.placement import LOOPBACK
+from provision.connect.rosters import ROSTER, Roster
+from provision.host import config_files, disk_image, integrity, operations, preconditions
+from provision.host.facts import Facts, stored_config
+from provision.host.operations import Action, Command, NoOp, PreconditionError, WriteFile
+from provision.host.python_bundles import bundle_for
+from provision.host.roles.host_context import HostContext
+from provision.host.roles.host_role import HostRole, TemplateValues
+from provision.host.stored_config import StoredConfig
+from provision.host.supervision import DRIVER, RELOAD
+from provision.software.wheels import Bundle
+
+#: The keys of wc.json that set the number of workers.
+WORKER_COUNT_KEYS = frozenset({"workers_per_host", "workers_most"})
+
+
+class BaseRole(HostRole):
+    """The role of every host. `save_redis` is the command to run before Redis is stopped."""
+
+    def __init__(self, context: HostContext, save_redis: str) -> None:
+        super().__init__(context)
+        self._save_redis = save_redis
+
+    def install_packages(self, facts: Facts) -> Iterator[Action]:
+        """Check that the host can be provisioned, and install any missing system programs."""
+        preconditions.check_format(facts)
+
+        problems = list(preconditions.placement_problems(facts, self.inventory, self.host))
+        if problems:
+            raise PreconditionError(" ".join(problems))
+
+        # For local hosts, the programs have already been installed on this machine.
+        if not self.context.shares_machine:
+            yield from preconditions.install_packages(facts)
+
+    def mount_disk(self, facts: Facts) -> Iterator[Action]:
+        return disk_image.mount(facts, self.inventory, self.host)
+
+    def stop_if_redis_directory_is_gone(self, facts: Facts) -> Iterator[Action]:
+        """Kill the host's programs if Redis's directory was deleted while it was running.
+
+        Redis can then neither save its data nor shut down. It gets the data back from the saved
+        results and the other replicas.
+        """
+        # This is how /proc shows a working directory that no longer exists.
+        deleted = [f"{self.folder}/redis (deleted)", f"{self.folder}/disk/redis (deleted)"]
+        if not any(listener.directory in deleted for listener in facts.listeners):
+            return
+
+        config = f"{self.folder}/etc/wc.json"
+        save = f"{self.folder}/env/bin/python -P -m wc results --save --config {config}"
+        # Ignore a failure, because the files that this needs may be gone too.
+        command = f"{run_as(self.inventory.worker_user)}{save} || :"
+        yield Command("save the results, because Redis has lost its directory", command)
+        yield self.context.stop_everything(facts, now=True)
+
+    def create_data_directory(self, facts: Facts) -> Iterator[Action]:
+        return operations.base_folder(facts, self.host.data)
+
+    def create_directories(self, facts: Facts) -> Iterator[Action]:
+        """Create the directories of the cluster and the host, which all belong to root."""
+        context = self.context
+        kind = "" if capabilities(self.inventory).has_firewall else LOOPBACK
+        yield from operations.cluster_folder(facts, self.host.data, context.cluster_folder, kind)
+        yield from operations.marked_folder(facts, self.folder)
+
+        for path in (context.environments_folder, f"{self.folder}/etc", f"{self.folder}/run"):
+            yield from operations.directory(facts, path, "root", "root", 0o755)
+
+        # Running programs do not recover if they lose their logs.
+        notify = (RELOAD,) if facts.programs else ()
+        log_folder = f"{self.folder}/log"
+        yield from operations.directory(facts, log_folder, "root", "root", 0o755, notify=notify)
+
+    def environment_path(self, facts: Facts) -> str:
+        """Return the directory of the Python environment that the host should use."""
+        return f"{self.context.environments_folder}/{bundle_for(facts).name}"
+
+    def install_environment(self, facts: Facts) -> Iterator[Action]:
+        """Install the Python environment, and point the host's `env` link to it."""
+        environment = self.environment_path(facts)
+        link = f"{self.folder}/env"
+        is_linked = link in facts.paths and facts.paths[link].target == environment
+        is_in_use = is_linked or environment in facts.programs_conf
+
+        yield from operations.environment(
+            facts,
+            bundle_for(facts),
+            self.context.environments_folder,
+            f"{self.folder}/run",
+            notify=(RELOAD,) if is_in_use else (),
+        )
+        yield from operations.link(facts, link, environment)
+
+    def template_values(self, facts: Facts) -> TemplateValues:
+        return {
+            "cluster": self.inventory.cluster.name,
+            "host": self.host.name,
+            "address": self.host.address,
+            "folder": self.folder,
+        }
+
+    def write_wc_json(self, facts: Facts) -> Iterator[Action]:
+        """Write wc.json, and restart the programs that would not notice the change."""
+        content = config_files.wc_json(self.inventory, self.host)
+        new_config = stored_config(content.decode())
+        notify = _programs_to_restart(self.context.redis_clients, facts.config, new_config)
+
+        path = f"{self.folder}/etc/wc.json"
+        group = self.context.worker_group(facts)
+        yield from operations.file(facts, path, content, group=group, mode=0o640, notify=notify)
+
+    def write_roster(
+        self, facts: Facts, roster: Roster, old_roster: Roster | None
+    ) -> Iterator[Action]:
+        """Write the roster. Provisioning the same cluster from somewhere else is not a change."""
+        path = f"{self.folder}/etc/{ROSTER}"
+        (action,) = operations.file(facts, path, roster.encode())
+
+        old_project = old_roster.project if old_roster else None
+        roster_with_old_project = replace(roster, project=old_project)
+        (action_with_old_project,) = operations.file(facts, path, roster_with_old_project.encode())
+        is_otherwise_current = isinstance(action_with_old_project, NoOp)
+
+        if isinstance(action, WriteFile) and is_otherwise_current:
+            yield replace(action, is_bookkeeping=True)
+        else:
+            yield action
+
+    def repair_owners(self, facts: Facts) -> Iterator[Action]:
+        """Repair the owners and modes of the files that programs have written.
+
+        They are wrong after a `chown -R`, or a change of [workers] user.
+        """
+        trees = integrity.trees(self.inventory, self.host)
+        wrong_trees = [tree for tree in trees if tree.path in facts.wrong_trees]
+        if not wrong_trees:
+            yield NoOp("the programs' files have the right owners and modes")
+            return
+
+        # Repair the files once before stopping the programs, so that they can save their data.
+        repair = "; ".join(tree.repair_command() for tree in wrong_trees)
+        stop = self.context.stop_everything(facts)
+        repair_and_stop = f"{{ {repair}; {self._save_redis}; }} </dev/null && {stop.command}"
+        yield replace(stop, command=repair_and_stop)
+
+        # Repair them again, in case the programs wrote more files in the meantime.
+        paths = ", ".join(tree.path for tree in wrong_trees)
+        yield Command(f"set the owners and modes of the files in {paths}", f"set -e; {repair}")
+
+    def move_data(self, facts: Facts) -> Iterator[Action]:
+        return disk_image.move_data(facts, self.inventory, self.host, self._save_redis)
+
+    def remove_unused_environments(self, facts: Facts, keep: Iterable[Bundle]) -> Iterator[Action]:
+        """Remove old Python environments, except for the host's own and those in `keep`."""
+        current = bundle_for(facts).name
+        kept = [bundle.name for bundle in keep]
+        return operations.unused_environments(facts, self.context.cluster_folder, current, kept)
+
+
+def _programs_to_restart(
+    readers: tuple[str, ...], old: StoredConfig, new: StoredConfig
+) -> tuple[str, ...]:
+    """Return the readers of wc.json that must restart if the file has to be written or repaired.
+
+    They all notice a new number of workers while they run, except that a driver only reads the
+    limits for scaling when it starts.
+    """
+    changed_keys = old.changed_keys(new)
+    only_resizes = bool(changed_keys) and changed_keys <= WORKER_COUNT_KEYS
+    if not only_resizes:
+        return readers
+
+    affects_scaling = old.can_scale or new.can_scale
+    if affects_scaling and DRIVER in readers:
+        return (DRIVER,)
+    return ()

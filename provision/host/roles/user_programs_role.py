@@ -1,0 +1,48 @@
+"""The inventory's `[[programs]]` that run on a host, including those of a student's solution."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator
+
+from provision.agent.programs import reaper
+from provision.host import isolation_prefix, program_files
+from provision.host.facts import Facts
+from provision.host.operations import Action, PreconditionError
+from provision.host.python_bundles import bundle_for
+from provision.host.roles.host_role import HostRole, TemplateValues
+from provision.software.wheels import Bundle, WheelError
+
+
+class UserProgramsRole(HostRole):
+    def install(self, facts: Facts) -> Iterator[Action]:
+        """Install each program's packages, files and scripts."""
+        group = self.context.worker_group(facts)
+        return program_files.install(facts, self.inventory, self.host, group, self.packages(facts))
+
+    def packages(self, facts: Facts) -> dict[str, Bundle]:
+        """Return a bundle of packages for each program that sets `pip`, by program name.
+
+        Raises PreconditionError if the required wheels cannot be obtained.
+        """
+        bundles = {}
+        for program in self.inventory.programs_of(self.host):
+            if not program.pip:
+                continue
+            try:
+                bundles[program.name] = bundle_for(facts, program.pip)
+            except WheelError as error:
+                raise PreconditionError(
+                    f"[[programs]] {program.name}: pip = {json.dumps(program.pip)}: {error}\n"
+                    "Check the names and versions. Each package must be available as a wheel,"
+                    " because hosts do not build from source."
+                ) from None
+        return bundles
+
+    def template_values(self, facts: Facts) -> TemplateValues:
+        return {
+            "user_programs": self.context.user_program_names,
+            "reaper": reaper.__name__,
+            "isolation": shlex.join(isolation_prefix.for_programs(self.inventory, self.host)),
+        }
