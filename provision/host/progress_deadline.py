@@ -46,16 +46,19 @@ class ProgressDeadline:
         return self.is_stalled(now) or now >= self._limit
 
     def _has_advanced(self, name: str, program: NotReady) -> bool:
+        """Return True if a program has used enough CPU time since its last progress."""
         process = program.get("process")
         if process is None:
             return False
 
-        used = self._cpu_seconds[name]
-        used_before = used.setdefault(process["pid"], process["cpu_seconds"])
-        if len(used) > MAX_PROCESSES:
-            return False
-        if process["cpu_seconds"] - used_before < PROGRESS_CPU_SECONDS:
+        pid = process["pid"]
+        cpu_seconds = process["cpu_seconds"]
+        baselines = self._cpu_seconds[name]
+        baselines.setdefault(pid, cpu_seconds)
+
+        is_crash_loop = len(baselines) > MAX_PROCESSES
+        if is_crash_loop or cpu_seconds - baselines[pid] < PROGRESS_CPU_SECONDS:
             return False
 
-        used[process["pid"]] = process["cpu_seconds"]
+        baselines[pid] = cpu_seconds
         return True

@@ -14,6 +14,7 @@ import time
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from provision.agent.programs.capture import STAMP
 from provision.agent.programs.lifecycle import log_offset_file
@@ -27,14 +28,35 @@ from provision.inventory.schema import READY_SECONDS, Host, Inventory
 
 #: The polling interval.
 ROUND_SECONDS = 1.0
-#: A program is considered broken once it has exited ENDS times and no program has become ready for
-#: a grace period. That period is ALONE_SECONDS if nothing else is starting, or FIRST_SECONDS if
-#: only programs listed later in the inventory are starting.
-ENDS, ALONE_SECONDS, FIRST_SECONDS = 3, 8.0, 20.0
+#: A program that has exited this often is considered broken, once no program has become ready for
+#: a grace period.
+EXITS_UNTIL_BROKEN = 3
+#: The grace period if nothing else is starting.
+ALONE_SECONDS = 8.0
+#: The grace period if only programs that are listed later in the inventory are starting.
+FIRST_SECONDS = 20.0
+#: The limits for the excerpt from a log.
 LOG_LINES = 8
+LOG_BYTES = 1500
 
 #: The reasons why programs are not ready, by host and program.
 Reasons = dict[str, dict[str, str]]
+
+
+class WaitOutcome(NamedTuple):
+    #: Why each program is not ready, with the tail of its log if it exited or timed out.
+    reasons: Reasons
+    #: The error for each unreachable host.
+    errors: dict[str, Exception]
+    #: How to wait longer, or "" unless `ready_seconds` ran out.
+    advice: str
+
+
+class Instance(NamedTuple):
+    """A program on one host."""
+
+    host: str
+    program: str
 
 
 def wait(
@@ -45,140 +67,262 @@ def wait(
     every: bool = False,
     only: Collection[str] = (),
     steady: bool = False,
-) -> tuple[Reasons, dict[str, Exception], str]:
-    """Wait for the programs on `hosts` to become ready.
+) -> WaitOutcome:
+    """Wait for the user's programs on `hosts` to become ready.
 
     Stop waiting if a program turns out to be broken or the timeout expires, which by default takes
-    `ready_seconds`. If `steady` is set, each program must also stay up for a second. This detects
-    programs that daemonize. If `only` has any names, all other programs are ignored.
-
-    Return two dicts and a hint. The first dict gives a reason for each program that is not ready,
-    including the tail of its log if it exited or timed out. The second gives the error for each
-    unreachable host. The hint says how to wait longer, or is "" unless `ready_seconds` ran out.
+    `ready_seconds`. If `every` is set, wait for the word count's programs too. If `only` has any
+    names, all other programs are ignored. If `steady` is set, each program must also stay up for a
+    second. This detects programs that daemonize.
     """
-    inventory = cluster.inventory
-    seconds = inventory.cluster.ready_seconds if timeout is None else timeout
-    deadline = time.monotonic() + seconds
-    waiting, names = list(hosts), [program.name for program in inventory.programs]
-    selected = {host.name for host in waiting}
-    ignored = [
-        program.name
-        for program in inventory.programs
-        if (only and program.name not in only) or (every and not selected >= set(program.hosts))
-    ]
-    watch = Watch(names, time.monotonic(), ignored)
-    errors: dict[str, Exception] = {}
+    ready_seconds = cluster.inventory.cluster.ready_seconds
+    seconds = ready_seconds if timeout is None else timeout
 
-    def ask(host: Host) -> dict[str, NotReady]:
-        always = dict.fromkeys(program_names(inventory, host) if every else (), "")
-        checks = {
-            name: check
-            for name, check in (always | readiness_checks(inventory, host)).items()
-            if not only or short_name(name) in only
-        }
+    poller = _Poller(cluster, list(hosts), seconds, every=every, only=only, steady=steady)
+    poller.poll_until_settled()
+
+    # After a short wait, a program that is merely slow has nothing useful in its log.
+    is_long_wait = seconds >= min(READY_SECONDS, ready_seconds)
+    reasons = poller.explain(show_all_logs=is_long_wait)
+
+    advice = ""
+    if timeout is None and poller.has_timed_out():
+        advice = (
+            f"Timed out after {seconds} s. To wait longer, increase ready_seconds under [cluster]."
+        )
+    return WaitOutcome(reasons, poller.errors, advice)
+
+
+class _Poller:
+    """Keeps asking hosts which of their programs are not ready. See `wait` for the options."""
+
+    def __init__(
+        self,
+        cluster: Hosts,
+        hosts: list[Host],
+        seconds: float,
+        *,
+        every: bool,
+        only: Collection[str],
+        steady: bool,
+    ) -> None:
+        self._cluster = cluster
+        self._inventory = cluster.inventory
+        self._deadline = time.monotonic() + seconds
+        self._every = every
+        self._only = only
+        self._steady = steady
+
+        #: The hosts that may still have programs that are not ready.
+        self._waiting = hosts
+        #: The latest reply of each host, by name.
+        self._not_ready: dict[str, dict[str, NotReady]] = {}
+        self.errors: dict[str, Exception] = {}
+
+        programs = self._inventory.programs
+        unchecked = [program.name for program in programs if not self._is_checked(program, hosts)]
+        self._watch = Watch([program.name for program in programs], time.monotonic(), unchecked)
+
+    def _is_checked(self, program: UserProgram, hosts: list[Host]) -> bool:
+        """Return False if the options leave out a program, or some of its hosts."""
+        if self._only and program.name not in self._only:
+            return False
+        if self._every:
+            return {host.name for host in hosts}.issuperset(program.hosts)
+        return True
+
+    def has_timed_out(self) -> bool:
+        return time.monotonic() >= self._deadline
+
+    def poll_until_settled(self) -> None:
+        """Return once all programs are ready, one of them is broken, or the time is up."""
+        while True:
+            # There is no need to sleep, because each host waits for a while before it replies.
+            self._not_ready, errors = split_results(self._cluster.each(self._ask, self._waiting))
+            self.errors |= errors
+            self._waiting = [host for host in self._waiting if self._not_ready.get(host.name)]
+
+            broken = self._watch.broken(self._not_ready, time.monotonic())
+            if broken or not self._waiting or self.has_timed_out():
+                return
+
+    def _ask(self, host: Host) -> dict[str, NotReady]:
+        """Return the programs of a host that are still not ready after one round."""
+        checks = readiness_checks(self._inventory, host)
+        if self._every:
+            # An empty check only requires the program to be running.
+            checks = dict.fromkeys(program_names(self._inventory, host), "") | checks
+        if self._only:
+            checks = {name: checks[name] for name in checks if short_name(name) in self._only}
         if not checks:
             return {}
-        left = min(ROUND_SECONDS, max(0.0, deadline - time.monotonic()))
-        return cluster.call(host, AwaitReady(checks=checks, seconds=left, steady=steady))
 
-    while True:
-        answers, failed = split_results(cluster.each(ask, waiting))
-        errors |= failed
-        waiting = [host for host in waiting if answers.get(host.name)]
-        if watch.broken(answers, time.monotonic()) or not waiting or time.monotonic() >= deadline:
-            break
-    reasons = {
-        host.name: {name: found["reason"] for name, found in answers[host.name].items()}
-        for host in waiting
-    }
-    is_long_wait = seconds >= min(READY_SECONDS, inventory.cluster.ready_seconds)
+        seconds_left = max(0.0, self._deadline - time.monotonic())
+        seconds = min(ROUND_SECONDS, seconds_left)
+        request = AwaitReady(checks=checks, seconds=seconds, steady=self._steady)
+        return self._cluster.call(host, request)
 
-    def explain(host: Host) -> None:
-        for program in inventory.programs_of(host):
-            found = answers[host.name].get(program.name)
-            ends = len(watch.ends[host.name, program.name])
-            if found and not found["is_final"] and (ends or is_long_wait):
-                why = "keeps exiting" if ends > 1 and found["ended_at"] else found["reason"]
-                words = _log_tail(cluster.connector(host), inventory, host, program)
-                reasons[host.name][program.name] = f"{why}:{words}"
+    def explain(self, *, show_all_logs: bool) -> Reasons:
+        """Return why each program is not ready, with an excerpt from its log if it has exited."""
+        reasons: Reasons = {}
+        for host in self._waiting:
+            statuses = self._not_ready[host.name]
+            reasons[host.name] = {name: status["reason"] for name, status in statuses.items()}
 
-    cluster.each(explain, waiting)
-    advice = f"Timed out after {seconds} s. To wait longer, increase ready_seconds under [cluster]."
-    return reasons, errors, advice if timeout is None and time.monotonic() >= deadline else ""
+        def add_logs(host: Host) -> None:
+            for program in self._inventory.programs_of(host):
+                if reason := self._reason_with_log(host, program, even_if_running=show_all_logs):
+                    reasons[host.name][program.name] = reason
+
+        # Errors are ignored, so a host whose logs cannot be read keeps its plain reasons.
+        self._cluster.each(add_logs, self._waiting)
+        return reasons
+
+    def _reason_with_log(self, host: Host, program: UserProgram, *, even_if_running: bool) -> str:
+        """Return why a program is not ready and what it has logged, or "" if no log is needed."""
+        status = self._not_ready[host.name].get(program.name)
+        if status is None or status["is_final"]:  # a final reason already says what to do
+            return ""
+
+        exits = self._watch.exit_count(Instance(host.name, program.name))
+        if not exits and not even_if_running:
+            return ""
+
+        is_crash_loop = exits > 1 and status["ended_at"]
+        reason = "keeps exiting" if is_crash_loop else status["reason"]
+        log = _log_tail(self._cluster.connector(host), self._inventory, host, program)
+        return f"{reason}:{log}"
 
 
 class Watch:
     """Decides whether a program that is not ready is broken or just waiting for a peer.
 
-    `ends` maps each (host, program) pair to the times at which the program exited. The `ignored`
+    `programs` has the names of the user's programs, in the order of the inventory. The `ignored`
     programs are not checked, so we assume that they are still starting.
     """
 
     def __init__(self, programs: Iterable[str], now: float, ignored: Iterable[str] = ()) -> None:
         self._ignored = set(ignored)
-        self._order = {name: number for number, name in enumerate(programs)}
-        self.ends: dict[tuple[str, str], set[int]] = defaultdict(set)
-        self._waiting: set[tuple[str, str]] = set()
-        self._progress = now
+        self._positions = {name: position for position, name in enumerate(programs)}
+        self._exit_times: dict[Instance, set[int]] = defaultdict(set)
+        self._not_ready: dict[Instance, NotReady] = {}
+        #: When we last saw a program become ready.
+        self._last_progress = now
 
-    def broken(
-        self, answers: Mapping[str, Mapping[str, NotReady]], now: float
-    ) -> set[tuple[str, str]]:
-        """Return a (host, program) pair for each program that is unlikely ever to become ready."""
-        found = {(host, name): why for host in answers for name, why in answers[host].items()}
-        if self._waiting - found.keys():
-            self._progress = now
-        self._waiting, just_ended = set(found), []
-        for key, why in found.items():
-            is_users = key[1] in self._order  # never give up on faultline's own programs
-            if is_users and why["ended_at"] and why["ended_at"] not in self.ends[key]:
-                self.ends[key].add(why["ended_at"])
-                just_ended.append(key)
-        starting = {name for host, name in found if len(self.ends[host, name]) < 2}
+    def exit_count(self, instance: Instance) -> int:
+        return len(self._exit_times[instance])
+
+    def broken(self, answers: Mapping[str, Mapping[str, NotReady]], now: float) -> set[Instance]:
+        """Return the programs that are unlikely ever to become ready.
+
+        `answers` has the programs that are not ready now, by host and name.
+        """
+        not_ready = {}
+        for host, statuses in answers.items():
+            for program, status in statuses.items():
+                not_ready[Instance(host, program)] = status
+
+        became_ready = self._not_ready.keys() - not_ready.keys()
+        if became_ready:
+            self._last_progress = now
+        self._not_ready = not_ready
+
+        just_exited = self._record_new_exits()
+        return {instance for instance in just_exited if self._is_hopeless(instance, now)}
+
+    def _record_new_exits(self) -> list[Instance]:
+        """Remember when the user's programs exited, and return those with an exit that is new."""
+        just_exited = []
+        for instance, status in self._not_ready.items():
+            if instance.program not in self._positions:
+                continue  # never give up on faultline's own programs
+
+            exit_time = status["ended_at"]
+            if exit_time and exit_time not in self._exit_times[instance]:
+                self._exit_times[instance].add(exit_time)
+                just_exited.append(instance)
+        return just_exited
+
+    def _is_hopeless(self, instance: Instance, now: float) -> bool:
+        """Return True if we should give up on a program that has just exited."""
+        exits = self.exit_count(instance)
+
         # The first exit that we see may be old, and the user may have fixed its cause since then.
-        return {key for key in just_ended if found[key]["is_final"] and len(self.ends[key]) > 1} | {
-            key
-            for key in just_ended
-            if len(self.ends[key]) >= ENDS
-            and now - self._progress >= self._grace_period(key[1], starting | self._ignored)
-        }
+        needs_user_fix = self._not_ready[instance]["is_final"]
+        if needs_user_fix and exits > 1:
+            return True
 
-    def _grace_period(self, name: str, starting: set[str]) -> float:
+        if exits < EXITS_UNTIL_BROKEN:
+            return False
+        return now - self._last_progress >= self._grace_period(instance.program)
+
+    def _grace_period(self, program: str) -> float:
+        """Return how many seconds a crashing program may wait for the others to start."""
+        # A program that has exited more than once is crashing rather than starting.
+        starting = {other.program for other in self._not_ready if self.exit_count(other) <= 1}
+        starting |= self._ignored
         if not starting:
             return ALONE_SECONDS
-        first = min(self._order.get(other, -1) for other in starting)
-        return FIRST_SECONDS if first > self._order[name] else math.inf
+
+        # faultline's own programs have no position, and count as earlier than all of the user's.
+        earliest_position = min(self._positions.get(name, -1) for name in starting)
+        if earliest_position > self._positions[program]:
+            return FIRST_SECONDS
+        return math.inf
 
 
 def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: UserProgram) -> str:
-    """Return a program's latest output, without the duplicate lines that restarts produce."""
-    log = f"{inventory.folder(host)}/log/{program.name}.log"
-    command = (
-        f"offset=$(cat {log_offset_file(inventory.folder(host), program.name)})"
-        f' && [ "$offset" -le $(wc -c < {log}) ] || offset=0;'  # logs shrink on rotation
-        f" tail -c +$((offset + 1)) {log} | tail -n {LOG_LINES}"
-        f" | LC_ALL=C sed -E 's/{STAMP}//' | tail -c 1500"
-    )
-    printed = connector.run(command, check=False).stdout
-    lines = [*dict.fromkeys(reversed(printed.strip("\n").splitlines()))][::-1]
-    lines += _advice(printed, program, inventory.path.parent)
-    if len(lines) < 2:
-        return f" {lines[0] if lines else '(no output)'}"
+    """Return a program's latest output and any advice, formatted to follow a colon."""
+    output = connector.run(_read_log_command(inventory.folder(host), program.name), check=False)
+    lines = _without_repeats(output.stdout.strip("\n").splitlines())
+    lines += _advice(output.stdout, program, inventory.path.parent)
+
+    if not lines:
+        return " (no output)"
+    if len(lines) == 1:
+        return f" {lines[0]}"
     return "".join(f"\n    {line}" for line in lines)
 
 
-def _advice(printed: str, program: UserProgram, folder: Path) -> list[str]:
+def _read_log_command(folder: str, program: str) -> str:
+    """Return a command that prints the last lines that a program has logged since we started it."""
+    log = f"{folder}/log/{program}.log"
+    # Start from the beginning if the log is shorter than the offset, because it has been rotated.
+    find_offset = (
+        f"offset=$(cat {log_offset_file(folder, program)})"
+        f' && [ "$offset" -le $(wc -c < {log}) ] || offset=0'
+    )
+    last_lines = f"tail -c +$((offset + 1)) {log} | tail -n {LOG_LINES}"
+    remove_timestamps = f"LC_ALL=C sed -E 's/{STAMP}//'"
+    return f"{find_offset}; {last_lines} | {remove_timestamps} | tail -c {LOG_BYTES}"
+
+
+def _without_repeats(lines: list[str]) -> list[str]:
+    """Keep only the last occurrence of each line, because every restart prints the same ones."""
+    newest_first = dict.fromkeys(reversed(lines))
+    return list(reversed(newest_first))
+
+
+def _advice(output: str, program: UserProgram, folder: Path) -> list[str]:
     """Suggest an inventory change if a program's log reports a missing module or file."""
-    if missed := re.findall(r"No module named '?(\w+)", printed):
-        for name in (f"{missed[-1]}.py", missed[-1]):
-            if (folder / name).exists():
-                return [f'Only listed files are copied to hosts. Add "{name}" to files = [...].']
-        python = "the packages listed in `pip`" if program.pip else "the system's packages"
-        pip = json.dumps([*program.pip, missed[-1]])
-        return [
-            f"On hosts, python3 uses {python}, not your virtual environment.",
-            f"Set pip = {pip} under [[programs]]. The package name may differ from the module's.",
-        ]
-    if re.search("No such file|can't cd|cannot open", printed):
+    missing_modules = re.findall(r"No module named '?(\w+)", output)
+    if missing_modules:
+        return _missing_module_advice(missing_modules[-1], program, folder)
+
+    if re.search("No such file|can't cd|cannot open", output):
         return ["Only listed files are copied to hosts. Add any missing paths to files = [...]."]
     return []
+
+
+def _missing_module_advice(module: str, program: UserProgram, folder: Path) -> list[str]:
+    """Suggest listing a module in `files` if it is in `folder`, and otherwise in `pip`."""
+    for name in (f"{module}.py", module):
+        if (folder / name).exists():
+            return [f'Only listed files are copied to hosts. Add "{name}" to files = [...].']
+
+    packages = "the packages listed in `pip`" if program.pip else "the system's packages"
+    pip = json.dumps([*program.pip, module])
+    return [
+        f"On hosts, python3 uses {packages}, not your virtual environment.",
+        f"Set pip = {pip} under [[programs]]. The package name may differ from the module's.",
+    ]

@@ -13,16 +13,16 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
 from provision.agent.inspection import FindListeningPrograms
 from provision.agent.programs.deferral import DeferPrograms
-from provision.agent.programs.ready import AwaitReady
+from provision.agent.programs.ready import AwaitReady, NotReady
 from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import readiness_checks
 from provision.host.readiness import ROUND_SECONDS
-from provision.inventory.programs import RUN
+from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Host, Inventory
 
 #: A program has stalled if it is still not ready this long after it exited or opened a port.
@@ -33,35 +33,69 @@ PATIENCE = 1 / 3
 
 def deferrals(inventory: Inventory, names: Collection[str]) -> dict[str, float]:
     """Return the longest time, in seconds, that each of the named programs may have to wait."""
-    return {
-        program.name: position * inventory.cluster.ready_seconds
-        for position, program in enumerate(inventory.programs)
-        if position and program.name in names and not program.of_solution
-    }
+    seconds: dict[str, float] = {}
+    for earlier_programs, program in enumerate(inventory.programs):
+        has_to_wait = earlier_programs > 0 and not program.of_solution
+        if has_to_wait and program.name in names:
+            seconds[program.name] = earlier_programs * inventory.cluster.ready_seconds
+    return seconds
 
 
 def prerequisites(inventory: Inventory) -> dict[str, list[str]]:
     """Return the earlier programs that each program waits for, in the order of the inventory.
 
-    A program refers to another if its commands or environment contain the name or address of that
-    program's host, or the port of its readiness check. If several programs share a host or a port,
-    we assume that the first one is meant.
+    A program does not wait for an earlier one that may need it, or that may need an even later one.
     """
-    owners: dict[str, int] = {}
+    last_needed = _last_needed_positions(inventory)
+
+    waits_for = {}
+    for position, program in enumerate(inventory.programs):
+        earlier_names = [earlier.name for earlier in inventory.programs[:position]]
+        waits_for[program.name] = [name for name in earlier_names if last_needed[name] < position]
+    return waits_for
+
+
+def _last_needed_positions(inventory: Inventory) -> dict[str, int]:
+    """Return, for each program, the position in the inventory of the last program that it needs.
+
+    That is its own position, unless it refers to a later program, directly or through an earlier
+    one. To refer to a program is to mention its host or port in a command or variable.
+    """
+    position_of_word = _identifying_words(inventory)
+
+    last_needed: dict[str, int] = {}
+    for position, program in enumerate(inventory.programs):
+        words = _words_in(program)
+        referenced = {position_of_word[word] for word in words if word in position_of_word}
+
+        needed = {position} | referenced
+        for other_position in referenced:
+            if other_position < position:
+                earlier_program = inventory.programs[other_position]
+                needed.add(last_needed[earlier_program.name])
+        last_needed[program.name] = max(needed)
+    return last_needed
+
+
+def _identifying_words(inventory: Inventory) -> dict[str, int]:
+    """Map each host name, address and port to the position of the program that it stands for.
+
+    If several programs share a host or a port, we assume that the first one is meant.
+    """
+    positions: dict[str, int] = {}
     for position, program in enumerate(inventory.programs):
         for role in program.roles:
-            ports = [] if role.ready.startswith(RUN) else re.findall(r"\d+", role.ready)[:1]
-            for word in (role.host, inventory.host(role.host).address, *ports):
-                owners.setdefault(word, position)
-    needs: dict[str, int] = {}  # the position of the last program that each one may need
-    found = {}
-    for position, program in enumerate(inventory.programs):
-        found[program.name] = [name for name, last in needs.items() if last < position]
-        text = " ".join(value for _, value in (*program.lines, *program.environment))
-        others = {owners[word] for word in re.findall(r"[\w.-]+", text) if word in owners}
-        indirect = (needs.get(inventory.programs[other].name, other) for other in others)
-        needs[program.name] = max((position, *indirect))
-    return found
+            positions.setdefault(role.host, position)
+            positions.setdefault(inventory.host(role.host).address, position)
+            if port := re.match(r"(?:tcp|http):(\d+)", role.ready):
+                positions.setdefault(port[1], position)
+    return positions
+
+
+def _words_in(program: UserProgram) -> set[str]:
+    """Return the names, addresses and numbers in a program's commands and variables."""
+    text = " ".join(value for _, value in (*program.lines, *program.environment))
+    return set(re.findall(r"[\w.-]+", text))
 
 
 def release(
@@ -72,55 +106,107 @@ def release(
     `starting` has the names of the programs that are being started on each host. Other programs are
     not waited for.
     """
-    errors: dict[str, Exception] = {}
-    pending = {name for names in starting.values() for name in names}
+    startup = _Startup(cluster, starting, warn)
+    deferred = deferrals(cluster.inventory, startup.unconfirmed)
 
-    def hosts_of(name: str) -> list[Host]:
-        return [host for host in starting if name in starting[host] and host.name not in errors]
-
-    deferred = deferrals(cluster.inventory, pending)
-    for name, earlier in prerequisites(cluster.inventory).items():
+    for name, earlier_programs in prerequisites(cluster.inventory).items():
         if name not in deferred:
             continue
-        for other in earlier if hosts_of(name) else ():
-            if other in pending and not _await_program(cluster, other, hosts_of(other), errors):
-                warn(f"{other} is not ready. Starting the later programs, in case it needs them.")
-                pending.clear()
-            pending.discard(other)
+        if startup.hosts_of(name):
+            startup.await_programs(earlier_programs)
+        startup.release(name)
+    return startup.errors
+
+
+class _Startup:
+    """The progress of programs that are being started in order. See `release` for the arguments."""
+
+    def __init__(
+        self, cluster: Hosts, starting: Mapping[Host, Collection[str]], warn: Callable[[str], None]
+    ) -> None:
+        self._cluster = cluster
+        self._starting = starting
+        self._warn = warn
+        #: The programs that are being started, and that we have not waited for yet.
+        self.unconfirmed = {name for names in starting.values() for name in names}
+        #: The error of each host that has failed. Such hosts are left out from then on.
+        self.errors: dict[str, Exception] = {}
+
+    def hosts_of(self, name: str) -> list[Host]:
+        """Return the working hosts on which a program is being started."""
+        hosts = [host for host, names in self._starting.items() if name in names]
+        return [host for host in hosts if host.name not in self.errors]
+
+    def release(self, name: str) -> None:
+        """Let a deferred program start now."""
         request = DeferPrograms(seconds={name: 0})
-        results = cluster.each(partial(cluster.call, request=request), hosts_of(name))
-        errors |= split_results(results)[1]
-    return errors
+        send = partial(self._cluster.call, request=request)
+        _, errors = split_results(self._cluster.each(send, self.hosts_of(name)))
+        self.errors |= errors
+
+    def await_programs(self, names: Iterable[str]) -> None:
+        """Wait for each program in turn. If one does not become ready, never wait again."""
+        for name in names:
+            if name not in self.unconfirmed:
+                continue
+
+            if self._await_program(name):
+                self.unconfirmed.remove(name)
+            else:
+                self._warn(
+                    f"{name} is not ready. Starting the later programs, in case it needs them."
+                )
+                self.unconfirmed.clear()
+
+    def _await_program(self, name: str) -> bool:
+        """Wait for a program on all its hosts. Return False if it stalls or takes too long."""
+        deadline = time.monotonic() + PATIENCE * self._cluster.inventory.cluster.ready_seconds
+        probe = _ReadinessProbe(self._cluster, name)
+        waiting = self.hosts_of(name)
+
+        while True:
+            is_ready, errors = split_results(self._cluster.each(probe.is_ready, waiting))
+            self.errors |= errors
+            responding = [host for host in waiting if host.name not in errors]
+            waiting = [host for host in responding if not is_ready[host.name]]
+            if not waiting:
+                return True
+
+            # One stalled host is not enough. A standby may exit only because its primary is
+            # still starting.
+            if probe.stalled_hosts.issuperset(waiting):
+                deadline = min(deadline, time.monotonic() + STALLED_SECONDS)
+            if time.monotonic() >= deadline:
+                return False
 
 
-def _await_program(
-    cluster: Hosts, name: str, hosts: list[Host], errors: dict[str, Exception]
-) -> bool:
-    """Wait for a program to be ready on `hosts`. Return False if it stalls or takes too long.
+class _ReadinessProbe:
+    """Asks hosts whether one program is ready, and notices where it seems to have stalled."""
 
-    A host that fails is added to `errors`, and is not waited for.
-    """
-    inventory = cluster.inventory
-    deadline = time.monotonic() + PATIENCE * inventory.cluster.ready_seconds
-    first_exits: dict[Host, int] = {}
-    stalled: set[Host] = set()
+    def __init__(self, cluster: Hosts, name: str) -> None:
+        self._cluster = cluster
+        self._name = name
+        self._first_exit_times: dict[Host, int] = {}
+        #: The hosts on which the program has exited or opened a port without becoming ready.
+        self.stalled_hosts: set[Host] = set()
 
-    def is_ready(host: Host) -> bool:
-        checks = {name: readiness_checks(inventory, host)[name]}
-        found = cluster.call(host, AwaitReady(checks=checks, seconds=ROUND_SECONDS)).get(name)
-        if found and host not in stalled:
-            # The first exit that we see may be the one that we requested.
-            has_exited = found["ended_at"] > first_exits.setdefault(host, found["ended_at"])
-            if has_exited or cluster.call(host, FindListeningPrograms(names=[name])):
-                stalled.add(host)
-        return not found
-
-    while True:
-        answers, failed = split_results(cluster.each(is_ready, hosts))
-        errors |= failed
-        if not (hosts := [host for host in hosts if not answers.get(host.name, True)]):
+    def is_ready(self, host: Host) -> bool:
+        """Wait up to ROUND_SECONDS for the program on a host, and return whether it is ready."""
+        check = readiness_checks(self._cluster.inventory, host)[self._name]
+        request = AwaitReady(checks={self._name: check}, seconds=ROUND_SECONDS)
+        not_ready = self._cluster.call(host, request)
+        if self._name not in not_ready:
             return True
-        if stalled.issuperset(hosts):  # a standby may exit only because its primary is starting
-            deadline = min(deadline, time.monotonic() + STALLED_SECONDS)
-        if time.monotonic() >= deadline:
-            return False
+
+        if host not in self.stalled_hosts and self._has_stalled(host, not_ready[self._name]):
+            self.stalled_hosts.add(host)
+        return False
+
+    def _has_stalled(self, host: Host, status: NotReady) -> bool:
+        # The first exit that we see may be the one that we requested, so only later ones count.
+        first_exit_time = self._first_exit_times.setdefault(host, status["ended_at"])
+        if status["ended_at"] > first_exit_time:
+            return True
+
+        listening = self._cluster.call(host, FindListeningPrograms(names=[self._name]))
+        return bool(listening)

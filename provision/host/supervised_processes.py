@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from provision.agent.protocol import EXTRA_WORKERS
 
 #: What supervisord logs when it starts, spawns a process, and stops a process on request.
-STARTED, SPAWNED, STOPPED = "supervisord started with pid", "spawned: ", "stopped: "
+STARTED = "supervisord started with pid"
+SPAWNED = re.compile(r"spawned: '(?P<name>[^']+)'")
+STOPPED = re.compile(r"stopped: (?P<name>\S+)")
 
 
 @dataclass(frozen=True)
@@ -35,31 +37,56 @@ class SupervisedProcess:
     memory: int | None = None
 
 
-def parse_processes(infos: Sequence[dict[str, Any]], log: Iterable[str]) -> list[SupervisedProcess]:
+def parse_processes(
+    infos: Sequence[Mapping[str, Any]], log: Iterable[str]
+) -> list[SupervisedProcess]:
     """Build the process list from supervisord's process info, using its log to count restarts.
 
     Workers that exist only for scaling up are omitted while they are stopped.
     """
-    extra = {info["name"]: info["statename"] for info in infos if info["group"] == EXTRA_WORKERS}
+    extra_workers = [info for info in infos if info["group"] == EXTRA_WORKERS]
+    unused_workers = {info["name"] for info in extra_workers if info["statename"] == "STOPPED"}
+    starts = _count_starts(log, extra_workers={info["name"] for info in extra_workers})
+
+    processes = [
+        _decode(info, starts=starts[info["name"]])
+        for info in infos
+        if info["name"] not in unused_workers
+    ]
+    return sorted(processes, key=lambda process: process.name)
+
+
+def _count_starts(log: Iterable[str], extra_workers: Collection[str]) -> Counter[str]:
+    """Count how often each process has started since supervisord itself last did."""
     starts: Counter[str] = Counter()
     for line in log:
         if STARTED in line:
             starts.clear()
-        elif spawned := re.search(f"{SPAWNED}'([^']+)'", line):
-            starts[spawned[1]] += 1
-        elif (stopped := re.search(f"{STOPPED}(\\S+)", line)) and stopped[1] in extra:
-            del starts[stopped[1]]  # the scaler stopped it, so the next start is not a restart
-    rows = [
-        _process(info, max(0, starts[info["name"]] - 1))
-        for info in infos
-        if extra.get(info["name"]) != "STOPPED"
-    ]
-    return sorted(rows, key=lambda process: process.name)
+        elif spawned := SPAWNED.search(line):
+            starts[spawned["name"]] += 1
+        elif stopped := STOPPED.search(line):
+            name = stopped["name"]
+            if name in extra_workers:
+                # The scaler stopped it, so its next start is not a restart.
+                del starts[name]
+    return starts
 
 
-def _process(info: dict[str, Any], restarts: int) -> SupervisedProcess:
-    name, state, text = info["name"], info["statename"], info["description"]
-    if state == "RUNNING":  # "pid 7007, uptime 0:00:12"
-        uptime, usage = text.partition("uptime ")[2], info.get("usage", {})
-        return SupervisedProcess(name, state, info["pid"], uptime, restarts, "", **usage)
-    return SupervisedProcess(name, state, None, "", restarts, text)
+def _decode(info: Mapping[str, Any], starts: int) -> SupervisedProcess:
+    """Decode supervisord's information about a process that has started `starts` times."""
+    name = info["name"]
+    state = info["statename"]
+    description = info["description"]
+    restarts = max(0, starts - 1)
+
+    if state != "RUNNING":
+        return SupervisedProcess(
+            name, state, pid=None, uptime="", restarts=restarts, detail=description
+        )
+
+    # The description of a running process looks like "pid 7007, uptime 0:00:12".
+    _, _, uptime = description.partition("uptime ")
+    usage = info.get("usage", {})
+    return SupervisedProcess(
+        name, state, pid=info["pid"], uptime=uptime, restarts=restarts, detail="", **usage
+    )
