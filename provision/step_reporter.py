@@ -58,8 +58,17 @@ class StepCounts:
     error: str = ""
 
     def figures(self) -> HostRecap:
-        counts = HostRecap(ok=self.ok, changed=self.changed, failed=self.failed)
-        return counts | {"error": self.error} if self.error else counts
+        recap = HostRecap(ok=self.ok, changed=self.changed, failed=self.failed)
+        if self.error:
+            recap["error"] = self.error
+        return recap
+
+    @property
+    def outcome(self) -> str:
+        """The worst thing that has happened on the host: "failed", "changed" or "ok"."""
+        if self.failed:
+            return "failed"
+        return "changed" if self.changed else "ok"
 
 
 class Reporter:
@@ -77,10 +86,14 @@ class Reporter:
         self.steps: dict[str, str] = {}
         #: The hosts that are being provisioned for the first time.
         self.new_hosts: set[str] = set()
+
         self._is_brief = is_brief
+        #: What a brief report has left out so far, by host. It is summed up at the end.
         self._changed_steps = defaultdict[str, list[str]](list)
         self._restarts = defaultdict[str, list[str]](list)
+        #: The activity that `waiting` last printed for each host.
         self._activities: dict[str, str] = {}
+
         columns = (SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn())
         self._progress = Progress(*columns, console=self.console, transient=True)
         self._rows = {host: self._progress.add_task(host, total=None) for host in self.counts}
@@ -98,17 +111,29 @@ class Reporter:
 
     def _summary(self, host: str) -> str:
         """Describe a host's routine changes, such as "configuration; restarted redis"."""
-        steps, verb = ", ".join(dict.fromkeys(self._changed_steps[host])), "restarted"
-        if steps and host in self.new_hosts:
-            steps, verb = "new host", "started"
-        programs = format_list(dict.fromkeys(self._restarts[host]))
-        return "; ".join(filter(None, (steps, programs and f"{verb} {programs}")))
+        steps = dict.fromkeys(self._changed_steps[host])
+        programs = dict.fromkeys(self._restarts[host])
+        is_new = bool(steps) and host in self.new_hosts
+
+        parts = []
+        if is_new:
+            parts.append("new host")
+        elif steps:
+            parts.append(", ".join(steps))
+
+        if programs:
+            verb = "started" if is_new else "restarted"
+            parts.append(f"{verb} {format_list(programs)}")
+        return "; ".join(parts)
 
     def _print(self, host: str, kind: str, text: str) -> None:
-        label, text = ("pending", f"would {text}") if kind == "would" else (kind, text)
-        self.console.print(
-            f"[{STYLES[kind]}]{label:8}[/] {host}: {escape(with_program_name(text))}"
-        )
+        label = kind
+        if kind == "would":
+            label = "pending"
+            text = f"would {text}"
+
+        message = escape(with_program_name(text))
+        self.console.print(f"[{STYLES[kind]}]{label:8}[/] {host}: {message}")
 
     def step(self, host: str, name: str) -> None:
         """Record that a host has started the step `name`."""
@@ -127,30 +152,38 @@ class Reporter:
         """Report an event on a host.
 
         `kind` is "begin", "would" or "changed". A "begin" event only updates the live status line.
-        Use `fail` to report a failure. For a routine change, a brief report only names the programs
-        that it `restarts`, or else its step.
+        Use `fail` to report a failure. A brief report saves routine changes for its summary.
         """
         with self._lock:
             if host in self._rows:
                 self._progress.update(self._rows[host], description=f"{host}: {escape(text)}")
             if kind == "begin":
                 return
+
             if kind != "failed":
                 self.counts[host].changed += 1
-            if not (self._is_brief and is_routine):
-                self._print(host, kind, text)
-            elif restarts:
-                self._restarts[host] += restarts
+
+            if self._is_brief and is_routine:
+                self._add_to_summary(host, restarts)
             else:
-                self._changed_steps[host].append(self.steps[host])
+                self._print(host, kind, text)
+
             if detail:
                 self.console.print(escape(detail.rstrip("\n")))
+
+    def _add_to_summary(self, host: str, restarts: Sequence[str]) -> None:
+        """Record a routine change by the programs that it restarts, or else by its step."""
+        if restarts:
+            self._restarts[host] += restarts
+        else:
+            self._changed_steps[host].append(self.steps[host])
 
     def waiting(self, host: str, activity: str) -> None:
         """Say what a host is busy with. A full report to a pipe gets a line for each activity."""
         self.event(host, "begin", activity)
         if self._is_brief or self.console.is_terminal:
             return
+
         with self._lock:
             if self._activities.get(host) != activity:
                 self._activities[host] = activity
@@ -160,15 +193,19 @@ class Reporter:
         """Report and count a failure on a host."""
         counts = self.counts[host]
         counts.failed += 1
-        counts.error = counts.error or str(error)
+        if not counts.error:
+            counts.error = str(error)
         self.event(host, "failed", str(error).removeprefix(f"{host}: "))
 
     def successes(self, results: Mapping[str, T | Exception]) -> dict[str, T]:
         """Report each host whose result is an exception as failed, and return the rest."""
+        successes = {}
         for host, result in results.items():
             if isinstance(result, Exception):
                 self.fail(host, result)
-        return {host: one for host, one in results.items() if not isinstance(one, Exception)}
+            else:
+                successes[host] = result
+        return successes
 
     def note(self, text: str) -> None:
         """Print a message that is not specific to one host."""
@@ -178,14 +215,18 @@ class Reporter:
 
     def recap(self) -> Result[Recap]:
         """Print an Ansible-style recap line for each host, and return the counts as a Result."""
-        tallies = self.counts
-        width = max((len(name) for name in tallies), default=0)
-        for name, tally in tallies.items():
-            style = "failed" if tally.failed else "changed" if tally.changed else "ok"
-            self.console.print(
-                f"[{STYLES[style]}]{name:{width}}[/]  ok={tally.ok:<3} changed={tally.changed:<3}"
-                f" failed={tally.failed}"
-            )
-        answer = Recap(hosts={name: tally.figures() for name, tally in tallies.items()})
-        errors = {name: tally.error or "failed" for name, tally in tallies.items() if tally.failed}
-        return Result(answer | {"notes": self.notes} if self.notes else answer, (), reasons(errors))
+        width = max((len(host) for host in self.counts), default=0)
+        for host, counts in self.counts.items():
+            label = f"[{STYLES[counts.outcome]}]{host:{width}}[/]"
+            figures = f"ok={counts.ok:<3} changed={counts.changed:<3} failed={counts.failed}"
+            self.console.print(f"{label}  {figures}")
+
+        recap = Recap(hosts={host: counts.figures() for host, counts in self.counts.items()})
+        if self.notes:
+            recap["notes"] = self.notes
+        return Result(recap, (), reasons(self._errors()))
+
+    def _errors(self) -> dict[str, str]:
+        """Return the first error of each host that has failed."""
+        failed = {host: counts for host, counts in self.counts.items() if counts.failed}
+        return {host: counts.error or "failed" for host, counts in failed.items()}

@@ -47,29 +47,33 @@ PARTITIONS = (
     CapabilityCheck(
         "packets by chance",
         "unshare -n iptables -w -A INPUT -m statistic --mode random --probability 0.5 -j DROP",
-        False,
-        f"`fab partition --loss` is unavailable. {OTHERS}",
+        needed=False,
+        fix=f"`fab partition --loss` is unavailable. {OTHERS}",
     ),
     CapabilityCheck(
         "packets of a user",
         "unshare -n iptables -w -A OUTPUT -m owner --uid-owner 0 -j CONNMARK --set-mark 1",
-        False,
-        f"`fab partition --links` is unavailable. {OTHERS}",
+        needed=False,
+        fix=f"`fab partition --links` is unavailable. {OTHERS}",
     ),
     CapabilityCheck(
         "leak detection",
         "unshare -n iptables -w -t security -A INPUT",
-        False,
-        "Partitions work, but cannot count the packets that another firewall rule lets through."
+        needed=False,
+        fix="Partitions work, but cannot count the packets that another firewall rule lets through."
         " Try `modprobe iptable_security` as root.",
     ),
-    CapabilityCheck("htb", HTB, False, f"`fab partition --rate` is unavailable. {OTHERS}"),
-    CapabilityCheck("tbf", TBF, False, f"`fab partition --rate` is unavailable. {OTHERS}"),
+    CapabilityCheck(
+        "htb", HTB, needed=False, fix=f"`fab partition --rate` is unavailable. {OTHERS}"
+    ),
+    CapabilityCheck(
+        "tbf", TBF, needed=False, fix=f"`fab partition --rate` is unavailable. {OTHERS}"
+    ),
     CapabilityCheck(
         "netem or NFQUEUE",
         f"{NETEM} || {NFQUEUE}",
-        False,
-        f"`fab partition --delay` and --jitter are unavailable. {OTHERS} {DELAY_REMEDY}",
+        needed=False,
+        fix=f"`fab partition --delay` and --jitter are unavailable. {OTHERS} {DELAY_REMEDY}",
     ),
 )
 CGROUPS = CapabilityCheck(
@@ -77,26 +81,31 @@ CGROUPS = CapabilityCheck(
     "[ -w /sys/fs/cgroup/cpu ] ||"
     " { [ -w /sys/fs/cgroup ] && grep -qw cpu /sys/fs/cgroup/cgroup.controllers; }"
     " || { echo no writable cpu controller >&2; exit 1; }",
-    False,
-    "No action is needed. `fab slow-worker` will use signals instead.",
+    needed=False,
+    fix="No action is needed. `fab slow-worker` will use signals instead.",
+)
+_MOUNT_AN_IMAGE = (
+    "command -v mkfs.ext4 || exit 0; mount -t tmpfs tmpfs /tmp; cd /tmp; mkdir disk;"
+    " truncate -s 8M image; mkfs.ext4 -q image; mount -o loop image disk"
+)
+DISK_IMAGES = CapabilityCheck(
+    "[cluster] disk", f"unshare --mount sh -ec '{_MOUNT_AN_IMAGE}'", fix=LOOP
 )
 
 
 def inventory_checks(inventory: Inventory) -> Iterator[CapabilityCheck]:
     """Yield the checks for Raft and disk images, if the inventory uses them."""
-    if server_commands.copied_raft_files(inventory):  # `provision` tests them on each host
+    if server_commands.copied_raft_files(inventory):
+        # `provision` tries these files on each host, so just check that the controller has them.
         problem = server_commands.copy_problem(inventory)
         command = f"echo {shlex.quote(problem)} >&2; exit 1" if problem else ":"
-        yield CapabilityCheck("raft", command, True, "See docs/explanation/replication.md.")
+        yield CapabilityCheck("raft", command, fix="See docs/explanation/replication.md.")
     elif server_commands.is_raft(inventory):
         fix = "Use Redis 7.2 and a RedisRaft module built for it (docs/explanation/replication.md)."
-        yield CapabilityCheck("raft", server_commands.trial(inventory), True, fix)
+        yield CapabilityCheck("raft", server_commands.trial(inventory), fix=fix)
+
     if inventory.cluster.disk:
-        mount = (
-            "command -v mkfs.ext4 || exit 0; mount -t tmpfs tmpfs /tmp; cd /tmp; mkdir disk;"
-            " truncate -s 8M image; mkfs.ext4 -q image; mount -o loop image disk"
-        )
-        yield CapabilityCheck("[cluster] disk", f"unshare --mount sh -ec '{mount}'", True, LOOP)
+        yield DISK_IMAGES
 
 
 def namespace_checks(tag: str) -> tuple[list[CapabilityCheck], str]:
@@ -104,9 +113,11 @@ def namespace_checks(tag: str) -> tuple[list[CapabilityCheck], str]:
 
     The checks create two namespaces with `tag` in their names.
     """
-    first, second = f"fl-doctor-{tag}a", f"fl-doctor-{tag}b"
-    trials = [
-        # See `create` in provision/host/namespaces.py for why this needs `unshare`.
+    first = f"fl-doctor-{tag}a"
+    second = f"fl-doctor-{tag}b"
+
+    checks = [
+        # See `_add_namespaces` in provision/host/namespaces.py for why this needs `unshare`.
         CapabilityCheck(
             "network namespaces",
             f"unshare --net sh -c 'ip netns add {first} && ip netns add {second}'",
@@ -114,4 +125,5 @@ def namespace_checks(tag: str) -> tuple[list[CapabilityCheck], str]:
         CapabilityCheck("veth", f"ip -n {first} link add v type veth peer name w netns {second}"),
         CapabilityCheck("bridge", f"ip -n {first} link add br0 type bridge"),
     ]
-    return trials, f"ip netns del {first}; ip netns del {second}"
+    cleanup = f"ip netns del {first}; ip netns del {second}"
+    return checks, cleanup

@@ -13,7 +13,8 @@ import json
 import os
 import signal
 import subprocess
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from cgroups import processes
@@ -24,8 +25,29 @@ from provision.connect.local_connectors import NAMESPACES
 from provision.inventory.schema import Host, Inventory, switch_address
 
 BRIDGE = "br0"
+#: A host's port on the switch is named after the host, with this prefix.
+PORT_PREFIX = "p-"
 KILL_SECONDS = 30  # large processes are slow to exit on a busy machine
 POLL_SECONDS = 0.02
+
+
+@dataclass(frozen=True)
+class Interface:
+    """A network interface. `addresses` has its IPv4 addresses, such as "198.18.0.1/24"."""
+
+    is_up: bool
+    bridge: str | None
+    addresses: list[str]
+
+    @classmethod
+    def decode(cls, link: dict[str, Any]) -> Interface:
+        """Decode an entry in the output of `ip -j addr`."""
+        ipv4 = [entry for entry in link.get("addr_info", []) if entry.get("family") == "inet"]
+        return cls(
+            is_up="UP" in link.get("flags", []),
+            bridge=link.get("master"),
+            addresses=[f"{entry['local']}/{entry['prefixlen']}" for entry in ipv4],
+        )
 
 
 def create(inventory: Inventory, hosts: Sequence[Host], *, check: bool = False) -> set[str]:
@@ -34,42 +56,76 @@ def create(inventory: Inventory, hosts: Sequence[Host], *, check: bool = False) 
     Return the names of the hosts that changed. If `check` is true, only report which hosts would
     change. Raises ConnectorError if the kernel rejects a change.
     """
-    switch = inventory.switch_namespace
-    address = _with_prefix(inventory, str(switch_address(inventory.cluster.subnet)))
-    ports = _links(switch)
-    has_bridge = _is_configured(ports, BRIDGE, address)
-    changed = {
-        host.name for host in hosts if not (has_bridge and _is_attached(inventory, host, ports))
-    }
-    if check or not changed:
-        return changed
-    missing = [name for name in (switch, *map(inventory.namespace, hosts)) if not _usable(name)]
-    for name in missing:
+    switch_interfaces = _interfaces(inventory.switch_namespace)
+    if _has_bridge(inventory, switch_interfaces):
+        detached = [host for host in hosts if not _is_attached(inventory, host, switch_interfaces)]
+    else:
+        detached = list(hosts)
+
+    if detached and not check:
+        needed = [inventory.switch_namespace, *map(inventory.namespace, hosts)]
+        missing = [name for name in needed if not _usable(name)]
+        _add_namespaces(missing)
+        _attach(inventory, detached, switch_interfaces)
+        _forget_mac_addresses(inventory, detached, new_namespaces=missing)
+
+    return {host.name for host in detached}
+
+
+def _add_namespaces(names: Sequence[str]) -> None:
+    """Create empty namespaces, replacing any files that an interrupted attempt has left."""
+    for name in names:
         (NAMESPACES / name).unlink(missing_ok=True)
+
     # After each `netns add`, `ip` switches back to its original namespace. A rootless user cannot
     # re-enter the machine's namespace, so run `ip` in a temporary one.
-    _batch(None, [f"netns add {name}" for name in missing], "unshare", "--net")
-    lines = []
-    if not has_bridge:
-        if BRIDGE in ports:
-            lines.append(f"link del {BRIDGE}")
-        lines += [f"link add {BRIDGE} type bridge", *_configure(BRIDGE, address)]
-        # A new bridge has no ports, so reattach the other hosts too.
-        lines += [f"link set {port} master {BRIDGE}" for port in ports if port.startswith("p-")]
-    rebuilt = [host for host in hosts if host.name in changed]
-    for host in rebuilt:
-        port, namespace = _port_name(host), inventory.namespace(host)
-        if port in ports:
-            lines.append(f"link del {port}")
-        lines.append(f"link add {port} type veth peer name eth0 netns {namespace}")
-        lines.append(f"link set {port} master {BRIDGE} up")
-    _batch(switch, lines)
-    for host in rebuilt:
-        _batch(inventory.namespace(host), _configure("eth0", _with_prefix(inventory, host.address)))
-    # A rebuilt host has a new MAC address, and its peers would keep sending to the old one.
-    for name in filter(_usable, set(of_cluster(inventory.cluster.name)) - set(missing)):
-        _batch(name, [f"neigh flush to {host.address}" for host in rebuilt])
-    return changed
+    _run_ip([f"netns add {name}" for name in names], prefix=("unshare", "--net"))
+
+
+def _attach(
+    inventory: Inventory, hosts: Sequence[Host], switch_interfaces: dict[str, Interface]
+) -> None:
+    """Connect each host to the switch with a new veth pair, and give the host its address."""
+    commands = []
+    if not _has_bridge(inventory, switch_interfaces):
+        commands += _new_bridge_commands(inventory, switch_interfaces)
+
+    for host in hosts:
+        port = _port_name(host.name)
+        if port in switch_interfaces:
+            commands.append(f"link del {port}")
+        namespace = inventory.namespace(host)
+        commands.append(f"link add {port} type veth peer name eth0 netns {namespace}")
+        commands.append(f"link set {port} master {BRIDGE} up")
+    _run_ip(commands, namespace=inventory.switch_namespace)
+
+    for host in hosts:
+        address = _with_prefix(inventory, host.address)
+        _run_ip(_configure("eth0", address), namespace=inventory.namespace(host))
+
+
+def _new_bridge_commands(inventory: Inventory, switch_interfaces: Collection[str]) -> list[str]:
+    """Return the `ip` commands that create the switch's bridge, or replace a broken one."""
+    commands = []
+    if BRIDGE in switch_interfaces:
+        commands.append(f"link del {BRIDGE}")
+    commands.append(f"link add {BRIDGE} type bridge")
+    commands += _configure(BRIDGE, _bridge_address(inventory))
+
+    # A new bridge has no ports, so reattach those of all existing hosts.
+    ports = [name for name in switch_interfaces if name.startswith(PORT_PREFIX)]
+    commands += [f"link set {port} master {BRIDGE}" for port in ports]
+    return commands
+
+
+def _forget_mac_addresses(
+    inventory: Inventory, hosts: Sequence[Host], new_namespaces: Collection[str]
+) -> None:
+    """Make the peers of reattached hosts look up their MAC addresses, which have changed."""
+    commands = [f"neigh flush to {host.address}" for host in hosts]
+    for name in of_cluster(inventory.cluster.name):
+        if name not in new_namespaces and _usable(name):
+            _run_ip(commands, namespace=name)
 
 
 def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str]:
@@ -79,21 +135,38 @@ def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str
     namespaces, even those that are not in the inventory. The virtual switch is removed along with
     the last host. Raises ConnectorError if a process cannot be killed.
     """
-    existing_names = of_cluster(inventory.cluster.name)
-    switch = inventory.switch_namespace
-    selected = existing_names if hosts is None else map(inventory.namespace, hosts)
-    names = [name for name in selected if name in existing_names and name != switch]
-    if set(existing_names) <= {*names, switch} and switch in existing_names:
-        names.append(switch)
+    names = _namespaces_to_remove(inventory, hosts)
     kill_processes(names)
-    ports = _links(switch)
-    for name in names:
-        # Delete the port explicitly, because the kernel tears namespaces down asynchronously.
-        port = f"p-{name.rpartition('-')[2]}"
-        if port in ports and switch not in names:
-            _batch(switch, [f"link del {port}"])
-    _batch(None, [f"netns del {name}" for name in names])
+
+    switch = inventory.switch_namespace
+    if switch not in names:
+        # Delete the ports explicitly, because the kernel tears namespaces down asynchronously.
+        switch_interfaces = _interfaces(switch)
+        for name in names:
+            _, _, host_name = name.rpartition("-")
+            port = _port_name(host_name)
+            if port in switch_interfaces:
+                _run_ip([f"link del {port}"], namespace=switch)
+
+    _run_ip([f"netns del {name}" for name in names])
     return set(names)
+
+
+def _namespaces_to_remove(inventory: Inventory, hosts: Iterable[Host] | None) -> list[str]:
+    """Return the existing namespaces of `hosts`, followed by the switch if no host would remain."""
+    switch = inventory.switch_namespace
+    all_namespaces = of_cluster(inventory.cluster.name)
+    host_namespaces = [name for name in all_namespaces if name != switch]
+
+    if hosts is None:
+        selected = host_namespaces
+    else:
+        selected = [name for name in map(inventory.namespace, hosts) if name in host_namespaces]
+
+    removes_all_hosts = set(selected) == set(host_namespaces)
+    if removes_all_hosts and switch in all_namespaces:
+        return [*selected, switch]
+    return selected
 
 
 def of_cluster(cluster: str) -> list[str]:
@@ -118,20 +191,23 @@ def kill_processes(names: Sequence[str]) -> None:
     Raises ConnectorError if the processes do not exit within KILL_SECONDS.
     """
     for _ in attempts(KILL_SECONDS, POLL_SECONDS):
-        if not (remaining := [pid for pid in pids(names) if pid != os.getpid()]):
+        remaining = [pid for pid in pids(names) if pid != os.getpid()]
+        if not remaining:
             return
+
         for pid in remaining:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
+
     raise ConnectorError(
         f"Could not kill processes {remaining} in {', '.join(names)}. Inspect them with"
         " `ps -o pid,stat,wchan,args`, then try again."
     )
 
 
-def _port_name(host: Host) -> str:
+def _port_name(host_name: str) -> str:
     """Return the name of the switch port that a host is connected to."""
-    return f"p-{host.name}"
+    return f"{PORT_PREFIX}{host_name}"
 
 
 def _inode(path: str) -> tuple[int, int] | None:
@@ -146,16 +222,21 @@ def _with_prefix(inventory: Inventory, address: str) -> str:
     return f"{address}/{inventory.cluster.subnet.prefixlen}"
 
 
-def _links(namespace: str) -> dict[str, dict[str, Any]]:
+def _bridge_address(inventory: Inventory) -> str:
+    return _with_prefix(inventory, str(switch_address(inventory.cluster.subnet)))
+
+
+def _interfaces(namespace: str) -> dict[str, Interface]:
     """Return a namespace's interfaces by name, or {} if the namespace is missing or broken."""
     if not _usable(namespace):  # lets `--check` work before `ip` is installed
         return {}
-    done = subprocess.run(
+
+    result = subprocess.run(
         ["ip", "-n", namespace, "-j", "addr"], capture_output=True, text=True, check=False
     )
-    if done.returncode != 0:
+    if result.returncode != 0 or not result.stdout:
         return {}
-    return {link["ifname"]: link for link in json.loads(done.stdout or "[]")}
+    return {link["ifname"]: Interface.decode(link) for link in json.loads(result.stdout)}
 
 
 def _configure(device: str, address: str) -> list[str]:
@@ -163,24 +244,28 @@ def _configure(device: str, address: str) -> list[str]:
     return [f"addr add {address} dev {device}", f"link set {device} up", "link set lo up"]
 
 
-def _is_configured(links: dict[str, dict[str, Any]], device: str, address: str) -> bool:
+def _is_configured(interfaces: dict[str, Interface], device: str, address: str) -> bool:
     """Return True if a namespace's interfaces are as `_configure` leaves them."""
-    if not (_is_up(links.get(device)) and _is_up(links.get("lo"))):
+    for name in (device, "lo"):
+        if name not in interfaces or not interfaces[name].is_up:
+            return False
+    return interfaces[device].addresses == [address]
+
+
+def _has_bridge(inventory: Inventory, switch_interfaces: dict[str, Interface]) -> bool:
+    return _is_configured(switch_interfaces, BRIDGE, _bridge_address(inventory))
+
+
+def _is_attached(inventory: Inventory, host: Host, switch_interfaces: dict[str, Interface]) -> bool:
+    """Return True if both ends of the link between a host and the bridge are working."""
+    port = switch_interfaces.get(_port_name(host.name))
+    if port is None:
         return False
-    info = links[device].get("addr_info", [])
-    return [f"{a['local']}/{a['prefixlen']}" for a in info if a["family"] == "inet"] == [address]
-
-
-def _is_attached(inventory: Inventory, host: Host, ports: dict[str, dict[str, Any]]) -> bool:
-    port = ports.get(_port_name(host), {})
-    if not _is_up(port) or port.get("master") != BRIDGE:
+    if not port.is_up or port.bridge != BRIDGE:
         return False
-    links = _links(inventory.namespace(host))
-    return _is_configured(links, "eth0", _with_prefix(inventory, host.address))
 
-
-def _is_up(link: dict[str, Any] | None) -> bool:
-    return "UP" in (link or {}).get("flags", [])
+    host_interfaces = _interfaces(inventory.namespace(host))
+    return _is_configured(host_interfaces, "eth0", _with_prefix(inventory, host.address))
 
 
 def _usable(name: str) -> bool:
@@ -192,21 +277,25 @@ def _usable(name: str) -> bool:
     return os.path.ismount(NAMESPACES / name)
 
 
-def _batch(namespace: str | None, lines: list[str], *before: str) -> None:
-    """Run several `ip` commands in one process. `before` is an optional command prefix."""
-    if not lines:
+def _run_ip(commands: list[str], *, namespace: str = "", prefix: Sequence[str] = ()) -> None:
+    """Run several `ip` commands in one process. `prefix` is a command that starts that process.
+
+    Raises ConnectorError if any of them fails.
+    """
+    if not commands:
         return
-    options = ["-n", namespace] if namespace else []
-    done = subprocess.run(
-        [*before, "ip", *options, "-batch", "-"],
-        input="\n".join(lines) + "\n",
+
+    ip = ["ip", "-n", namespace] if namespace else ["ip"]
+    result = subprocess.run(
+        [*prefix, *ip, "-batch", "-"],
+        input="\n".join(commands) + "\n",
         capture_output=True,
         text=True,
         check=False,
     )
-    if done.returncode != 0:
+    if result.returncode != 0:
         raise ConnectorError(
-            f"Could not configure the network: {sentence(done.stderr.strip())} The commands passed"
-            f" to `{' '.join(['ip', *options])}` were {lines}. Run `fab doctor` to check what the"
+            f"Could not configure the network: {sentence(result.stderr.strip())} The commands"
+            f" passed to `{' '.join(ip)}` were {commands}. Run `fab doctor` to check what the"
             " kernel supports."
         )

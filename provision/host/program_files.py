@@ -11,7 +11,7 @@ import os
 import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from faultline_common.files.archive import ArchiveError, pack
@@ -26,6 +26,9 @@ from provision.inventory.programs import UserProgram, fill, split
 from provision.inventory.schema import Host, Inventory
 from provision.software.wheels import Bundle
 
+#: How a shell command refers to the program's working directory, such as "$HOME/" or "${PWD}/".
+WORK_FOLDER_PREFIX = re.compile(r"^\$\{?(HOME|PWD)\}?/")
+
 
 def install(
     facts: Facts, inventory: Inventory, host: Host, group: str, packages: Mapping[str, Bundle]
@@ -34,115 +37,171 @@ def install(
 
     `packages` maps program names to their pip bundles.
     """
-    root = inventory.folder(host)
     if host in inventory.solution_replicas:
-        archive, code = solution_files.archive_path(inventory, host), solution_files.code(inventory)
+        archive = solution_files.archive_path(inventory, host)
+        code = solution_files.code(inventory)
         yield from operations.file(facts, archive, code, group=group, mode=0o640)
+
     for program in inventory.programs_of(host):
-        name, bundle = program.name, packages.get(program.name)
-        paths, environments = ProgramPaths(root, name), f"{inventory.cluster_folder(host)}/env"
-        python = f"{environments}/{bundle.name}" if bundle else ""
-        if bundle:
-            # Create the link first, or another local host could remove the environment as unused.
-            yield from operations.link(facts, paths.packages, python)
-            yield from operations.environment(
-                facts, bundle, environments, f"{root}/run", notify=(name,)
-            )
-        elif paths.packages in facts.paths:
-            yield Command(f"remove {paths.packages}", f"rm -f {paths.packages}")
-        scripts = _Scripts(program, inventory, host, python)
-        yield from operations.directory(facts, f"{root}/programs", "root", "root", 0o755)
-        for path in (paths.work, paths.state):
-            yield from operations.directory(
-                facts, path, inventory.worker_user, group, 0o700, notify=(name,)
-            )
-        extra = solution_files.of_program(inventory, host, program, facts.server)
-        contents = {
-            paths.archive: pack_files(
-                name, scripts.arguments, scripts.files, inventory.path.parent, paths.work, extra
-            ),
-            paths.start: scripts.start(),
-        }
-        for path, content in contents.items():
-            yield from operations.file(
-                facts, path, content, group=group, mode=0o640, notify=(name,)
-            )
-        if "ready" in scripts.words:
-            yield from operations.file(facts, paths.check, scripts.check(), group=group, mode=0o640)
+        installation = _Installation(program, inventory, host, packages.get(program.name))
+        yield from installation.install_packages(facts)
+        yield from installation.create_directories(facts, group)
+        yield from installation.write_files(facts, group)
 
 
 def shipped_files(inventory: Inventory, program: UserProgram) -> list[str]:
     """Return the files and directories that any host gets with a program."""
     names: set[str] = set()
-    for host in map(inventory.host, program.hosts):
-        scripts = _Scripts(program, inventory, host, python="")
-        work = ProgramPaths(inventory.folder(host), program.name).work
-        names.update(scripts.files, _named_files(scripts.arguments, inventory.path.parent, work))
+    for host_name in program.hosts:
+        installation = _Installation(program, inventory, inventory.host(host_name))
+        names.update(installation.listed_files)
+        names.update(
+            _named_files(installation.arguments, inventory.path.parent, installation.paths.work)
+        )
     return sorted(names)
 
 
-class _Scripts:
-    """Generates the shell scripts for one program on one host.
+class _Installation:
+    """One program on one host, with its placeholders filled in.
 
-    `words` maps "command", "init" and "ready" to argument lists. `python` is the path of the
-    program's virtual environment, or "" if it has none.
+    `bundle` has the program's `pip` packages, if it has any.
     """
 
-    def __init__(self, program: UserProgram, inventory: Inventory, host: Host, python: str) -> None:
-        self._python, self._root = python, inventory.folder(host)
-        self._paths = ProgramPaths(self._root, program.name)
-        self._inventory, self._host = inventory, host
-        everyone = {one.name: one.address for one in inventory.hosts}
-        addresses = {name: everyone[name] for name in program.hosts}
+    def __init__(
+        self, program: UserProgram, inventory: Inventory, host: Host, bundle: Bundle | None = None
+    ) -> None:
+        self._program = program
+        self._inventory = inventory
+        self._host = host
+        self._bundle = bundle
+        self._folder = inventory.folder(host)
+        self._environments = f"{inventory.cluster_folder(host)}/env"
+        self.paths = ProgramPaths(self._folder, program.name)
 
-        def filled(text: str) -> str:
-            return fill(text, host.name, addresses, self._paths.work, everyone)
+        #: The argument lists of "command", and of "init" and "ready" if the program has them.
+        self._commands: dict[str, list[str]] = {}
+        for key, line in program.on(host.name).lines.items():
+            self._commands[key] = [self._fill(word) for word in split(line)]
 
-        lines = program.on(host.name).lines
-        self.words = {key: [*map(filled, split(line))] for key, line in lines.items()}
-        self.files = [filled(path).removeprefix(f"{self._paths.work}/") for path in program.files]
-        self.environment = {name: filled(value) for name, value in program.environment}
+        #: The paths in the program's `files`, relative to its working directory.
+        self.listed_files = [
+            self._fill(path).removeprefix(f"{self.paths.work}/") for path in program.files
+        ]
+        self._variables = {name: self._fill(value) for name, value in program.environment}
+
+    def _fill(self, text: str) -> str:
+        """Replace placeholders such as {address} with their values on this host."""
+        all_addresses = {host.name: host.address for host in self._inventory.hosts}
+        program_addresses = {name: all_addresses[name] for name in self._program.hosts}
+        return fill(text, self._host.name, program_addresses, self.paths.work, all_addresses)
 
     @property
     def arguments(self) -> list[str]:
         """The words of all command lines and the values of all variables, which may name files."""
-        words = [word for line in self.words.values() for word in line]
-        return [*words, *self.environment.values()]
+        words = [word for command in self._commands.values() for word in command]
+        return [*words, *self._variables.values()]
 
-    def start(self) -> bytes:
-        words = [f"{self._root}/env/bin/python", "-I", "-m", prepare.__name__]
-        words += [self._paths.state, self._paths.archive, *self.words.get("init", ())]
-        return self._file(self._run(self.words["command"], f"{shlex.join(words)} || exit 1"))
+    def install_packages(self, facts: Facts) -> Iterator[Action]:
+        """Install the program's virtual environment, or unlink one that it no longer needs."""
+        link = self.paths.packages
+        if self._bundle is None:
+            if link in facts.paths:
+                yield Command(f"remove {link}", f"rm -f {link}")
+            return
 
-    def check(self) -> bytes:
+        # Create the link first, or another local host could remove the environment as unused.
+        yield from operations.link(facts, link, f"{self._environments}/{self._bundle.name}")
+        yield from operations.environment(
+            facts,
+            self._bundle,
+            self._environments,
+            f"{self._folder}/run",
+            notify=(self._program.name,),
+        )
+
+    def create_directories(self, facts: Facts, group: str) -> Iterator[Action]:
+        yield from operations.directory(facts, f"{self._folder}/programs", "root", "root", 0o755)
+
+        user = self._inventory.worker_user
+        notify = (self._program.name,)
+        for path in (self.paths.work, self.paths.state):
+            yield from operations.directory(facts, path, user, group, 0o700, notify=notify)
+
+    def write_files(self, facts: Facts, group: str) -> Iterator[Action]:
+        """Write the archive of the program's files, its start script and its readiness check."""
+        write = partial(operations.file, facts, group=group, mode=0o640)
+        notify = (self._program.name,)
+
+        yield from write(self.paths.archive, self._archive(facts), notify=notify)
+        yield from write(self.paths.start, self._start_script(), notify=notify)
+        if "ready" in self._commands:
+            yield from write(self.paths.check, self._check_script())
+
+    def _archive(self, facts: Facts) -> bytes:
+        extra = solution_files.of_program(self._inventory, self._host, self._program, facts.server)
+        return pack_files(
+            self._program.name,
+            self.arguments,
+            self.listed_files,
+            folder=self._inventory.path.parent,
+            data=self.paths.work,
+            extra=extra,
+        )
+
+    def _start_script(self) -> bytes:
+        """Return a script that unpacks the files, runs `init` if needed, and starts the program."""
+        prepare_command = [f"{self._folder}/env/bin/python", "-I", "-m", prepare.__name__]
+        prepare_command += [self.paths.state, self.paths.archive]
+        prepare_command += self._commands.get("init", [])
+
+        lines = [
+            *self._environment_lines(),
+            f"{shlex.join(prepare_command)} || exit 1",
+            *_exec_lines(self._commands["command"]),
+        ]
+        return self._with_header("\n".join(lines))
+
+    def _check_script(self) -> bytes:
         """Return a script that runs the program's readiness check.
 
         The script must be started as root. It runs the check as the program's user, with the same
         isolation as the program.
         """
-        seen = shlex.join(isolation_prefix.for_programs(self._inventory, self._host))
-        script = shlex.quote(self._run(self.words["ready"]))
-        return self._file(f"exec {seen} {run_as(self._inventory.worker_user)}sh -c {script}")
+        lines = self._environment_lines() + _exec_lines(self._commands["ready"])
+        check = shlex.quote("\n".join(lines))
 
-    def _file(self, script: str) -> bytes:
-        owner = f"host {self._host.name} of cluster {self._inventory.cluster.name}"
-        return (
-            f"# Written by `fab provision` for {owner}: it overwrites edits.\n{script}\n".encode()
-        )
+        isolation = shlex.join(isolation_prefix.for_programs(self._inventory, self._host))
+        as_user = run_as(self._inventory.worker_user)
+        return self._with_header(f"exec {isolation} {as_user}sh -c {check}")
 
-    def _run(self, words: list[str], *before: str) -> str:
-        first = shlex.quote(words[0])
-        lines = (
-            f"cd {self._paths.work} || exit 1",
+    def _environment_lines(self) -> list[str]:
+        """Return the shell commands that set the program's working directory and variables."""
+        work = self.paths.work
+        lines = [
+            f"cd {work} || exit 1",
             # The last PATH entry provides python3 on systems that do not have it.
-            f"export HOME={self._paths.work} PYTHONUNBUFFERED=1 PATH=$PATH:{self._root}/env/bin",
-            *(f"export {name}={shlex.quote(value)}" for name, value in self.environment.items()),
-            *([f"export PATH={self._python}/bin:$PATH"] if self._python else []),
-            *before,
-            f"command -v -- {first} >/dev/null || {{ echo {first}': {NOT_FOUND}' >&2; exit 127; }}",
-            f"exec {shlex.join(words)}",
-        )
-        return "\n".join(lines)
+            f"export HOME={work} PYTHONUNBUFFERED=1 PATH=$PATH:{self._folder}/env/bin",
+        ]
+        for name, value in self._variables.items():
+            lines.append(f"export {name}={shlex.quote(value)}")
+
+        if self._bundle:
+            lines.append(f"export PATH={self._environments}/{self._bundle.name}/bin:$PATH")
+        return lines
+
+    def _with_header(self, script: str) -> bytes:
+        owner = f"host {self._host.name} of cluster {self._inventory.cluster.name}"
+        header = f"# Written by `fab provision` for {owner}: it overwrites edits."
+        return f"{header}\n{script}\n".encode()
+
+
+def _exec_lines(command: list[str]) -> list[str]:
+    """Return the shell commands that run `command`, or report that it is not installed."""
+    program = shlex.quote(command[0])
+    return [
+        f"command -v -- {program} >/dev/null || {{ echo {program}': {NOT_FOUND}' >&2; exit 127; }}",
+        f"exec {shlex.join(command)}",
+    ]
 
 
 def pack_files(
@@ -169,24 +228,45 @@ def pack_files(
 
 
 def _named_files(words: Iterable[str], folder: Path, data: str) -> list[str]:
-    parts = (part.removeprefix(f"{data}/") for word in words for part in _parts(word))
-    return [part for part in parts if not os.path.isabs(part) and os.path.isfile(folder / part)]
+    """Return the files in `folder` that are mentioned in command-line arguments.
+
+    An argument can also name a file by its path in `data`, the program's working directory.
+    """
+    files = []
+    for word in words:
+        for candidate in _possible_file_names(word):
+            path = candidate.removeprefix(f"{data}/")
+            if not os.path.isabs(path) and os.path.isfile(folder / path):
+                files.append(path)
+    return files
 
 
-def _parts(word: str) -> Iterator[str]:
+def _possible_file_names(word: str) -> Iterator[str]:
     """Yield every part of a command-line argument that could be a file name.
 
     This covers the argument itself, the words of a nested shell command, option values and list
     items.
     """
-    yield from (word, word.partition("=")[2])
-    lexer = shlex.shlex(word, posix=True, punctuation_chars=True)
-    lexer.whitespace_split, lexer.commenters = True, ""
-    parts = word.split()
-    with suppress(ValueError):  # an unclosed quote means this is not a shell command
-        parts = list(lexer)
+    yield word
+    _, _, option_value = word.partition("=")
+    yield option_value
+
+    parts = _shell_words(word)
     if parts == [word]:
         parts = re.split("[=,:@]", word)
+
     for part in dict.fromkeys(parts):
-        if part and len(part) < len(word):
-            yield from _parts(re.sub(r"^\$\{?(HOME|PWD)\}?/", "", part))
+        # Only look into shorter parts, so that the recursion ends.
+        if 0 < len(part) < len(word):
+            yield from _possible_file_names(WORK_FOLDER_PREFIX.sub("", part))
+
+
+def _shell_words(text: str) -> list[str]:
+    """Split text into words and operators as a shell would, or at whitespace if that fails."""
+    lexer = shlex.shlex(text, posix=True, punctuation_chars=True)
+    lexer.whitespace_split = True
+    lexer.commenters = ""
+    try:
+        return list(lexer)
+    except ValueError:  # an unclosed quote means this is not a shell command
+        return text.split()

@@ -23,13 +23,17 @@ from provision.software.cache import PACKAGES
 #: The files that belong to a solution. The others in its directory may be data or results.
 SUFFIXES = (".py", ".lua", ".json", ".ini", ".cfg", ".yaml", ".yml")
 #: A text file of up to this many bytes may be a word list. Larger ones are assumed to be input.
-SMALL = 1 << 20
+WORD_LIST_BYTES = 1 << 20
+#: The lab in which every host has its own Redis server and driver.
+REPLICATED_LAB = 5
+#: The parts of faultline that run a solution on the hosts.
 SOURCES = ("faultline/solution/host/*.py", "faultline/grader/sandbox/clients/[ds]*.py")
 
 
 def code(inventory: Inventory) -> bytes:
     """Return an archive of the solution's files. Raises UsageError if there is no solution."""
-    return _pack(inventory, lambda _: True, {".version": version(inventory).encode()})
+    version_file = {".version": version(inventory).encode()}
+    return _pack(inventory, lambda _: True, version_file)
 
 
 def version(inventory: Inventory) -> str:
@@ -42,11 +46,13 @@ def version(inventory: Inventory) -> str:
 
 
 def _pack(inventory: Inventory, wanted: Callable[[Path], bool], extra: dict[str, bytes]) -> bytes:
+    """Return an archive of the solution's `wanted` files, its listed `files`, and `extra`."""
     folder = inventory.path.parent.absolute()
     if not (folder / "worker.py").is_file():
         raise UsageError(
             f"There is no worker.py in {folder}. Keep {inventory.path.name} next to your solution."
         )
+
     names = [str(path.relative_to(folder)) for path in _files(folder) if wanted(path)]
     try:
         return pack([*names, *inventory.solution.files], folder, "solution", extra)
@@ -58,10 +64,20 @@ def _files(folder: Path) -> Iterator[Path]:
     """Yield the solution's files in a directory, and in subdirectories that contain code."""
     for path in sorted(folder.glob("[!.]*")):
         if path.is_file():
-            if path.suffix in SUFFIXES or (path.suffix == ".txt" and path.stat().st_size <= SMALL):
+            if _belongs_to_solution(path):
                 yield path
-        elif not path.is_symlink() and (any(path.glob("*.py")) or any(path.glob("*.lua"))):
+        elif not path.is_symlink() and _contains_code(path):
             yield from _files(path)
+
+
+def _belongs_to_solution(file: Path) -> bool:
+    if file.suffix == ".txt":
+        return file.stat().st_size <= WORD_LIST_BYTES
+    return file.suffix in SUFFIXES
+
+
+def _contains_code(folder: Path) -> bool:
+    return any(folder.glob("*.py")) or any(folder.glob("*.lua"))
 
 
 def archive_path(inventory: Inventory, host: Host) -> str:
@@ -76,30 +92,60 @@ def job_folder(inventory: Inventory) -> Path:
 def of_program(
     inventory: Inventory, host: Host, program: UserProgram, server: str
 ) -> dict[str, bytes]:
-    """Return the files of one of a solution's programs, or {} for any other program."""
+    """Return the files of one of a solution's programs, or {} for any other program.
+
+    `server` is the path of the host's Redis server.
+    """
     if not program.of_solution:
         return {}
-    name = program.name
-    replicas, is_replicated = inventory.solution_replicas, inventory.solution.lab == 5
-    if name == "redis":
-        local = " 127.0.0.1" if capabilities(inventory).has_namespace else ""
-        # Checkpoints are the task of lab 4. In lab 5, no design could survive a lost queue.
-        # With fsync, Redis would sometimes reply before it has written to its log.
-        saving = "--appendonly yes --appendfsync no" if is_replicated else "--save 1000000 1"
-        options = f"--bind {host.address}{local} --protected-mode no {saving}"
-        return {".redis": f"LC_ALL=C exec {shlex.quote(server)} {options}\n".encode()}
+    if program.name == "redis":
+        return {".redis": _redis_script(inventory, host, server).encode()}
+
+    sources = sorted(path for pattern in SOURCES for path in PACKAGES.glob(pattern))
+    files = {str(path.relative_to(PACKAGES)): path.read_bytes() for path in sources}
+    files["settings.json"] = _settings_json(inventory, host, program, server).encode()
+    return files
+
+
+def _is_replicated(inventory: Inventory) -> bool:
+    return inventory.solution.lab == REPLICATED_LAB
+
+
+def _redis_script(inventory: Inventory, host: Host, server: str) -> str:
+    """Return the shell script that starts a solution's Redis server."""
+    addresses = host.address
+    if capabilities(inventory).has_namespace:
+        addresses += " 127.0.0.1"
+
+    if _is_replicated(inventory):
+        # No design could survive a lost queue, so Redis logs every write. With fsync, it would
+        # sometimes reply before it has written to its log.
+        saving = "--appendonly yes --appendfsync no"
+    else:
+        # Redis almost never saves by itself, because taking checkpoints is the task of lab 4.
+        saving = "--save 1000000 1"
+
+    return f"LC_ALL=C exec {shlex.quote(server)} --bind {addresses} --protected-mode no {saving}\n"
+
+
+def _settings_json(inventory: Inventory, host: Host, program: UserProgram, server: str) -> str:
+    """Return the settings of a solution's driver or worker (faultline/solution/host/site.py)."""
+    replicas = inventory.solution_replicas
+    is_replicated = _is_replicated(inventory)
+    driver_host = host if is_replicated else replicas[0]
+    driver_folders = {
+        replica.name: ProgramPaths(inventory.folder(replica), "driver").work for replica in replicas
+    }
+
     settings = {
         "host": host.name,
-        "name": name,
-        "origin": host.name if is_replicated else replicas[0].name,
+        "name": program.name,
+        "origin": driver_host.name,
         "is_replicated": is_replicated,
-        "addresses": {one.name: one.address for one in replicas},
-        "drivers": {h.name: ProgramPaths(inventory.folder(h), "driver").work for h in replicas},
+        "addresses": {replica.name: replica.address for replica in replicas},
+        "drivers": driver_folders,
         "jobs": str(job_folder(inventory)),
         "archive": archive_path(inventory, host),
         "server": server,
     }
-    paths = sorted(path for pattern in SOURCES for path in PACKAGES.glob(pattern))
-    files = {str(path.relative_to(PACKAGES)): path.read_bytes() for path in paths}
-    files["settings.json"] = json.dumps(settings).encode()
-    return files
+    return json.dumps(settings)

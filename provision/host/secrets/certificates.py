@@ -27,7 +27,8 @@ from provision.host.layout import CA_KEY, CLIENT_KEY, SERVER_KEY
 from provision.host.secrets.secret_files import Identity, Key, Survey, sha256
 from provision.inventory.schema import Host
 
-CA_LIFETIME, HOST_LIFETIME = timedelta(days=3650), timedelta(days=730)
+CA_LIFETIME = timedelta(days=3650)
+HOST_LIFETIME = timedelta(days=730)
 #: Certificates must also be valid on a host whose clock is behind, or was reset by a reboot.
 VALID_FROM = datetime(1970, 1, 1, tzinfo=UTC)
 _UNREADABLE = (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm, x509.InvalidVersion)
@@ -51,20 +52,19 @@ class Authority:
 
     def __init__(self, survey: Survey) -> None:
         self.survey = survey
+
         # Each host checks certificates against its own clock, so the fastest clock counts.
-        clocks = (datetime.fromtimestamp(facts.clock, UTC) for facts in survey.facts.values())
+        clocks = [datetime.fromtimestamp(facts.clock, UTC) for facts in survey.facts.values()]
         self.now = max([datetime.now(UTC), *clocks])
-        self.installed = {
-            host: certificate
-            for host, facts in survey.facts.items()
-            if (certificate := read(facts.ca_certificate, facts.ca_certificate))
-        }
+
+        #: The CA certificate that each host trusts now, if it has a valid one.
+        self.installed: dict[Host, Certificate] = {}
+        for host, facts in survey.facts.items():
+            if certificate := read(facts.ca_certificate, issuer=facts.ca_certificate):
+                self.installed[host] = certificate
+
         self.key = self._choose_key()
-        matching = [one for one in self.installed.values() if one.key_hash == self.key.sha256]
-        newest = max(matching, key=lambda one: one.expires, default=None)
-        if not newest or newest.expires < self.now + CA_LIFETIME / 2:
-            newest = for_authority(self.key.read(), self.now + CA_LIFETIME)
-        self.certificate = newest.pem
+        self.certificate = self._choose_certificate().pem
 
     def is_foreign(self, host: Host) -> bool:
         """Return True if a host currently trusts a different CA."""
@@ -72,29 +72,63 @@ class Authority:
 
     def identity(self, host: Host) -> Identity:
         """Return the keys and certificates that a host should have, reusing the valid ones."""
-        current = read(self.survey.facts[host].host_certificate, self.certificate)
-        copies = {self.survey.hash_on(host, name): name for name in (CLIENT_KEY, SERVER_KEY)}
-        if current and current.key_hash in copies and current.addresses == (host.address,):
-            key = self.survey.stored(copies[current.key_hash], current.key_hash)
-        else:
-            key, current = Key.of(new_key()), None
-        if not current or current.expires < self.now + HOST_LIFETIME / 2:
-            current = for_host(
-                host.name, host.address, key.read(), self.key.read(), self.now + HOST_LIFETIME
-            )
-        return Identity(self.key, self.certificate, key, current.pem)
+        certificate = read(self.survey.facts[host].host_certificate, issuer=self.certificate)
+        key = self._reusable_key(host, certificate) if certificate else None
+        if key is None:
+            key = Key.of(new_key())
+            certificate = None
+
+        if certificate is None or self._needs_renewal(certificate, HOST_LIFETIME):
+            expires = self.now + HOST_LIFETIME
+            certificate = for_host(host.name, host.address, key.read(), self.key.read(), expires)
+
+        return Identity(self.key, self.certificate, key, certificate.pem)
+
+    def _reusable_key(self, host: Host, certificate: Certificate) -> Key | None:
+        """Return the key of a host's certificate, or None if it is lost or the host has moved."""
+        if certificate.addresses != (host.address,):
+            return None
+
+        # The host has two copies of its key, and either will do.
+        for name in (SERVER_KEY, CLIENT_KEY):
+            if self.survey.hash_on(host, name) == certificate.key_hash:
+                return self.survey.stored(name, certificate.key_hash)
+        return None
+
+    def _needs_renewal(self, certificate: Certificate, lifetime: timedelta) -> bool:
+        return certificate.expires < self.now + lifetime / 2
 
     def _choose_key(self) -> Key:
-        held = self.survey.votes(CA_KEY)
-        trusted = Counter(one.key_hash for one in self.installed.values())
-        for digest, _ in (trusted + held).most_common():
-            key = self.survey.stored(CA_KEY, digest)
-            if digest not in held:
+        """Return the usable CA key that the most hosts hold or trust, or else a new key."""
+        holders = self.survey.votes(CA_KEY)
+        trusters = Counter(certificate.key_hash for certificate in self.installed.values())
+
+        for digest, _ in (trusters + holders).most_common():
+            if digest not in holders:
+                # Do not settle for a less popular key while this one may still turn up.
                 self.survey.require_all_hosts("certificate authority")
-            elif digest in trusted or is_key(key.read()):
+                continue
+
+            # A key that matches a certificate is intact, so there is no need to fetch it.
+            key = self.survey.stored(CA_KEY, digest)
+            if digest in trusters or is_key(key.read()):
                 return key
+
         self.survey.require_all_hosts("certificate authority")
         return Key.of(new_key())
+
+    def _choose_certificate(self) -> Certificate:
+        """Return the newest CA certificate for the chosen key, or a new one if it is due."""
+        matching = [
+            certificate
+            for certificate in self.installed.values()
+            if certificate.key_hash == self.key.sha256
+        ]
+        newest = max(matching, key=lambda certificate: certificate.expires, default=None)
+
+        if newest is None or self._needs_renewal(newest, CA_LIFETIME):
+            return for_authority(self.key.read(), self.now + CA_LIFETIME)
+        return newest
 
 
 def new_key() -> bytes:
@@ -177,15 +211,20 @@ def _sign(builder: x509.CertificateBuilder, authority_key: bytes) -> Certificate
 
 
 def _describe(parsed: x509.Certificate) -> Certificate:
+    # `_name` stores the hash of the private key as the subject's serial number.
     (key_hash,) = parsed.subject.get_attributes_for_oid(NameOID.SERIAL_NUMBER)
-    addresses = tuple(
-        str(name.value)
-        for extension in parsed.extensions
-        if isinstance(extension.value, x509.SubjectAlternativeName)
-        for name in extension.value
+
+    addresses = []
+    for extension in parsed.extensions:
+        if isinstance(extension.value, x509.SubjectAlternativeName):
+            addresses += [str(name.value) for name in extension.value]
+
+    return Certificate(
+        pem=parsed.public_bytes(serialization.Encoding.PEM),
+        key_hash=str(key_hash.value),
+        expires=parsed.not_valid_after_utc,
+        addresses=tuple(addresses),
     )
-    pem = parsed.public_bytes(serialization.Encoding.PEM)
-    return Certificate(pem, str(key_hash.value), parsed.not_valid_after_utc, addresses)
 
 
 def _authority_name(key: bytes) -> x509.Name:

@@ -34,36 +34,29 @@ def plan(
 
     Raises PreconditionError if provisioning `hosts` would cut them off from the other hosts.
     """
-    wanted = survey.inventory.redis.tls
-    provisioned = [host for host, facts in survey.facts.items() if facts.config.servers]
+    wants_tls = survey.inventory.redis.tls
+    provisioned = _provisioned_hosts(survey)
 
-    def require_together(change: str, outdated: list[Host]) -> None:
-        if excluded := [host.name for host in outdated if host not in hosts]:
-            raise PreconditionError(
-                f"Cannot {change} without {', '.join(excluded)}, because the hosts would be unable"
-                " to communicate. Run `fab provision` without --limit."
-            )
-        if not (outdated and survey.unreachable):
-            return
-        names = ", ".join(survey.unreachable)
-        if outdated == provisioned:
-            raise PreconditionError(f"Cannot reach {names} to {change} on all hosts. {BRING_BACK}")
-        # An earlier run has already switched some hosts, so it is better to continue.
-        note(f"Cannot reach {names} to {change}. Run `fab provision` again when all hosts are up.")
+    switching = [host for host in provisioned if survey.facts[host].config.has_tls != wants_tls]
+    change = "turn TLS on" if wants_tls else "turn TLS off"
+    _require_together(survey, change, affected=switching, selected=hosts, note=note)
+    _note_interrupted_hosts(survey, hosts, note)
 
-    switching = [host for host in provisioned if survey.facts[host].config.has_tls != wanted]
-    require_together(f"turn TLS {'on' if wanted else 'off'}", switching)
-    for host, facts in survey.facts.items():
-        # The files may be up to date while the programs still run with the previous settings.
-        if host not in hosts and facts.pending and facts.host_certificate:
-            note(
-                f"Provisioning of {host.name} was interrupted, so its TLS settings may be out of"
-                " date. Run `fab provision` without --limit."
-            )
-    if not wanted:
-        if survey.inventory.cluster.connection == "ssh":
-            note(PLAINTEXT_NOTE)
-        return {}
+    if wants_tls:
+        return _issue_certificates(survey, hosts, note)
+
+    if survey.inventory.cluster.connection == "ssh":
+        note(PLAINTEXT_NOTE)
+    return {}
+
+
+def _issue_certificates(
+    survey: Survey, hosts: Collection[Host], note: Callable[[str], None]
+) -> dict[Host, Identity]:
+    """Return each host's keys and certificates, from the authority that most hosts trust.
+
+    Raises PreconditionError if a host's Redis cannot be used, for example because it lacks TLS.
+    """
     for host in hosts:
         if problems := survey.facts[host].server_problems:
             raise PreconditionError(f"{host.name}: {' '.join(problems)}")
@@ -71,30 +64,92 @@ def plan(
     from provision.host.secrets.certificates import Authority  # noqa: PLC0415 - slow to import
 
     authority = Authority(survey)
-    foreign = [host for host in provisioned if authority.is_foreign(host)]
-    require_together("replace the certificate authority", foreign)
+    foreign = [host for host in _provisioned_hosts(survey) if authority.is_foreign(host)]
+    change = "replace the certificate authority"
+    _require_together(survey, change, affected=foreign, selected=hosts, note=note)
+
     return {host: authority.identity(host) for host in hosts}
+
+
+def _provisioned_hosts(survey: Survey) -> list[Host]:
+    """Return the reachable hosts that are already configured to use Redis servers."""
+    return [host for host, facts in survey.facts.items() if facts.config.servers]
+
+
+def _require_together(
+    survey: Survey,
+    change: str,
+    *,
+    affected: list[Host],
+    selected: Collection[Host],
+    note: Callable[[str], None],
+) -> None:
+    """Raise PreconditionError if a change that all hosts must make together would miss some.
+
+    `affected` has the reachable hosts that need the change, and `selected` has those in `--limit`.
+    """
+    excluded = [host.name for host in affected if host not in selected]
+    if excluded:
+        raise PreconditionError(
+            f"Cannot {change} without {', '.join(excluded)}, because the hosts would be unable to"
+            " communicate. Run `fab provision` without --limit."
+        )
+
+    if not affected or not survey.unreachable:
+        return
+
+    names = ", ".join(survey.unreachable)
+    is_first_attempt = affected == _provisioned_hosts(survey)
+    if is_first_attempt:
+        raise PreconditionError(f"Cannot reach {names} to {change} on all hosts. {BRING_BACK}")
+
+    # An earlier run has already switched some hosts, so it is better to continue.
+    note(f"Cannot reach {names} to {change}. Run `fab provision` again when all hosts are up.")
+
+
+def _note_interrupted_hosts(
+    survey: Survey, selected: Collection[Host], note: Callable[[str], None]
+) -> None:
+    """Warn about hosts outside `--limit` whose programs may still use previous TLS settings."""
+    for host, facts in survey.facts.items():
+        if host in selected:
+            continue
+
+        # Such a host has its new files, but its programs have yet to restart.
+        if facts.pending and facts.host_certificate:
+            note(
+                f"Provisioning of {host.name} was interrupted, so its TLS settings may be out of"
+                " date. Run `fab provision` without --limit."
+            )
 
 
 def install(
     facts: Facts, inventory: Inventory, host: Host, identity: Identity, clients: Reader
 ) -> Iterator[Action]:
     """Install the keys and certificates. Redis and its clients each get a copy of the host key."""
-    folder, redis = inventory.folder(host), inventory.redis_user
-    running = layout.program_names(inventory, host)
-    servers = Reader(redis, redis, tuple(name for name in (REDIS, SENTINEL) if name in running))
+    folder = inventory.folder(host)
+    programs = layout.program_names(inventory, host)
+    server_programs = tuple(name for name in (REDIS, SENTINEL) if name in programs)
+    servers = Reader(inventory.redis_user, inventory.redis_user, server_programs)
+
     # The CA's key comes first, so that an interrupted run cannot leave a CA without a key.
     yield from secret(facts, folder, layout.CA_KEY, identity.ca_key, Reader())
     yield from secret(facts, folder, layout.CLIENT_KEY, identity.key, clients)
     yield from secret(facts, folder, layout.SERVER_KEY, identity.key, servers)
+
+    paths = layout.tls_files(folder)
+    notify = servers.programs + clients.programs
     yield from operations.directory(facts, layout.tls_folder(folder), "root", "root", 0o755)
-    paths, notify = layout.tls_files(folder), servers.programs + clients.programs
     yield from operations.file(facts, paths["ca"], identity.ca_certificate, notify=notify)
     yield from operations.file(facts, paths["certificate"], identity.certificate, notify=notify)
 
 
 def remove(facts: Facts, folder: str) -> Iterator[Action]:
     """Remove any keys and certificates. The programs must already have restarted without TLS."""
-    if found := [path for path in layout.tls_paths(folder) if path in facts.paths]:
-        found.append(layout.secret_path(folder, "*.key.*.new"))  # left by interrupted uploads
-        yield Command("remove the TLS keys and certificates", f"rm -rf {' '.join(found)}")
+    existing = [path for path in layout.tls_paths(folder) if path in facts.paths]
+    if not existing:
+        return
+
+    interrupted_uploads = layout.secret_path(folder, "*.key.*.new")
+    command = f"rm -rf {' '.join(existing)} {interrupted_uploads}"
+    yield Command("remove the TLS keys and certificates", command)

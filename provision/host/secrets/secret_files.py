@@ -78,12 +78,16 @@ class Survey:
 
     def hash_on(self, host: Host, name: str) -> str:
         """Return the hash of a file in a host's etc/secrets/, or "" if it is missing or empty."""
-        file = self.facts[host].paths.get(secret_path(self.inventory.folder(host), name))
-        return file.sha256 if file and file.sha256 != sha256(b"") else ""
+        path = secret_path(self.inventory.folder(host), name)
+        file = self.facts[host].paths.get(path)
+        if file is None or file.sha256 == sha256(b""):
+            return ""
+        return file.sha256
 
     def votes(self, name: str) -> Counter[str]:
         """Count the hosts that have each version of a secret. Ties go to the first host."""
-        return Counter(digest for host in self.facts if (digest := self.hash_on(host, name)))
+        digests = [self.hash_on(host, name) for host in self.facts]
+        return Counter(digest for digest in digests if digest)
 
     def stored(self, name: str, digest: str) -> Key:
         """Return an existing secret. It is fetched only once, even if several threads read it."""
@@ -119,25 +123,45 @@ def choose_passwords(survey: Survey) -> dict[str, Key]:
 
     Raises PreconditionError if a missing password may be on an unreachable host.
     """
-    hashes = {user: votes.most_common(1)[0][0] for user in USERS if (votes := survey.votes(user))}
-    acl_files = (facts.redis_users for facts in survey.facts.values())
-    existing = old_installations.existing_redis_users(USERS, acl_files)
-    if lost := [user for user in existing if user not in hashes]:
+    passwords = {}
+    for user in USERS:
+        if votes := survey.votes(user):
+            digest, _ = votes.most_common(1)[0]
+            passwords[user] = survey.stored(user, digest)
+
+    # A user that is new in this version of faultline cannot have a password anywhere yet.
+    users_by_host = [facts.redis_users for facts in survey.facts.values()]
+    existing_users = old_installations.existing_redis_users(USERS, users_by_host)
+    lost = [user for user in existing_users if user not in passwords]
+    if lost:
         survey.require_all_hosts(f"Redis passwords for {', '.join(lost)}")
-    new = {user: Key.of(secrets.token_urlsafe(RANDOM_BYTES).encode()) for user in USERS}
-    return new | {user: survey.stored(user, digest) for user, digest in hashes.items()}
+
+    new_passwords = {user: Key.of(secrets.token_urlsafe(RANDOM_BYTES).encode()) for user in USERS}
+    return new_passwords | passwords
 
 
 def install_passwords(
     facts: Facts, inventory: Inventory, host: Host, chosen: Mapping[str, Key], clients: Reader
 ) -> Iterator[Action]:
     """Install the Redis passwords and the object store credentials."""
-    folder, redis = inventory.folder(host), inventory.redis_user
-    peers = (REDIS, SENTINEL) if inventory.redis.replication == "wait" else ()
-    readers = dict.fromkeys(PROGRAMS, clients) | {"peer": Reader(redis, redis, peers)}
+    folder = inventory.folder(host)
     for user in USERS:
-        yield from secret(facts, folder, user, chosen[user], readers.get(user, Reader()))
+        reader = _password_reader(inventory, user, clients)
+        yield from secret(facts, folder, user, chosen[user], reader)
+
     yield from secret(facts, folder, CREDENTIALS, Key.of(inventory.credentials()), clients)
+
+
+def _password_reader(inventory: Inventory, user: str, clients: Reader) -> Reader:
+    """Return who may read the password of a Redis user. By default, only root may."""
+    if user in PROGRAMS:
+        return clients
+    if user != "peer":
+        return Reader()
+
+    # Only in wait mode do the servers read this file. With Raft, the password is in redis.conf.
+    servers = (REDIS, SENTINEL) if inventory.redis.replication == "wait" else ()
+    return Reader(inventory.redis_user, inventory.redis_user, servers)
 
 
 def sha256(content: bytes) -> str:
