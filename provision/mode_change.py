@@ -9,7 +9,7 @@ merge (stored_results/). Raft needs the same treatment when its members change.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -24,37 +24,54 @@ from provision.host import config_files, supervision
 from provision.host.facts import Facts, LibraryFact
 from provision.host.operations import Action, Command, Step
 from provision.host.plan import Plan, Stage
-from provision.host.stored_config import ServerAddress
+from provision.host.stored_config import ServerAddress, StoredConfig
 from provision.inventory.schema import Host, Inventory
 from provision.stored_results import host_reports
 from provision.stored_results.distribution import Results
 from provision.stored_results.guard import Guard, Risk, unknown_results
 from provision.stored_results.host_reports import Reports, named_jobs
-from wc.protocol.holdings import Versions, lacking
+from wc.protocol.holdings import ForeignKeys, Versions, lacking
 from wc.requests.replica_requests import ListResults
 
 LOST_MAJORITY = "recreate the Raft cluster, which has lost a majority of its nodes"
 GO_BACK = "Run `fab provision` with the previous settings first."
+OLD_SERVERS = Step("old servers")
 
 
 def reason(inventory: Inventory, facts: Mapping[Host, Facts]) -> str:
     """Describe the change that requires empty servers, or return "" if there is none."""
     mode = inventory.redis.replication
     servers = config_files.addresses(inventory.redis_hosts, inventory.redis.port)
-    for config in (host_facts.config for host_facts in facts.values()):
-        old = config.redis_servers
-        if not (old and servers):
-            continue
-        if (old_mode := config.replication) != mode:
-            return f'change replication from "{old_mode}" to "{mode}"'
-        if mode == "single" and old[0].host != servers[0].host:
-            return f"move Redis from {old[0].host} to {servers[0].host}"
-        if mode == "raft" and _members(old) != _members(servers):
-            return "change the members of the Raft cluster"
-    members = sum(host_facts.has_raft_log for host_facts in facts.values())
-    if mode == "raft" and len(facts) == len(servers) and 0 < members <= len(servers) // 2:
+    for host_facts in facts.values():
+        if change := _incompatible_change(host_facts.config, mode, servers):
+            return change
+
+    have_all_responded = len(facts) == len(servers)
+    if mode == "raft" and have_all_responded and _has_lost_majority(facts):
         return LOST_MAJORITY
     return ""
+
+
+def _incompatible_change(old: StoredConfig, mode: str, servers: Sequence[ServerAddress]) -> str:
+    """Describe why a host's `old` data is of no use to the new mode and servers, or return ""."""
+    if not old.redis_servers or not servers:
+        return ""
+    if old.replication != mode:
+        return f'change replication from "{old.replication}" to "{mode}"'
+
+    old_host = old.redis_servers[0].host
+    new_host = servers[0].host
+    if mode == "single" and old_host != new_host:
+        return f"move Redis from {old_host} to {new_host}"
+    if mode == "raft" and _members(old.redis_servers) != _members(servers):
+        return "change the members of the Raft cluster"
+    return ""
+
+
+def _has_lost_majority(facts: Mapping[Host, Facts]) -> bool:
+    """Return True if some Raft nodes still have their log, but too few to elect a leader."""
+    with_log = [host for host, host_facts in facts.items() if host_facts.has_raft_log]
+    return 0 < len(with_log) <= len(facts) // 2
 
 
 def _members(servers: Iterable[ServerAddress]) -> set[tuple[str, int]]:
@@ -62,25 +79,21 @@ def _members(servers: Iterable[ServerAddress]) -> set[tuple[str, int]]:
 
 
 def prepare(plan: Plan, change: str, results: Results, guard: Guard) -> None:
-    """Save the results and empty every server. Raises ProvisionError if data could be lost."""
-    hosts = [
-        plan.inventory.host(name) for name, facts in plan.facts.items() if facts.is_provisioned
-    ]
+    """Save the results and empty every server. Raises ProvisionError if data could be lost.
+
+    `change` is the description that `reason` returned.
+    """
+    names = [name for name, facts in plan.facts.items() if facts.is_provisioned]
+    hosts = [plan.inventory.host(name) for name in names]
     if obstacle := _obstacle(plan, hosts, results.reports):
         raise ProvisionError(f"Cannot {change}. {obstacle} No server was changed.")
 
-    if plan.options.check:
-        kept = results.reports.available
-    else:
-        results.survey(ListResults(save=True, force=True))
-        results.forget_unsaved()
-        kept = results.reports.saved
-    reports = results.reports
+    kept = _save_results(results, dry_run=plan.options.check)
     risks = [
-        unknown_results(reports, host, GO_BACK) for host in hosts if host.name in reports.errors
+        *_unknown_results(hosts, results.reports),
+        *_unsaved_results(change, results.reports, kept),
+        *_foreign_keys(plan, change, hosts),
     ]
-    risks += _unsaved_results(change, reports, kept)
-    risks += _foreign_keys(plan, change, hosts)
     guard.check(risks, f"It is not safe to {change}. No server was changed.", ProvisionError)
 
     if kept:
@@ -91,56 +104,78 @@ def prepare(plan: Plan, change: str, results: Results, guard: Guard) -> None:
 
 def _obstacle(plan: Plan, hosts: list[Host], reports: Reports) -> str:
     """Explain why the change could not be completed even by force, or return "" if it could."""
-    if absent := [host.name for host in plan.inventory.hosts if host.name not in plan.facts]:
+    absent = [host.name for host in plan.inventory.hosts if host.name not in plan.facts]
+    if absent:
+        verb = "is" if len(absent) == 1 else "are"
         return (
             f"All hosts must change together, but {format_list(absent)} did not respond or"
-            f" {'is' if len(absent) == 1 else 'are'} not in --limit."
+            f" {verb} not in --limit."
         )
+
     _, errors = split_results(plan.cluster.each(plan.rehearse, hosts))
     if errors:
         return reasons(errors)
-    unmergeable = {job for report in reports.by_host.values() for job in report["unmergeable"]}
-    unmergeable -= reports.deleted.keys()
-    if unmergeable and plan.inventory.redis.replication == "crdt":
+
+    if reports.unmergeable and plan.inventory.redis.replication == "crdt":
         return (
-            f"Replicas cannot merge the counts of {named_jobs(unmergeable)}, which used --commit."
-            " Export them with `fab top --output`, and then run `fab delete-job`."
+            f"Replicas cannot merge the counts of {named_jobs(reports.unmergeable)}, which used"
+            " --commit. Export them with `fab top --output`, and then run `fab delete-job`."
         )
     return ""
 
 
+def _save_results(results: Results, *, dry_run: bool) -> Versions:
+    """Have the hosts save their results to files, and return those that will outlast Redis."""
+    if dry_run:
+        return results.reports.available
+
+    results.survey(ListResults(save=True, force=True))
+    results.forget_unsaved()
+    return results.reports.saved
+
+
+def _unknown_results(hosts: list[Host], reports: Reports) -> list[Risk]:
+    """Report the hosts that could not say which results they have."""
+    return [
+        unknown_results(reports, host, GO_BACK) for host in hosts if host.name in reports.errors
+    ]
+
+
 def _unsaved_results(change: str, reports: Reports, kept: Versions) -> list[Risk]:
     """Report the jobs whose latest counts are not among the results that will be `kept`."""
-    if change == LOST_MAJORITY:  # unfinished jobs are lost already, and will be recounted
-        wanted = {job: version[:1] for job, version in reports.at_risk.items()}
-    else:
-        started = {job: [revision] for job, revision in reports.revisions.items()}
-        wanted = reports.latest([started, reports.available])
-    jobs = lacking(wanted, kept)
-    if not jobs:
+    unsaved = lacking(_versions_to_keep(change, reports), kept)
+    if not unsaved:
         return []
+
+    jobs = named_jobs(unsaved)
     if reports.problems:
-        cause = f"The results of {named_jobs(jobs)} are not saved. {reasons(reports.problems)}"
+        cause = f"The results of {jobs} are not saved. {reasons(reports.problems)}"
         return [Risk(cause, GO_BACK)]
-    cause = f"The counts of {named_jobs(jobs)} are not final, and would be lost."
+
+    cause = f"The counts of {jobs} are not final, and would be lost."
     remedy = "Wait for all jobs to finish, or run `fab end-stream` or `fab cancel-job`."
     return [Risk(cause, remedy)]
+
+
+def _versions_to_keep(change: str, reports: Reports) -> Versions:
+    """Return the oldest acceptable version of each result that must survive the change.
+
+    A version starts with its revision. If that is all it has, any result of that revision will do.
+    """
+    if change == LOST_MAJORITY:  # unfinished jobs are lost already, and will be recounted
+        return {job: version[:1] for job, version in reports.at_risk.items()}
+
+    started = {job: [revision] for job, revision in reports.revisions.items()}
+    return reports.latest([started, reports.available])
 
 
 def _foreign_keys(plan: Plan, change: str, hosts: list[Host]) -> list[Risk]:
     """Report the servers in which a user has stored keys, or may have."""
     servers = [host for host in hosts if _has_redis_data(plan, host)]
-    ask = partial(redis_queries.foreign_keys, plan.cluster)
-    replies, errors = split_results(plan.cluster.each(ask, servers))
-    risks = []
-    for name, keys in replies.items():
-        if keys["count"]:
-            cause = (
-                f"The replica that {name} uses has {plural(keys['count'], 'key')} that faultline"
-                f" did not create, including {format_list(keys['first'])}."
-            )
-            remedy = "Only job results are carried over, so move or delete your own keys first."
-            risks.append(Risk(cause, remedy))
+    find_keys = partial(redis_queries.foreign_keys, plan.cluster)
+    keys_by_host, errors = split_results(plan.cluster.each(find_keys, servers))
+
+    risks = [_risk_to_keys(name, keys) for name, keys in keys_by_host.items() if keys["count"]]
     if errors:
         names = format_list(list(errors))
         cause = f"Could not check Redis on {names} for keys that faultline did not create."
@@ -149,6 +184,14 @@ def _foreign_keys(plan: Plan, change: str, hosts: list[Host]) -> list[Risk]:
         else:
             risks.append(Risk(f"{cause} {reasons(errors)}", GO_BACK))
     return risks
+
+
+def _risk_to_keys(host_name: str, keys: ForeignKeys) -> Risk:
+    cause = (
+        f"The replica that {host_name} uses has {plural(keys['count'], 'key')} that faultline"
+        f" did not create, including {format_list(keys['first'])}."
+    )
+    return Risk(cause, "Only job results are carried over, so move or delete your own keys first.")
 
 
 def _has_redis_data(plan: Plan, host: Host) -> bool:
@@ -164,39 +207,55 @@ def _empty_servers(plan: Plan, hosts: list[Host]) -> None:
 
     Raises ConnectorError if this fails on any host.
     """
-    inventory = plan.inventory
-    facts = plan.facts
+    # Stop all servers first, because one that is still running could refill the others.
+    _apply_to_all(plan, hosts, _stop_word_count)
+    _apply_to_all(plan, hosts, _delete_redis_data)
 
-    def running(host: Host) -> list[str]:
-        user_programs = [program.name for program in inventory.programs_of(host)]
-        return [name for name in facts[host.name].programs or () if name not in user_programs]
-
-    def stop(host: Host, host_facts: Facts) -> Iterator[Action]:
-        if host_facts.programs is None:  # a killed supervisord leaves its programs running
-            python = shlex.quote(host_facts.python_path)
-            yield supervision.terminate(python, inventory.folder(host), inventory.users, now=True)
-        elif running(host):
-            yield supervision.kill(inventory.folder(host), *running(host))
-
-    def empty(host: Host, host_facts: Facts) -> Iterator[Action]:
-        paths = [f"{inventory.folder(host)}/{name}" for name in ("redis", "sentinel")]
-        if folders := " ".join(f"{path}/" for path in paths if path in host_facts.paths):
-            delete = f"find {folders} -mindepth 1 ! -path '*.damaged-*' -delete"
-            command = f"{run_as(inventory.redis_user)}{delete} && sync {folders}"
-            yield Command("delete the old Redis data, now that the results are saved", command)
-
-    def apply(actions: Callable[[Host, Facts], Iterator[Action]], host: Host) -> None:
-        plan.apply(
-            host, [Stage(partial(actions, host), step=Step("old servers"))], facts[host.name]
-        )
-
-    for actions in (stop, empty):  # a server that is still running could refill the others
-        results_or_raise(plan.cluster.each(partial(apply, actions), hosts))
     for host in hosts:
-        host_facts = facts[host.name]
-        programs = host_facts.programs and host_facts.programs | dict.fromkeys(
-            running(host), "STOPPED"
-        )
-        facts[host.name] = replace(
-            host_facts, programs=programs, append_only="", damaged=False, library=LibraryFact()
-        )
+        plan.facts[host.name] = _after_emptying(plan.inventory, host, plan.facts[host.name])
+
+
+def _apply_to_all(
+    plan: Plan, hosts: list[Host], actions: Callable[[Inventory, Host, Facts], Iterator[Action]]
+) -> None:
+    """Perform actions on all `hosts` in parallel, and raise the first error."""
+
+    def apply(host: Host) -> None:
+        stage = Stage(partial(actions, plan.inventory, host), step=OLD_SERVERS)
+        plan.apply(host, [stage], plan.facts[host.name])
+
+    results_or_raise(plan.cluster.each(apply, hosts))
+
+
+def _stop_word_count(inventory: Inventory, host: Host, facts: Facts) -> Iterator[Action]:
+    folder = inventory.folder(host)
+    if facts.programs is None:  # a killed supervisord leaves its programs running
+        python = shlex.quote(facts.python_path)
+        yield supervision.terminate(python, folder, inventory.users, now=True)
+    elif programs := _word_count_programs(inventory, host, facts):
+        yield supervision.kill(folder, *programs)
+
+
+def _delete_redis_data(inventory: Inventory, host: Host, facts: Facts) -> Iterator[Action]:
+    """Delete the files of Redis and Sentinel, except for damaged data that was moved aside."""
+    paths = [f"{inventory.folder(host)}/{name}" for name in ("redis", "sentinel")]
+    folders = " ".join(f"{path}/" for path in paths if path in facts.paths)
+    if folders:
+        delete = f"find {folders} -mindepth 1 ! -path '*.damaged-*' -delete"
+        command = f"{run_as(inventory.redis_user)}{delete} && sync {folders}"
+        yield Command("delete the old Redis data, now that the results are saved", command)
+
+
+def _after_emptying(inventory: Inventory, host: Host, facts: Facts) -> Facts:
+    """Return what a host's facts become once its word count is stopped and its Redis is empty."""
+    programs = facts.programs
+    if programs:
+        stopped = dict.fromkeys(_word_count_programs(inventory, host, facts), "STOPPED")
+        programs = programs | stopped
+    return replace(facts, programs=programs, append_only="", damaged=False, library=LibraryFact())
+
+
+def _word_count_programs(inventory: Inventory, host: Host, facts: Facts) -> list[str]:
+    """Return the programs that a host's supervisord has now, other than the user's."""
+    user_programs = [program.name for program in inventory.programs_of(host)]
+    return [name for name in facts.programs or () if name not in user_programs]

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 
+from faultline_common.waiting import attempts
 from faultline_common.wording import plural, sentence
 from provision.connect.contract import ConnectorError
 from provision.connect.host_to_host import RemoteFile
@@ -23,6 +25,15 @@ from wc.requests.replica_requests import CatchUp, ListResults
 POLL_SECONDS = 0.3
 
 
+@dataclass(frozen=True)
+class _Transfer:
+    """The copying of a job's saved result from one host to another."""
+
+    job: str
+    source: Host
+    receiver: Host
+
+
 class Results:
     """The results that a cluster had when provisioning began, which every Redis host must get.
 
@@ -34,7 +45,8 @@ class Results:
         self._inventory = cluster.inventory
         self._sources = sources
         self._reporter = reporter
-        self._sent: set[tuple[str, Host, Host]] = set()  # (job, source, receiver)
+        self._completed_transfers: set[_Transfer] = set()
+        #: The jobs that each host has caught up on, but has yet to publish.
         self._unpublished: dict[Host, list[str]] = {}
         self.survey(ListResults())
 
@@ -67,33 +79,25 @@ class Results:
         `restarted` lists the programs that were restarted on each host. If a host's Redis is not
         among them, the host is only given one attempt, unless `must_succeed` is true.
         """
-        if not (self.has_jobs or self.reports.deleted or must_succeed):
+        has_work = self.has_jobs or self.reports.deleted
+        if not has_work and not must_succeed:
             return
 
         def catch_up(host: Host) -> None:
-            is_new = REDIS in restarted[host.name]
-            if is_new or must_succeed:
-                seconds = self._inventory.cluster.ready_seconds
-                if problems := self._catch_up(host, seconds, is_new=is_new):
-                    raise ConnectorError(_not_caught_up("The host", problems))
-            elif self._lacking(host) and (problems := self._catch_up(host, 0, is_new=False)):
-                self._reporter.note(_not_caught_up(host.name, problems))
+            is_restarted = REDIS in restarted[host.name]
+            if is_restarted or must_succeed:
+                self._catch_up_or_fail(host, is_restarted=is_restarted)
+            elif self._lacking(host):
+                self._try_to_catch_up(host)
 
         servers = [host for host in hosts if host in self._inventory.redis_hosts]
         self._reporter.successes(self._cluster.each(catch_up, servers))
 
     def await_publication(self) -> None:
         """Wait until the hosts that have caught up have published the results."""
-        deadline = time.monotonic() + self._inventory.cluster.ready_seconds
+        publishing = [host for host, jobs in self._unpublished.items() if jobs]
+        self._cluster.each(self._await_publication_on, publishing)
 
-        def wait(host: Host) -> None:
-            while (jobs := self._unpublished[host]) and time.monotonic() < deadline:
-                self._reporter.waiting(host.name, f"publishing {plural(len(jobs), 'result')}")
-                time.sleep(POLL_SECONDS)
-                report = host_reports.call(self._cluster, host, ListResults())
-                self._unpublished[host] = report["unpublished"]
-
-        self._cluster.each(wait, self._unpublished)
         for host, jobs in self._unpublished.items():
             if jobs:
                 self._reporter.note(
@@ -101,59 +105,87 @@ class Results:
                     f" yet. Run `fab status --job {jobs[0]}` to see what it is waiting for."
                 )
 
+    def _await_publication_on(self, host: Host) -> None:
+        for _ in attempts(self._inventory.cluster.ready_seconds, POLL_SECONDS):
+            results = plural(len(self._unpublished[host]), "result")
+            self._reporter.waiting(host.name, f"publishing {results}")
+
+            report = host_reports.call(self._cluster, host, ListResults())
+            self._unpublished[host] = report["unpublished"]
+            if not report["unpublished"]:
+                return
+
     def _lacking(self, host: Host) -> list[str]:
-        report = self._current.get(host.name) or holdings.empty()
+        """Return the jobs whose results a host does not have, according to its latest report."""
+        report = self._current.get(host.name, holdings.empty())
         jobs = lacking(self._wanted, report["saved"], report["served"])
         return [job for job in jobs if job not in report["deleted"]]
 
-    def _catch_up(self, host: Host, seconds: float, *, is_new: bool) -> list[str]:
+    def _catch_up_or_fail(self, host: Host, *, is_restarted: bool) -> None:
+        seconds = self._inventory.cluster.ready_seconds
+        if problems := self._catch_up(host, seconds, is_restarted=is_restarted):
+            raise ConnectorError(_not_caught_up("The host", problems))
+
+    def _try_to_catch_up(self, host: Host) -> None:
+        if problems := self._catch_up(host, seconds=0, is_restarted=False):
+            self._reporter.note(_not_caught_up(host.name, problems))
+
+    def _catch_up(self, host: Host, seconds: float, *, is_restarted: bool) -> list[str]:
         """Get every result onto a host, and return what is still wrong."""
-        lacked = self._lacking(host)
-        request = CatchUp(deleted=self.reports.deleted, running=is_new)
+        lacking_before = self._lacking(host)
+        request = CatchUp(deleted=self.reports.deleted, running=is_restarted)
         try:
             problems = self._repeat_until_complete(host, request, seconds)
         except NoReply as error:
             return [error.reason]
-        if copied := set(lacked) - set(self._lacking(host)):
+
+        copied = set(lacking_before) - set(self._lacking(host))
+        if copied:
             self._reporter.event(host.name, "changed", f"copy the results of {named_jobs(copied)}")
         if not problems:
             self._unpublished[host] = self._current[host.name]["unpublished"]
         return problems
 
     def _repeat_until_complete(self, host: Host, request: CatchUp, seconds: float) -> list[str]:
-        """Return the remaining problems once there are none, or after `seconds` of no progress."""
+        """Alternate between sending `request` and copying the files that the host still lacks.
+
+        Return [] once the host has caught up, or its problems after `seconds` without progress.
+        """
         activity = f"catching up on {plural(len(self.reports.revisions), 'job')}"
         deadline = time.monotonic() + seconds
         while True:
             self._reporter.waiting(host.name, activity)
             report = host_reports.call(self._cluster, host, request)
             self._current[host.name] = report
+
             missing = self._lacking(host)
-            failures: list[str] = []
-            sent = [job for job in missing if self._send(job, host, failures)]
-            if sent:
+            copy_errors: list[str] = []
+            copied = [job for job in missing if self._copy(job, host, copy_errors)]
+            if copied:  # that is progress, and the next request loads the new files
                 deadline = time.monotonic() + seconds
                 continue
 
             problems = report["errors"]
             if missing:
-                problems = [f"It is missing {named_jobs(missing)}.", *failures[:1], *problems]
+                problems = [f"It is missing {named_jobs(missing)}.", *copy_errors[:1], *problems]
             if not problems or time.monotonic() >= deadline:
                 return problems
             time.sleep(POLL_SECONDS)
 
-    def _send(self, job: str, host: Host, failures: list[str]) -> bool:
-        """Copy a saved result to a host, or return False. Any errors are added to `failures`."""
+    def _copy(self, job: str, receiver: Host, errors: list[str]) -> bool:
+        """Copy a saved result to a host, or return False. Any errors are added to `errors`."""
         for source in self._holders(job):
-            if (job, source, host) in self._sent:
+            transfer = _Transfer(job, source, receiver)
+            if transfer in self._completed_transfers:  # this source's file did not help before
                 continue
-            self._reporter.waiting(host.name, f"copying job {job} from {source.name}")
+
+            self._reporter.waiting(receiver.name, f"copying job {job} from {source.name}")
             try:
-                self._saved_file(source, job).copy_to(self._saved_file(host, job))
+                self._saved_file(source, job).copy_to(self._saved_file(receiver, job))
             except ConnectorError as error:
-                failures.append(f"Could not copy job {job} from {source.name}. {error}")
+                errors.append(f"Could not copy job {job} from {source.name}. {error}")
             else:
-                self._sent.add((job, source, host))
+                self._completed_transfers.add(transfer)
                 return True
         return False
 

@@ -119,21 +119,27 @@ def last_copies(
         return ListResults(save=_saves_results(inventory, host), force=True)
 
     reports = host_reports.collect(cluster, [*doomed, *others], request_for)
-    removal = Removal([], {})
+
+    risks = []
+    unreachable: dict[str, Exception] = {}
     at_risk: dict[str, Versions] = {}
     for host in doomed:
         error = reports.errors.get(host.name)
         if isinstance(error, ConnectionFailed):
-            removal.unreachable[host.name] = error
-        elif (versions := _may_have(inventory, host, reports)) is not None:
-            at_risk[host.name] = versions
-        else:
-            removal.risks.append(unknown_results(reports, host, REPAIR))
+            unreachable[host.name] = error
+            continue
 
-    copies = [_copies(inventory, host, reports, dry_run=dry_run) for host in others]
-    if lost := lacking(reports.latest(at_risk.values()), *copies):
-        removal.risks.append(Risk(_describe_loss(lost, at_risk, reports), remedy))
-    return removal
+        versions = _may_have(inventory, host, reports)
+        if versions is None:
+            risks.append(unknown_results(reports, host, REPAIR))
+        else:
+            at_risk[host.name] = versions
+
+    remaining_copies = [_copies(inventory, host, reports, dry_run=dry_run) for host in others]
+    lost = lacking(reports.latest(at_risk.values()), *remaining_copies)
+    if lost:
+        risks.append(Risk(_describe_loss(lost, at_risk, reports), remedy))
+    return Removal(risks, unreachable)
 
 
 def unknown_results(reports: Reports, host: Host, remedy: str) -> Risk:
@@ -153,25 +159,34 @@ def _may_have(inventory: Inventory, host: Host, reports: Reports) -> Versions | 
         return None
     if not report["errors"] or host not in inventory.redis_hosts:
         return report["at_risk"]
+
     # Its Redis did not answer, and may have any result that some host has a record of.
     return reports.at_risk if _saves_results(inventory, host) else None
 
 
 def _copies(inventory: Inventory, host: Host, reports: Reports, *, dry_run: bool) -> Versions:
+    """Return the results that would survive on a host if all other hosts were removed."""
     report = reports.by_host.get(host.name)
     if report is None:
         return {}
-    if dry_run and _saves_results(inventory, host) and not report["errors"]:
+
+    can_save = _saves_results(inventory, host) and not report["errors"]
+    if dry_run and can_save:
         return reports.latest([report["copies"], report["served"]])  # a real run would save them
     return report["copies"]
 
 
 def _describe_loss(lost: list[str], at_risk: dict[str, Versions], reports: Reports) -> str:
+    """Say which hosts have the only copy of the `lost` jobs, given each doomed host's results."""
     holders = [name for name, versions in at_risk.items() if versions.keys() & lost]
-    verb = "has" if len(holders) == 1 else "have"
     is_uncertain = any(UNKNOWN_VERSION in at_risk[name].values() for name in holders)
     if is_uncertain:
         verb = "may have"
+    elif len(holders) == 1:
+        verb = "has"
+    else:
+        verb = "have"
+
     text = f"{format_list(holders)} {verb} the only copy of {named_jobs(lost)}."
     if problems := reports.problems:
         text += f" {format_list(list(problems))} could not be fully checked. {reasons(problems)}"

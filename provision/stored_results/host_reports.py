@@ -17,7 +17,7 @@ from faultline_common.reporting.formats import format_list
 from faultline_common.wording import sentence
 from provision.agent.data_files import DataFiles, ListDataFiles
 from provision.connect.agent import AgentError
-from provision.connect.contract import ConnectorError
+from provision.connect.contract import ConnectorError, ShellResult
 from provision.connect.hosts import Hosts, split_results
 from provision.host import server_commands
 from provision.inventory.schema import Host
@@ -89,8 +89,16 @@ class Reports:
         return self.latest(report["at_risk"] for report in self.by_host.values())
 
     @property
+    def unmergeable(self) -> set[str]:
+        """The jobs that only store totals, and so cannot have several replicas."""
+        jobs: set[str] = set()
+        for report in self.by_host.values():
+            jobs.update(report["unmergeable"])
+        return jobs - self.deleted.keys()
+
+    @property
     def problems(self) -> dict[str, str]:
-        """Why each missing or incomplete report is so, by host name."""
+        """The reason for each missing or incomplete report, by host name."""
         problems = {name: str(error) for name, error in self.errors.items()}
         for name, report in self.by_host.items():
             if report["errors"]:
@@ -123,7 +131,8 @@ def collect(
 
 
 def _read(cluster: Hosts, host: Host, request: ListResults) -> Holdings:
-    # Outside its namespace, a host's addresses would lead to other machines.
+    """Return a host's report. Raises ConnectorError if it may have data that it cannot describe."""
+    # Without its namespace, a host must not use the network. It would reach other machines.
     is_offline = cluster.connector(host).lacks_network
     try:
         return call(cluster, host, request.replace(offline=is_offline))
@@ -133,7 +142,7 @@ def _read(cluster: Hosts, host: Host, request: ListResults) -> Holdings:
             return _old_report(call(cluster, host, ListJobs()), files)
         if files["jobs"] or files["has_redis_files"]:
             raise
-        return holdings.empty()
+        return holdings.empty()  # its code does not run, but it has nothing to lose
 
 
 def call(cluster: Hosts, host: Host, request: WordCountRequest[R]) -> R:
@@ -145,8 +154,10 @@ def call(cluster: Hosts, host: Host, request: WordCountRequest[R]) -> R:
     connector = cluster.connector(host)
     arguments, stdin = request.command_line()
     program = [f"{folder}/env/bin/python", "-P", "-m", "wc"]
+    command = shlex.join([*program, *arguments, "--config", f"{folder}/etc/wc.json"])
+
     done = connector.run(
-        shlex.join([*program, *arguments, "--config", f"{folder}/etc/wc.json"]),
+        command,
         user=cluster.inventory.worker_user,
         stdin=stdin,
         check=False,
@@ -156,10 +167,17 @@ def call(cluster: Hosts, host: Host, request: WordCountRequest[R]) -> R:
     if done.exit_code == UNKNOWN_COMMAND:
         raise NoReply(host, OLDER_VERSION, is_outdated=True)
     if done.exit_code != 0 or not done.stdout:
-        last_line = done.stderr.strip().rpartition("\n")[2]
-        raise NoReply(host, sentence(last_line or f"It did not reply (exit code {done.exit_code})"))
+        raise NoReply(host, _failure_reason(done))
+
     reply: R = json.loads(done.stdout)
     return reply
+
+
+def _failure_reason(done: ShellResult) -> str:
+    last_line = done.stderr.strip().split("\n")[-1]
+    if last_line:
+        return sentence(last_line)
+    return sentence(f"It did not reply (exit code {done.exit_code})")
 
 
 def data_files(cluster: Hosts, host: Host) -> DataFiles:
@@ -172,7 +190,8 @@ def data_files(cluster: Hosts, host: Host) -> DataFiles:
     except AgentError:
         # A machine that was never provisioned may not have Python.
         exists = shlex.join(["test", "-e", cluster.inventory.folder(host)])
-        if connector.run(exists, check=False, outside=outside).exit_code != 1:
+        is_missing = connector.run(exists, check=False, outside=outside).exit_code == 1
+        if not is_missing:
             raise
         return DataFiles(jobs=[], has_redis_files=False)
 
@@ -181,17 +200,23 @@ def _old_report(reply: JobsReply, files: DataFiles) -> Holdings:
     """Describe a host that is too old to check its results, so none of them counts as a copy."""
     report = holdings.empty()
     report["jobs"] = dict.fromkeys(files["jobs"], 0)
+
     for job in reply["jobs"]:
         name = job["name"]
         origins = job["origins"].values()
         revision = max(origin.get("revision", 0) for origin in origins)
         report["jobs"][name] = revision
-        if not all(origin["settled"] for origin in origins):
+
+        is_finished = all(origin["settled"] for origin in origins)
+        if not is_finished:
             continue
-        version = [revision, -sum(origin["dead"] for origin in origins)]
+
+        failed_splits = sum(origin["dead"] for origin in origins)
+        version = [revision, -failed_splits]  # with fewer failures, a version counts as later
         report["served"][name] = version
         knows_revision = all("revision" in origin for origin in origins)
         report["at_risk"][name] = version if knows_revision else holdings.UNKNOWN_VERSION
+
     if report["jobs"]:
         report["errors"].append(OLDER_VERSION)
     return report
