@@ -9,7 +9,8 @@ failure. The probes only open TCP connections, so they also work with TLS.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Mapping
+from itertools import product
 from typing import NamedTuple, TypeVar
 
 from faultline_common.waiting import attempts
@@ -17,18 +18,25 @@ from provision.agent.inspection import FindOverloadedPorts, Inspect, Inspection
 from provision.agent.probe import Probe, describe
 from provision.connect.agent import AgentError
 from provision.connect.hosts import Hosts, split_results
-from provision.inventory.schema import Host
+from provision.inventory.schema import Host, Inventory
 from provision.step_reporter import Reporter
 
 T = TypeVar("T")
 
-#: The timeouts for the first and second attempts. The second is long enough for four SYN packets.
-QUICK_SECONDS, PATIENT_SECONDS = 1.0, 8.0
+#: The timeout of the first attempt to connect.
+QUICK_SECONDS = 1.0
+#: The timeout of the second attempt, which is long enough for four SYN packets.
+PATIENT_SECONDS = 8.0
 #: How long to wait for a server that was just started to open its port.
-START_SECONDS, POLL_SECONDS = 20.0, 0.2
+START_SECONDS = 20.0
+POLL_SECONDS = 0.2
+#: The errors that a closed port causes. A firewall's REJECT rule can cause them too.
+REFUSALS = ("ECONNREFUSED", "ECONNRESET")
 
 
 class Link(NamedTuple):
+    """A connection that must be possible, from one host to a server on another or on itself."""
+
     source: Host
     target: Host
     port: int
@@ -36,6 +44,17 @@ class Link(NamedTuple):
     @property
     def address(self) -> str:
         return f"{self.target.address}:{self.port}"
+
+    @property
+    def hosts(self) -> tuple[Host, Host]:
+        return (self.source, self.target)
+
+
+class _Obstacle(NamedTuple):
+    """A reason why the links of a host could not be tested."""
+
+    host: str
+    reason: str
 
 
 def check_ports(
@@ -46,136 +65,207 @@ def check_ports(
     `reached` names the hosts that have responded. If no host has failed, a note explains why any
     links could not be tested.
     """
-    tallies, inventory = reporter.counts, cluster.inventory
-    survey = _Survey(cluster, tallies.keys() - reached)
-    links = [
-        Link(source, target, port)
-        for target in inventory.redis_hosts
-        for port in survey.servers
-        for source in inventory.hosts
-        if source.name in reached or target.name in reached
-    ]
-    changed = [name for name, tally in tallies.items() if tally.changed and not tally.failed]
-    blocked = survey.blocked(links, starting=[] if dry_run else changed)
-    failures: dict[str, dict[Link, str]] = defaultdict(dict)
+    counts = reporter.counts
+    changed = [name for name in counts if counts[name].changed and not counts[name].failed]
+    starting = [] if dry_run else changed
+
+    survey = _Survey(cluster, unavailable=counts.keys() - reached)
+    blocked = survey.blocked(_links_of(cluster.inventory, reached), starting)
+    _report_blocked(blocked, reporter)
+
+    has_failures = any(host_counts.failed for host_counts in counts.values())
+    if survey.obstacles and not has_failures:
+        reporter.note(_describe_obstacles(survey.obstacles))
+
+
+def _programs_by_port(inventory: Inventory) -> dict[int, str]:
+    programs = {inventory.redis.port: "redis"}
+    if inventory.redis.replication == "wait":
+        programs[inventory.redis.sentinel_port] = "sentinel"
+    return programs
+
+
+def _links_of(inventory: Inventory, names: Collection[str]) -> list[Link]:
+    """Return the links that start or end at one of the named hosts."""
+    ports = _programs_by_port(inventory)
+    links = []
+    for target, port, source in product(inventory.redis_hosts, ports, inventory.hosts):
+        if source.name in names or target.name in names:
+            links.append(Link(source, target, port))
+    return links
+
+
+def _report_blocked(blocked: Mapping[Link, str], reporter: Reporter) -> None:
+    """Report each blocked link as a failure of its target, or of its source with `--limit`."""
+    errors_by_host: dict[str, dict[Link, str]] = defaultdict(dict)
     for link, error in blocked.items():
-        failures[(link.target if link.target.name in tallies else link.source).name][link] = error
-    for name, errors in failures.items():
-        text, earlier = _message(errors), tallies[name].error
-        reporter.fail(name, text)
-        # This comes first because it may explain an earlier error, such as a replica's timeout.
-        tallies[name].error = f"{text}\n{earlier}".strip()
-    if survey.untested and not any(tally.failed for tally in tallies.values()):
-        reporter.note(_note(survey.untested))
+        host = link.target if link.target.name in reporter.counts else link.source
+        errors_by_host[host.name][link] = error
+
+    for name, errors in errors_by_host.items():
+        counts = reporter.counts[name]
+        earlier_error = counts.error
+        message = _describe_blocked(errors)
+        reporter.fail(name, message)
+        # A firewall may explain the earlier error, such as a replica's timeout, so it goes first.
+        counts.error = f"{message}\n{earlier_error}".strip()
 
 
-def _note(untested: set[tuple[str, str]]) -> str:
-    hosts = defaultdict(list)
-    for name, reason in sorted(untested):
-        hosts[reason].append(name)
-    named = " or ".join(f"{', '.join(names)} ({reason})" for reason, names in hosts.items())
-    return f"Could not test whether a firewall blocks {named}."
-
-
-def _message(errors: dict[Link, str]) -> str:
-    sources = defaultdict(list)
+def _describe_blocked(errors: Mapping[Link, str]) -> str:
+    sources_by_target = defaultdict(list)
     for link, error in errors.items():
-        where = f"{link.target.name} at {link.address} ({describe(error).lower()})"
-        sources[where].append(link.source.name)
-    found = " ".join(f"{', '.join(names)} cannot connect to {to}." for to, names in sources.items())
-    ports = " and ".join(f"port {port}" for port in sorted({link.port for link in errors}))
+        target = f"{link.target.name} at {link.address} ({describe(error).lower()})"
+        sources_by_target[target].append(link.source.name)
+
+    problems = " ".join(
+        f"{', '.join(sources)} cannot connect to {target}."
+        for target, sources in sources_by_target.items()
+    )
+    port_numbers = sorted({link.port for link in errors})
+    ports = " and ".join(f"port {number}" for number in port_numbers)
     return (
-        f"{found} Allow TCP {ports} in every firewall between these hosts, check their addresses"
+        f"{problems} Allow TCP {ports} in every firewall between these hosts, check their addresses"
         " in the inventory, and run `fab provision` again."
     )
+
+
+def _describe_obstacles(obstacles: Iterable[_Obstacle]) -> str:
+    hosts_by_reason = defaultdict(list)
+    for obstacle in sorted(obstacles):
+        hosts_by_reason[obstacle.reason].append(obstacle.host)
+
+    groups = [f"{', '.join(hosts)} ({reason})" for reason, hosts in hosts_by_reason.items()]
+    return f"Could not test whether a firewall blocks {' or '.join(groups)}."
 
 
 class _Survey:
     """Probes links, and collects the reasons why some of them could not be tested."""
 
     def __init__(self, cluster: Hosts, unavailable: Iterable[str]) -> None:
-        self.cluster, redis = cluster, cluster.inventory.redis
-        self.servers = {redis.port: "redis"}
-        if redis.replication == "wait":
-            self.servers[redis.sentinel_port] = "sentinel"
-        self.absent = dict.fromkeys(unavailable, "unavailable")
-        self.untested: set[tuple[str, str]] = set()  # (host, reason)
+        self.obstacles: set[_Obstacle] = set()
+        self._cluster = cluster
+        self._programs = _programs_by_port(cluster.inventory)
+        #: Why each host that does not respond to the controller is absent, by name.
+        self._absent = dict.fromkeys(unavailable, "unavailable")
 
     def blocked(self, links: list[Link], starting: Collection[str]) -> dict[Link, str]:
         """Return the errno name for each blocked link. Wait for servers on the `starting` hosts."""
-        errors = self._probe(links, QUICK_SECONDS)
-        for _ in attempts(START_SECONDS, POLL_SECONDS):
-            before = self._inspect(errors)
-            links = self._without_faults(errors, before)
-            if all(_listeners(link, before) for link in links if link.target.name in starting):
-                break
-        errors = self._probe(links, PATIENT_SECONDS)
-        silent = {link.target for link, error in errors.items() if error == "ETIMEDOUT"}
-        overloaded = self._ask(lambda host: self.cluster.call(host, FindOverloadedPorts()), silent)
-        after, blocked = self._inspect(errors), {}
+        suspects = self._probe(links, QUICK_SECONDS)
+        before = self._await_servers(suspects, starting)
+
+        errors = self._probe(self._without_faults(suspects, before), PATIENT_SECONDS)
+        overloaded_ports = self._find_overloaded_ports(errors)
+        after = self._inspect(errors)
+
+        blocked = {}
         for link in self._without_faults(errors, after):
-            # A REJECT rule looks like a closed port, unless the same process listened throughout.
-            listened = _listeners(link, before) & _listeners(link, after)
-            if link.port in overloaded.get(link.target.name, ()):
-                self.untested.add((link.target.name, f"port {link.port} is overloaded"))
-            elif listened or errors[link] not in ("ECONNREFUSED", "ECONNRESET"):
-                blocked[link] = errors[link]
+            target = link.target.name
+            listened_throughout = _listeners(link, before) & _listeners(link, after)
+            if link.port in overloaded_ports.get(target, ()):
+                self.obstacles.add(_Obstacle(target, f"port {link.port} is overloaded"))
+            elif errors[link] in REFUSALS and not listened_throughout:
+                self.obstacles.add(_Obstacle(target, f"not listening on port {link.port}"))
             else:
-                self.untested.add((link.target.name, f"not listening on port {link.port}"))
+                blocked[link] = errors[link]
         return blocked
+
+    def _await_servers(
+        self, links: Collection[Link], starting: Collection[str]
+    ) -> dict[str, Inspection]:
+        """Give the servers on the `starting` hosts time to listen. Return the last inspections."""
+        for _ in attempts(START_SECONDS, POLL_SECONDS):
+            inspections = self._inspect(links)
+            unexplained = self._without_faults(links, inspections)
+            awaited = [link for link in unexplained if link.target.name in starting]
+            if all(_listeners(link, inspections) for link in awaited):
+                break
+        return inspections
 
     def _probe(self, links: list[Link], seconds: float) -> dict[Link, str]:
         """Return the errno name for each link that fails to connect."""
 
         def probe(host: Host) -> dict[str, str]:
             targets = [link.address for link in links if link.source == host]
-            user = self.cluster.inventory.worker_user
-            return self.cluster.call(host, Probe(targets=targets, seconds=seconds, user=user))
+            user = self._cluster.inventory.worker_user
+            return self._cluster.call(host, Probe(targets=targets, seconds=seconds, user=user))
 
-        rows = self._ask(probe, {link.source for link in self._present(links)})
-        errors = {link: rows[link.source.name][link.address] for link in self._present(links)}
-        return {link: error for link, error in errors.items() if error}
+        sources = {link.source for link in self._testable(links)}
+        replies = self._ask(probe, sources)
+
+        errors = {}
+        for link in self._testable(links):  # without the sources that did not reply
+            errors_by_address = replies[link.source.name]
+            if error := errors_by_address[link.address]:
+                errors[link] = error
+        return errors
+
+    def _find_overloaded_ports(self, errors: Mapping[Link, str]) -> Mapping[str, Collection[int]]:
+        """Ask each target that timed out which of its ports have too many waiting connections."""
+        targets = {link.target for link, error in errors.items() if error == "ETIMEDOUT"}
+        return self._ask(lambda host: self._cluster.call(host, FindOverloadedPorts()), targets)
 
     def _inspect(self, links: Iterable[Link]) -> dict[str, Inspection]:
-        def inspect(host: Host) -> Inspection:
-            request = Inspect(checks={}, address=host.address, ports=list(self.servers))
-            return self.cluster.call(host, request)
+        """Return the listening servers and the active faults of the hosts at both ends."""
 
-        return self._ask(inspect, {host for link in self._present(links) for host in link[:2]})
+        def inspect(host: Host) -> Inspection:
+            request = Inspect(checks={}, address=host.address, ports=list(self._programs))
+            return self._cluster.call(host, request)
+
+        hosts: set[Host] = set()
+        for link in self._testable(links):
+            hosts.update(link.hosts)
+        return self._ask(inspect, hosts)
 
     def _ask(self, work: Callable[[Host], T], hosts: set[Host]) -> dict[str, T]:
-        answers, errors = split_results(self.cluster.each(work, hosts))
+        """Return the reply of each host, and count those that fail as absent from now on."""
+        replies, errors = split_results(self._cluster.each(work, hosts))
         for name, error in errors.items():
-            is_new = isinstance(error, AgentError) and error.cause == "not_provisioned"
-            is_new |= self.cluster.connector(self.cluster.inventory.host(name)).lacks_network
-            self.absent[name] = "not provisioned" if is_new else "unavailable"
-        return answers
+            self._absent[name] = self._explain_absence(name, error)
+        return replies
 
-    def _present(self, links: Iterable[Link]) -> Iterator[Link]:
-        """Yield the links whose hosts both respond to the controller."""
+    def _explain_absence(self, name: str, error: Exception) -> str:
+        lacks_agent = isinstance(error, AgentError) and error.cause == "not_provisioned"
+        connector = self._cluster.connector(self._cluster.inventory.host(name))
+        return "not provisioned" if lacks_agent or connector.lacks_network else "unavailable"
+
+    def _testable(self, links: Iterable[Link]) -> list[Link]:
+        """Return the links whose hosts both respond to the controller."""
+        testable = []
         for link in links:
-            if names := self.absent.keys() & {link.source.name, link.target.name}:
-                self.untested |= {(name, self.absent[name]) for name in names}
+            absent = [host.name for host in link.hosts if host.name in self._absent]
+            if absent:
+                self.obstacles.update(_Obstacle(name, self._absent[name]) for name in absent)
             else:
-                yield link
+                testable.append(link)
+        return testable
 
-    def _without_faults(self, links: Iterable[Link], states: dict[str, Inspection]) -> list[Link]:
+    def _without_faults(
+        self, links: Iterable[Link], inspections: Mapping[str, Inspection]
+    ) -> list[Link]:
         """Return the links whose failure cannot be explained by an active fault."""
-        remaining = []
-        for link in self._present(links):
-            server = (link.target, self.servers[link.port])
-            if reasons := {
-                (host.name, f"active {fault['fault']} fault")
-                for host in (link.source, link.target)
-                for fault in states[host.name]["faults"]
-                if fault["fault"] == "partition" or (host, fault["target"]) == server
-            }:
-                self.untested |= reasons
+        unexplained = []
+        for link in self._testable(links):
+            if faults := self._faults_affecting(link, inspections):
+                self.obstacles.update(faults)
             else:
-                remaining.append(link)
-        return remaining
+                unexplained.append(link)
+        return unexplained
+
+    def _faults_affecting(
+        self, link: Link, inspections: Mapping[str, Inspection]
+    ) -> list[_Obstacle]:
+        """Return any partition at either end of a link, and any fault of the link's server."""
+        server = self._programs[link.port]
+        obstacles = []
+        for host in link.hosts:
+            for fault in inspections[host.name]["faults"]:
+                targets_server = host == link.target and fault["target"] == server
+                if fault["fault"] == "partition" or targets_server:
+                    obstacles.append(_Obstacle(host.name, f"active {fault['fault']} fault"))
+        return obstacles
 
 
-def _listeners(link: Link, states: dict[str, Inspection]) -> set[str]:
-    rows = states[link.target.name]["listeners"]
-    return {process for port, _, process, _ in rows if port == link.port}
+def _listeners(link: Link, inspections: Mapping[str, Inspection]) -> set[str]:
+    """Return the processes that listen on a link's port."""
+    listeners = inspections[link.target.name]["listeners"]
+    return {process for port, _address, process, _directory in listeners if port == link.port}

@@ -25,7 +25,7 @@ from provision.connect import data_link, rosters
 from provision.connect.agent import with_own_copy
 from provision.connect.contract import OUTPUT_CHARACTERS, ConnectionFailed
 from provision.connect.factory import capabilities
-from provision.connect.hosts import Hosts
+from provision.connect.hosts import Hosts, split_results
 from provision.connect.placement import MARK
 from provision.connect.rosters import ROSTER
 from provision.exclusive import cluster_lock, exclusive_hosts
@@ -176,6 +176,7 @@ def run(
     if not yes:
         targets = ", ".join(names) or "the orphaned hosts"
         listener.confirm("destroy", f"Destroy {targets} in cluster {inventory.cluster.name}?")
+
     with Reporter(names, listener.out) as reporter:
         destroy(inventory, list(hosts), reporter, force=force, forget=forget, is_limited=is_limited)
     return reporter.recap()
@@ -205,26 +206,35 @@ def destroy(
         scope = _scope(cluster, hosts, is_limited=is_limited)
         if not scope.doomed:
             reporter.note(f"Cluster {inventory.cluster.name} has no orphaned hosts.")
-        _destroy(inventory, scope, reporter, force=force, forget=forget)
+
+        removed = _clear_hosts(inventory, scope, reporter, force=force, forget=forget)
+        if capabilities(inventory).has_namespace:
+            _remove_namespaces(inventory, scope, removed, reporter)
+        else:
+            data_link.remove_if_unused(inventory)
+
         if hosts:
             _report_other_clusters(cluster, reporter)
         else:
-            removed = [host.name for host in scope.doomed if not reporter.counts[host.name].failed]
-            _remove_from_rosters(cluster, removed)
+            _remove_from_rosters(cluster, [host.name for host in removed])
 
 
 def _scope(cluster: Hosts, hosts: list[Host], *, is_limited: bool) -> Scope:
+    """Decide what to remove. An empty list of `hosts` stands for the cluster's orphans."""
     inventory = cluster.inventory
     remaining = [host for host in inventory.hosts if host not in hosts]
     if hosts and remaining:
-        return Scope(hosts, remaining)
-    unlisted = rosters.orphans(inventory, cluster.read_rosters())
+        return Scope(doomed=hosts, remaining=remaining)
+
+    orphans = rosters.orphans(inventory, cluster.read_rosters())
     if not hosts:
-        return Scope(unlisted, remaining)
+        return Scope(doomed=orphans, remaining=remaining)
     if not is_limited:
-        return Scope([*hosts, *unlisted], [], is_everything=True)
-    # Someone who names a cluster's only host may just want to rebuild it.
-    return Scope(hosts, unlisted, is_everything=len(hosts) > 1 and not unlisted)
+        return Scope(doomed=[*hosts, *orphans], remaining=[], is_everything=True)
+
+    # The user named every host. If there is only one, they may just want to rebuild it.
+    is_everything = len(hosts) > 1 and not orphans
+    return Scope(doomed=hosts, remaining=orphans, is_everything=is_everything)
 
 
 def _report_other_clusters(cluster: Hosts, reporter: Reporter) -> None:
@@ -232,13 +242,17 @@ def _report_other_clusters(cluster: Hosts, reporter: Reporter) -> None:
 
     Raises NotRemoved if there is one, and there was nothing to remove under the inventory's name.
     """
-    found_nothing = not any(counts.changed or counts.failed for counts in reporter.counts.values())
+    cluster_existed = any(counts.changed or counts.failed for counts in reporter.counts.values())
     others = other_clusters.find(cluster)
     ours = [other.description for other in others if other.is_ours]
-    if ours and found_nothing:
+
+    if cluster_existed:
+        for description in ours:
+            reporter.note(description)
+    elif ours:
         raise NotRemoved(" ".join(["Nothing was removed.", *ours]))
-    for other in others:
-        if other.is_ours or found_nothing:
+    else:
+        for other in others:  # the user may have meant one of these
             reporter.note(other.description)
 
 
@@ -254,33 +268,54 @@ def _remove_from_rosters(cluster: Hosts, names: list[str]) -> None:
         cluster.each(write, [host for host in inventory.hosts if host.name in cluster.rosters])
 
 
-def _destroy(
+def _clear_hosts(
     inventory: Inventory, scope: Scope, reporter: Reporter, *, force: bool, forget: bool
-) -> None:
-    hosts = scope.doomed
-    reporter.counts = {host.name: StepCounts() for host in hosts}  # including the orphans
-    orphans = rosters.unlisted(inventory, hosts)
-    extended = inventory.with_hosts(rosters.unlisted(inventory, [*hosts, *scope.remaining]))
-    with Hosts(extended, may_differ=True) as cluster, exclusive_hosts(cluster, hosts):
-        if scope.is_everything or not hosts:
-            results = _remove_hosts(cluster, hosts, reporter)
+) -> list[Host]:
+    """Remove the processes and files of the doomed hosts. Return the hosts where that worked."""
+    reporter.counts = {host.name: StepCounts() for host in scope.doomed}  # including the orphans
+    orphans = rosters.unlisted(inventory, [*scope.doomed, *scope.remaining])
+
+    with (
+        Hosts(inventory.with_hosts(orphans), may_differ=True) as cluster,
+        exclusive_hosts(cluster, scope.doomed),
+    ):
+        if scope.is_everything or not scope.doomed:
+            errors = _remove_hosts(cluster, scope.doomed, reporter)
         else:
             remedy = _remedy(inventory, scope)
-            results = _remove_guarded(cluster, scope, reporter, remedy, force=force)
-        for host in orphans:
-            if isinstance(error := results[host.name], ConnectionFailed):
-                results[host.name] = None if forget else ConnectionFailed(f"{error} {GONE}")
-                if forget:
-                    reporter.event(host.name, "changed", "forget this unreachable host")
-        succeeded = reporter.successes(results)
-    if not capabilities(inventory).has_namespace:
-        data_link.remove_if_unused(inventory)
-        return
-    done = [host for host in hosts if host.name in succeeded]
-    # With all hosts removed, also remove the cluster's namespaces that no roster lists.
-    is_gone = not scope.remaining and set(inventory.hosts) <= set(done)
-    removed = namespaces.remove(inventory, None if is_gone else done)
-    for host in done:
+            errors = _remove_guarded(cluster, scope, reporter, remedy, force=force)
+
+        for orphan in rosters.unlisted(inventory, scope.doomed):
+            if isinstance(errors.get(orphan.name), ConnectionFailed):
+                _give_up_on(orphan, errors, reporter, forget=forget)
+
+        for name, error in errors.items():
+            reporter.fail(name, error)
+    return [host for host in scope.doomed if host.name not in errors]
+
+
+def _give_up_on(
+    orphan: Host, errors: dict[str, Exception], reporter: Reporter, *, forget: bool
+) -> None:
+    """Drop the error of an unreachable orphan if `forget` is set, or else suggest --forget."""
+    if forget:
+        del errors[orphan.name]
+        reporter.event(orphan.name, "changed", "forget this unreachable host")
+    else:
+        errors[orphan.name] = ConnectionFailed(f"{errors[orphan.name]} {GONE}")
+
+
+def _remove_namespaces(
+    inventory: Inventory, scope: Scope, cleared: list[Host], reporter: Reporter
+) -> None:
+    """Remove the network namespaces of the hosts whose processes and files are gone."""
+    is_cluster_gone = not scope.remaining and all(host in cleared for host in inventory.hosts)
+    if is_cluster_gone:
+        removed = namespaces.remove(inventory)  # also those that no roster lists
+    else:
+        removed = namespaces.remove(inventory, cleared)
+
+    for host in cleared:
         if inventory.namespace(host) in removed:
             reporter.event(host.name, "changed", "remove the namespace")
         else:
@@ -295,60 +330,93 @@ def _remedy(inventory: Inventory, scope: Scope) -> str:
 
 def _remove_guarded(
     cluster: Hosts, scope: Scope, reporter: Reporter, remedy: str, *, force: bool
-) -> dict[str, Exception | None]:
+) -> dict[str, Exception]:
+    """Remove the doomed hosts unless a result would be lost. Return the errors by host name."""
     with guarding(cluster, force=force, warn=reporter.note) as guard:
-        if force:  # a broken host may never answer
+        if force:  # skip the questions, because a broken host may never answer
             return _remove_hosts(cluster, scope.doomed, reporter)
+
         removal = last_copies(cluster, scope.doomed, scope.remaining, remedy=remedy)
         guard.check(removal.risks, "Nothing was removed.")
-        checked = [host for host in scope.doomed if host.name not in removal.unreachable]
-        return {**removal.unreachable, **_remove_hosts(cluster, checked, reporter)}
+
+        reachable = [host for host in scope.doomed if host.name not in removal.unreachable]
+        return removal.unreachable | _remove_hosts(cluster, reachable, reporter)
 
 
-def _remove_hosts(
-    cluster: Hosts, hosts: list[Host], reporter: Reporter
-) -> dict[str, Exception | None]:
-    return cluster.each(lambda host: _remove_host(cluster, host, reporter), hosts)
+def _remove_hosts(cluster: Hosts, hosts: list[Host], reporter: Reporter) -> dict[str, Exception]:
+    """Remove hosts in parallel, and return the errors by host name."""
+    outcomes = cluster.each(lambda host: _HostRemoval(cluster, host, reporter).run(), hosts)
+    _, errors = split_results(outcomes)
+    return errors
 
 
-def _remove_host(cluster: Hosts, host: Host, reporter: Reporter) -> None:
-    inventory, name, connector = cluster.inventory, host.name, cluster.connector(host)
-    outside = connector.lacks_network  # the data directory may still exist
+class _HostRemoval:
+    """The steps that remove one host's processes and files."""
 
-    def step(description: str, command: str, stdin: str | None = None) -> None:
-        reporter.event(name, "begin", description)
-        done = connector.run(
-            command, stdin=stdin, outside=outside, check=False, timeout=STEP_SECONDS
+    def __init__(self, cluster: Hosts, host: Host, reporter: Reporter) -> None:
+        self._inventory = cluster.inventory
+        self._host = host
+        self._reporter = reporter
+        self._connector = cluster.connector(host)
+        self._outside = self._connector.lacks_network  # the data directory may still exist
+        self._folder = self._inventory.folder(host)
+        self._values = script_values(self._inventory, host)
+
+    def run(self) -> None:
+        """Run all steps. Raises NotRemoved or ConnectorError at the first one that fails."""
+        self._step("verify the data directory", REQUIRE_OURS.format(**self._values))
+        self._heal_faults()
+        self._step("remove the systemd unit", UNIT.format(**self._values))
+        self._stop_processes()
+        self._remove_disk()
+        self._step("remove cgroups", GROUPS.format(**self._values))
+        self._step("remove directories and users", locked(FOLDERS.format(**self._values)))
+
+        counts = self._reporter.counts[self._host.name]
+        if not counts.changed:
+            counts.ok += 1
+
+    def _heal_faults(self) -> None:
+        request = EndFaults(wait=False)
+        command, stdin = with_own_copy(python(self._inventory), self._folder, request)
+        script = END_FAULTS.format(end_faults=command, **self._values)
+        try:
+            self._step("heal active faults", script, stdin)
+        except NotRemoved:
+            # On local hosts, the remaining steps heal the faults anyway. Partitions disappear with
+            # the namespace or directory, and limits with the processes and cgroups.
+            if not self._connector.is_local:
+                raise
+
+    def _stop_processes(self) -> None:
+        inventory = self._inventory
+        stop = supervision.terminate(python(inventory), self._folder, inventory.users, now=True)
+        self._step("stop all processes", stop.command, stop.stdin)
+
+    def _remove_disk(self) -> None:
+        request = ManageDisk(step="remove")
+        unmount = disk_image.command("unmount the disk", self._inventory, self._host, request)
+        script = DISK.format(unmount=unmount.command, **self._values)
+        self._step(unmount.reason, script, unmount.stdin)
+
+    def _step(self, description: str, script: str, stdin: str | None = None) -> None:
+        """Run a script on the host and report what it removed. Raises NotRemoved if it fails."""
+        name = self._host.name
+        self._reporter.event(name, "begin", description)
+        done = self._connector.run(
+            script, stdin=stdin, outside=self._outside, check=False, timeout=STEP_SECONDS
         )
+
         for line in done.stdout.splitlines():
             if line.startswith(CHANGED):
-                reporter.event(name, "changed", f"remove {line.removeprefix(CHANGED)}")
+                self._reporter.event(name, "changed", f"remove {line.removeprefix(CHANGED)}")
+
         if done.exit_code != 0:
             reason = done.stderr.strip()[-OUTPUT_CHARACTERS:] or "no message"
             raise NotRemoved(
                 f"{name}: Could not {description}: {sentence(reason)} Fix the problem and run"
                 " `fab destroy` again."
             )
-
-    fill = script_values(inventory, host)
-    end = supervision.terminate(python(inventory), fill["folder"], inventory.users, now=True)
-    heal, source = with_own_copy(python(inventory), fill["folder"], EndFaults(wait=False))
-    step("verify the data directory", REQUIRE_OURS.format(**fill))
-    try:
-        step("heal active faults", END_FAULTS.format(end_faults=heal, **fill), source)
-    except NotRemoved:
-        # On local hosts, the remaining steps heal the faults anyway. Partitions disappear with the
-        # namespace or directory, and limits with the processes and cgroups.
-        if not connector.is_local:
-            raise
-    step("remove the systemd unit", UNIT.format(**fill))
-    step("stop all processes", end.command, end.stdin)
-    unmount = disk_image.command("unmount the disk", inventory, host, ManageDisk(step="remove"))
-    step(unmount.reason, DISK.format(unmount=unmount.command, **fill), unmount.stdin)
-    step("remove cgroups", GROUPS.format(**fill))
-    step("remove directories and users", locked(FOLDERS.format(**fill)))
-    if not reporter.counts[name].changed:
-        reporter.counts[name].ok += 1
 
 
 def script_values(inventory: Inventory, host: Host) -> dict[str, str]:

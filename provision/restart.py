@@ -1,6 +1,6 @@
 """`fab restart` and `fab wait-ready`: restart user programs and wait until they are ready."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TypedDict
 
 from faultline_common.reporting.exit_codes import UsageError
@@ -36,7 +36,26 @@ def wait_ready(
     listener: Listener,
 ) -> Result[Readiness]:
     """Wait for the named processes on `hosts`, or for all of them if `processes` is empty."""
-    names = {short_name(name) for host in hosts for name in program_names(inventory, host)}
+    _require_processes_on(inventory, hosts, processes)
+
+    with Hosts(inventory) as cluster:
+        not_ready, errors, advice = wait(cluster, hosts, timeout, every=True, only=processes)
+        result = _readiness(not_ready, errors, advice, listener)
+
+    is_selection = processes or len(hosts) < len(inventory.hosts)
+    if result.answer["ready"] and is_selection:
+        return Result(result.answer, ["The selected programs are ready."])
+    return result
+
+
+def _require_processes_on(
+    inventory: Inventory, hosts: Sequence[Host], processes: Sequence[str]
+) -> None:
+    """Raise UsageError unless each of the `processes` runs on one of the `hosts`."""
+    names: set[str] = set()
+    for host in hosts:
+        names.update(short_name(name) for name in program_names(inventory, host))
+
     for process in processes:
         if process not in names:
             where = ", ".join(host.name for host in hosts)
@@ -44,11 +63,6 @@ def wait_ready(
                 f"--process must be a program on {where}, got {process!r}."
                 f" {nearest(process, names)}"
             )
-    with Hosts(inventory) as cluster:
-        result = _readiness(*wait(cluster, hosts, timeout, every=True, only=processes), listener)
-    if result.answer["ready"] and (processes or len(hosts) < len(inventory.hosts)):
-        return Result(result.answer, ["The selected programs are ready."])
-    return result
 
 
 def restart(
@@ -59,55 +73,93 @@ def restart(
     *,
     empty: bool,
 ) -> Result[Readiness]:
+    """Restart one of the user's programs on `hosts`, or all of them, and wait until they are ready.
+
+    With `empty`, their data is deleted first.
+    """
+    programs = _select_programs(inventory, hosts, process)
+
+    def restart_on(host: Host) -> None:
+        deferrals = start_order.deferrals(inventory, programs[host])
+        cluster.call(host, RestartPrograms(names=programs[host], empty=empty, deferrals=deferrals))
+
+    with Hosts(inventory) as cluster:
+        if empty:
+            _prepare_to_empty(cluster, programs)
+        _, errors = split_results(cluster.each(restart_on, programs))
+
+        starting = {host: names for host, names in programs.items() if host.name not in errors}
+        errors |= start_order.release(cluster, starting, listener.warn)
+
+        released = [host for host in starting if host.name not in errors]
+        not_ready, unreachable, advice = wait(cluster, released)
+        return _readiness(not_ready, errors | unreachable, advice, listener)
+
+
+def _select_programs(
+    inventory: Inventory, hosts: Sequence[Host], process: str | None
+) -> dict[Host, list[str]]:
+    """Return the names of the programs to restart on each host. Raises UsageError if none match."""
     names = [program.name for program in inventory.programs]
     if process and process not in names:
         raise UsageError(
             f"--process must be one of your programs, got {process!r}. {nearest(process, names)}"
         )
-    own = {
-        host: programs
-        for host in hosts
-        if (programs := [p.name for p in inventory.programs_of(host) if process in (None, p.name)])
-    }
-    if not own:
+
+    selected: dict[Host, list[str]] = {}
+    for host in hosts:
+        on_host = [program.name for program in inventory.programs_of(host)]
+        if process is not None:
+            on_host = [name for name in on_host if name == process]
+        if on_host:
+            selected[host] = on_host
+
+    if not selected:
         where = ", ".join(host.name for host in hosts)
         raise UsageError(
             f"There is nothing to restart on {where}. Check [[programs]] in the inventory."
         )
+    return selected
 
-    def restart_on(host: Host) -> None:
-        deferrals = start_order.deferrals(inventory, own[host])
-        cluster.call(host, RestartPrograms(names=own[host], empty=empty, deferrals=deferrals))
 
-    with Hosts(inventory) as cluster:
-        if empty:
-            ownership.require_ours(inventory, cluster.read_rosters(own))
-        # Kill all nodes first, or a wiped node could copy data from one that is still running.
-        if empty and len(own) > 1:
-            # Ignore errors here. The restart kills them again and reports any failures.
-            cluster.each(lambda host: cluster.call(host, KillPrograms(names=own[host])), own)
-        _, failed = split_results(cluster.each(restart_on, own))
-        starting = {host: own[host] for host in own if host.name not in failed}
-        failed |= start_order.release(cluster, starting, listener.warn)
-        not_ready, silent, advice = wait(cluster, (h for h in own if h.name not in failed))
-        return _readiness(not_ready, failed | silent, advice, listener)
+def _prepare_to_empty(cluster: Hosts, programs: Mapping[Host, list[str]]) -> None:
+    """Check that the data is this project's, and kill the programs if they run on several hosts.
+
+    Otherwise, a node that has been emptied could copy the data back from one that is still running.
+    """
+    ownership.require_ours(cluster.inventory, cluster.read_rosters(programs))
+    if len(programs) > 1:
+        # Errors are ignored here. The restart kills the programs again and reports any failures.
+        cluster.each(lambda host: cluster.call(host, KillPrograms(names=programs[host])), programs)
 
 
 def _readiness(
     not_ready: Reasons, failed: dict[str, Exception], advice: str, listener: Listener
 ) -> Result[Readiness]:
+    """Warn about the programs that are not ready and the hosts that failed, and build the result.
+
+    `advice` says how to wait longer, if that could help.
+    """
     errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
-    waiting = {
-        f"{host} {program}": f"not ready: {format_not_ready(reason)}"
-        for host, programs in not_ready.items()
-        for program, reason in programs.items()
-    }
-    for name, reason in (waiting | errors).items():
-        listener.warn(f"{name}: {reason}")
+    waiting = _describe_not_ready(not_ready)
+    for subject, reason in (waiting | errors).items():
+        listener.warn(f"{subject}: {reason}")
+
     failure = reasons(waiting)
     if waiting and advice:
         listener.warn(advice)
         failure = f"{advice} {failure}"
-    answer = Readiness(ready=not (errors or not_ready), not_ready=not_ready, errors=errors)
-    text = ["All programs are ready."] if answer["ready"] else []
-    return Result(answer, text, failure, reasons(errors))
+
+    is_ready = not errors and not not_ready
+    answer = Readiness(ready=is_ready, not_ready=not_ready, errors=errors)
+    lines = ["All programs are ready."] if is_ready else []
+    return Result(answer, lines, failure, reasons(errors))
+
+
+def _describe_not_ready(not_ready: Reasons) -> dict[str, str]:
+    """Return a readable reason for each program that is not ready, by "HOST PROGRAM"."""
+    descriptions = {}
+    for host, programs in not_ready.items():
+        for program, reason in programs.items():
+            descriptions[f"{host} {program}"] = f"not ready: {format_not_ready(reason)}"
+    return descriptions
