@@ -91,7 +91,9 @@ def results_lock(cluster: Hosts, warn: Callable[[str], None]) -> Iterator[None]:
             else:
                 yield
                 return
-        # Two controllers may each have locked some of the hosts, so one of them must retry first.
+
+        # Two controllers may each have locked some of the hosts. With a random pause, one of them
+        # retries first and gets them all.
         time.sleep(random.uniform(0, ENDING_SECONDS))  # noqa: S311 - not a secret
 
 
@@ -105,12 +107,13 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host], kind: str = PROVISIONING)
     if capabilities(cluster.inventory).is_local:
         yield
         return
+
     name = cluster.inventory.cluster.name
-    with ExitStack() as stack:
+    with ExitStack() as leases:
 
         def lock(host: Host) -> None:
             lease = Lease(cluster.connector(host), f"/run/faultline-{name}-{host.name}.{kind}")
-            stack.callback(lease.release)
+            leases.callback(lease.release)
             if holder := lease.acquire(ENDING_SECONDS):
                 raise Locked(
                     f"{host.name}: Another {HOLDERS[kind]} is using cluster {name}."
@@ -128,14 +131,16 @@ def _explain_host_lock(host: Host, holder: Holder) -> str:
     """Say who holds a host's lock, and how the lock will end."""
     if not holder.description:
         return WAIT
+
     advice = f"The lock is held by {holder.description}. {WAIT}"
     if holder.seconds_left is not None:
         seconds = max(holder.seconds_left, 1)
         return f"{advice} If that process is gone, the lock will expire in {seconds} s."
     if old_holder := OLD_HOLDER.search(holder.description):
+        pid = old_holder[1]
         return (
             f"{advice} It comes from an older version of faultline, whose locks do not expire. If"
-            f" it is no longer running, run `kill {old_holder[1]}` as root on {host.name}."
+            f" it is no longer running, run `kill {pid}` as root on {host.name}."
         )
     return advice
 
@@ -152,18 +157,27 @@ def cluster_lock(cluster: str, kind: str = PROVISIONING) -> Iterator[None]:
     if not system_programs.is_linux():  # the hosts must be remote, and have their own locks
         yield
         return
-    name = f"faultline/{own_namespaces.owner()}{cluster}"
-    if kind != PROVISIONING:  # older versions use the plain name
-        name += f"/{kind}"
+
+    name = _socket_name(cluster, kind)
     with socket.socket(socket.AF_UNIX) as unix_socket:
         _sockets.add(unix_socket)
         try:
-            if not wait_until(lambda: _try_bind(unix_socket, name), ENDING_SECONDS, POLL_SECONDS):
+            is_bound = wait_until(
+                lambda: _try_bind(unix_socket, name), ENDING_SECONDS, POLL_SECONDS
+            )
+            if not is_bound:
                 holder = _explain_local_lock(name)
                 raise Locked(f"Another {HOLDERS[kind]} is using cluster {cluster}. {holder}")
             yield
         finally:
             _sockets.discard(unix_socket)
+
+
+def _socket_name(cluster: str, kind: str) -> str:
+    name = f"faultline/{own_namespaces.owner()}{cluster}"
+    if kind == PROVISIONING:  # older versions use the name without a suffix
+        return name
+    return f"{name}/{kind}"
 
 
 def _try_bind(unix_socket: socket.socket, name: str) -> bool:
@@ -196,8 +210,12 @@ def file_lock_holder(path: Path) -> str:
 
     real_path = os.path.realpath(path)
     processes = psutil.process_iter(["open_files", "create_time"])
-    for process in sorted(processes, key=lambda process: process.info["create_time"] or 0):
-        if any(file.path == real_path for file in process.info["open_files"] or ()):
+    # psutil gives None for anything that we are not allowed to read.
+    oldest_first = sorted(processes, key=lambda process: process.info["create_time"] or 0)
+
+    for process in oldest_first:
+        open_files = process.info["open_files"] or ()
+        if any(file.path == real_path for file in open_files):
             with suppress(psutil.Error):  # it has just exited
                 return f"The lock is held by {_describe(process)}."
     return ""
@@ -210,6 +228,8 @@ def _describe(process: Process) -> str:
         # Every process appears to be root's here, and its ID means nothing to the user's `kill`.
         user = getpass.getuser()
         identity = "in rootless mode"
-    command = shlex.join(process.cmdline()).partition("\n")[0][:COMMAND_CHARACTERS]
+
+    first_line, _, _ = shlex.join(process.cmdline()).partition("\n")
+    command = first_line[:COMMAND_CHARACTERS]
     started = time.strftime("%F %T %Z", time.localtime(process.create_time()))
     return f"{user} on {socket.gethostname()}, {identity} (`{command}`), running since {started}"

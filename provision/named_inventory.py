@@ -30,13 +30,18 @@ def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory
     Raises UsageError if the inventory is invalid or cannot be used on this machine, or NoNamespaces
     if the namespaces cannot be created or joined.
     """
-    here = Path("inventory.toml")
-    default = here if here.is_file() else DATA / "inventory.toml"
-    inventory = load(path or os.environ.get("FAULTLINE_INVENTORY") or default)
-    inventory = with_solution(placed(with_current_name(inventory)))
-    if reaches_hosts and capabilities(inventory).has_namespace:
+    inventory = load(path or _default_path())
+    inventory = with_current_name(inventory)
+    inventory = placed(inventory)
+    inventory = with_solution(inventory)
+    if not reaches_hosts:
+        return inventory
+
+    if capabilities(inventory).has_namespace:
         own_namespaces.enter_unless_root(inventory.cluster.name)
-    if reaches_hosts and inventory.workers.user and inventory.redis_user == "root":
+
+    has_one_user = inventory.redis_user == "root"
+    if inventory.workers.user and has_one_user:
         raise UsageError(
             f'{inventory.path}: [workers] user = "{inventory.workers.user}" requires root, because'
             " only root can switch users. Remove the setting, or use sudo."
@@ -44,8 +49,15 @@ def open_inventory(path: TextOption, *, reaches_hosts: bool = True) -> Inventory
     return inventory
 
 
+def _default_path() -> str | Path:
+    if path := os.environ.get("FAULTLINE_INVENTORY"):
+        return path
+    here = Path("inventory.toml")
+    return here if here.is_file() else DATA / "inventory.toml"
+
+
 def named_hosts(
-    inventory: Inventory, option: str, given: ListOption, allowed: Sequence[Host] | None = None
+    inventory: Inventory, option: str, names: ListOption, allowed: Sequence[Host] | None = None
 ) -> list[Host]:
     """Return the hosts selected by an option, in inventory order.
 
@@ -53,32 +65,40 @@ def named_hosts(
 
     Raises UsageError if the option is empty or specifies a host that is unknown or not allowed.
     """
-    allowed = inventory.hosts if allowed is None else allowed
-    if given is None:
+    if allowed is None:
+        allowed = inventory.hosts
+    if names is None:
         return list(allowed)
+
     try:
-        named = {inventory.host(name) for name in listed(given) if name}
+        selected = {inventory.host(name) for name in listed(names) if name}
     except KeyError as error:
         raise UsageError(f"{option}: {error.args[0]}") from None
-    if not named:
+    if not selected:
         raise UsageError(f"{option} requires one or more host names, separated by commas.")
-    if others := sorted(host.name for host in named.difference(allowed)):
-        names = ", ".join(host.name for host in allowed)
-        hint = f"Choose from {names}." if names else "No host supports this command."
-        raise UsageError(f"{option} {','.join(others)} cannot be used with this command. {hint}")
-    return [host for host in allowed if host in named]
+
+    _require_allowed(option, selected, allowed)
+    return [host for host in allowed if host in selected]
+
+
+def _require_allowed(option: str, selected: set[Host], allowed: Sequence[Host]) -> None:
+    refused = sorted(host.name for host in selected if host not in allowed)
+    if refused:
+        choices = ", ".join(host.name for host in allowed)
+        hint = f"Choose from {choices}." if choices else "No host supports this command."
+        raise UsageError(f"{option} {','.join(refused)} cannot be used with this command. {hint}")
 
 
 def named_host(
-    inventory: Inventory, option: str, given: ListOption, allowed: Sequence[Host] | None = None
+    inventory: Inventory, option: str, name: ListOption, allowed: Sequence[Host] | None = None
 ) -> Host:
     """Return the host selected by an option, or the first host by default.
 
     Raises UsageError if the option is given but does not specify exactly one allowed host.
     """
-    first, *more = named_hosts(inventory, option, given, allowed)
-    if more and given is not None:
-        raise UsageError(f"{option} must be a single host, got {','.join(listed(given))!r}.")
+    first, *others = named_hosts(inventory, option, name, allowed)
+    if others and name is not None:
+        raise UsageError(f"{option} must be a single host, got {','.join(listed(name))!r}.")
     return first
 
 

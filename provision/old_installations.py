@@ -18,8 +18,10 @@ def existing_redis_users(users: Iterable[str], acl_files: Iterable[frozenset[str
 
     A user that is in no ACL file was added in a later version, so it has no password yet.
     """
-    known = frozenset().union(*acl_files)
-    return [user for user in users if user in known or not known]
+    configured = frozenset().union(*acl_files)
+    if not configured:  # without any ACL file, no user can be ruled out
+        return list(users)
+    return [user for user in users if user in configured]
 
 
 def upgraded_roster(roster: Mapping[str, Any], config: Mapping[str, Any]) -> dict[str, Any]:
@@ -30,14 +32,20 @@ def upgraded_roster(roster: Mapping[str, Any], config: Mapping[str, Any]) -> dic
     """
     servers = config.get("servers") or config.get("replicas") or []
     replication = config.get("replication", "crdt")
-    hosts = members = roster.get("hosts", [])
+    recorded_hosts = roster.get("hosts", [])
+
     if servers and replication != "single":
         members = [{"name": server["host"], "address": server["address"]} for server in servers]
+    else:
+        members = recorded_hosts
+
     settings = {}
     if servers:
-        settings = {"[redis] replication": replication, "[redis] port": servers[0]["port"]}
+        first_server = servers[0]
+        settings = {"[redis] replication": replication, "[redis] port": first_server["port"]}
+
     return {
-        "hosts": hosts or members,
+        "hosts": recorded_hosts if recorded_hosts else members,
         "members": [host["name"] for host in members],
         "settings": settings,
         "project": None,

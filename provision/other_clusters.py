@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import pwd
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from glob import escape
@@ -39,12 +39,15 @@ def find(cluster: Hosts) -> list[OtherCluster]:
 
 
 def _with_other_names(cluster: Hosts) -> Iterator[OtherCluster]:
+    """Yield the clusters that the inventory may have created before its name was changed."""
     inventory = cluster.inventory
     if inventory.cluster.is_copy:
         return
+
     for name, project in sorted(_projects_by_cluster(cluster).items()):
         if name == inventory.cluster.name:
             continue
+
         remedy = f'To remove it, set name = "{name}" under [cluster] and run `fab destroy`.'
         if not project:
             text = f"There is a cluster named {name}, which may have come from this inventory."
@@ -56,45 +59,61 @@ def _with_other_names(cluster: Hosts) -> Iterator[OtherCluster]:
 
 def _projects_by_cluster(cluster: Hosts) -> dict[str, Project | None]:
     """Return the project of each cluster in the data directories of the reachable hosts."""
-    inventory = cluster.inventory
+    if capabilities(cluster.inventory).is_local:
+        by_folder = _local_rosters(cluster.inventory)
+    else:
+        by_folder = _remote_rosters(cluster)
+    # A host's directory is <data>/<cluster>/<host>.
+    return {folder.parent.name: roster.project for folder, roster in by_folder.items()}
 
+
+def _local_rosters(inventory: Inventory) -> dict[Path, Roster]:
+    by_folder: dict[Path, Roster] = {}
+    for data in {inventory.hosts[0].data, *placement.data_folders()}:
+        by_folder |= rosters.on_this_machine(inventory, f"{escape(data)}/*/*")
+    return by_folder
+
+
+def _remote_rosters(cluster: Hosts) -> dict[Path, Roster]:
     def read(host: Host) -> str:
         command = rosters.read_command(f"{host.data}/*/*")
         return cluster.connector(host).run(command, check=False).stdout
 
-    if capabilities(inventory).is_local:
-        by_folder: dict[Path, Roster] = {}
-        for data in {inventory.hosts[0].data, *placement.data_folders()}:
-            by_folder |= rosters.on_this_machine(inventory, f"{escape(data)}/*/*")
-    else:
-        outputs, _ = split_results(cluster.each(read))
-        by_folder = rosters.from_output(inventory, "".join(outputs.values()))
-    return {folder.parent.name: roster.project for folder, roster in by_folder.items()}
+    outputs, _errors = split_results(cluster.each(read))
+    return rosters.from_output(cluster.inventory, "".join(outputs.values()))
 
 
 def _of_other_users(inventory: Inventory) -> Iterator[OtherCluster]:
     """Yield root's cluster of the same name or, under sudo, that of the user who ran sudo."""
     name = inventory.cluster.name
-    if own_namespaces.owner():
-        folders = [own_namespaces.on_machine(DEFAULT_DATA)]
-        text = (
+    is_unprivileged = bool(own_namespaces.owner())
+    if is_unprivileged:
+        description = (
             f"Cluster {name} was created by root, and still exists. To remove it, run"
             f" `{sudo_command()}`."
         )
+        yield from _in_folders(inventory, [own_namespaces.on_machine(DEFAULT_DATA)], description)
     elif user := _sudo_user():
-        folders = placement.default_data_folders_of(user)
-        text = (
+        description = (
             f"Cluster {name} was created by {user.pw_name} without sudo, and still exists. To"
             " remove it, run `fab destroy` without sudo."
         )
-    else:
-        return
-    for folder in (Path(data, name) for data in folders):
-        if os.path.exists(folder / placement.MARK):
-            host_rosters = rosters.on_this_machine(inventory, f"{escape(str(folder))}/*").values()
-            projects = [roster.project for roster in host_rosters if roster.project]
-            is_ours = all(project.has_inventory(inventory) for project in projects)
-            yield OtherCluster(text, is_ours)
+        yield from _in_folders(inventory, placement.default_data_folders_of(user), description)
+
+
+def _in_folders(
+    inventory: Inventory, data_folders: Iterable[str], description: str
+) -> Iterator[OtherCluster]:
+    """Yield each cluster in the `data_folders` that has the same name as the inventory's."""
+    for data in data_folders:
+        folder = Path(data, inventory.cluster.name)
+        if not os.path.exists(folder / placement.MARK):
+            continue
+
+        host_rosters = rosters.on_this_machine(inventory, f"{escape(str(folder))}/*")
+        projects = [roster.project for roster in host_rosters.values() if roster.project]
+        is_ours = all(project.has_inventory(inventory) for project in projects)
+        yield OtherCluster(description, is_ours)
 
 
 def _sudo_user() -> pwd.struct_passwd | None:

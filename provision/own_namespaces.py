@@ -21,6 +21,7 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from socket import gethostname
+from typing import NamedTuple
 
 from cgroups import dispositions, scopes
 from faultline_common.files import file_locks
@@ -59,14 +60,27 @@ echo "$1" >holder
 cd /
 exec sleep infinity 2>/dev/null
 """
-NEW = "unshare --user --map-root-user --mount --propagation slave --pid --fork --kill-child"
-#: Sysctls that can block user namespaces, as (name, blocking value, permitting value).
+UNSHARE = "unshare --user --map-root-user --mount --propagation slave --pid --fork --kill-child"
+#: Options of prctl(2).
+PR_SET_PDEATHSIG = 1
+PR_SET_DUMPABLE = 4
+#: A shell adds this to the number of the signal that killed a command, to get its exit code.
+KILLED_BY_SIGNAL = 128
+
+
+class Sysctl(NamedTuple):
+    """A kernel setting, with a value that forbids user namespaces and one that allows them."""
+
+    name: str
+    forbids: str
+    allows: str
+
+
 SETTINGS = (
-    ("kernel.apparmor_restrict_unprivileged_userns", "1", "0"),  # Ubuntu 24.04
-    ("kernel.unprivileged_userns_clone", "0", "1"),  # older Debian
-    ("user.max_user_namespaces", "0", "10000"),
+    Sysctl("kernel.apparmor_restrict_unprivileged_userns", forbids="1", allows="0"),  # Ubuntu 24.04
+    Sysctl("kernel.unprivileged_userns_clone", forbids="0", allows="1"),  # older Debian
+    Sysctl("user.max_user_namespaces", forbids="0", allows="10000"),
 )
-PR_SET_PDEATHSIG, PR_SET_DUMPABLE = 1, 4
 
 
 class NoNamespaces(CommandError):
@@ -82,7 +96,10 @@ def is_only_user() -> bool:
         lines = Path("/proc/self/uid_map").read_text().splitlines()
     except FileNotFoundError:  # this system has no user namespaces
         return False
-    return os.geteuid() == 0 and [line.split()[2] for line in lines] == ["1"]
+
+    # Each line maps a range of user IDs: its start inside, its start outside, and its length.
+    lengths = [length for _inside, _outside, length in map(str.split, lines)]
+    return os.geteuid() == 0 and lengths == ["1"]
 
 
 def hides(name: str) -> bool:
@@ -117,7 +134,11 @@ def owner() -> str:
     """Return a prefix that identifies the real user, such as "1000/", or "" for root."""
     if os.geteuid() != 0:
         return f"{os.geteuid()}/"
-    return f"{Path('/proc/self/uid_map').read_text().split()[1]}/" if is_only_user() else ""
+    if not is_only_user():
+        return ""
+
+    _inside, real_uid, *_ = Path("/proc/self/uid_map").read_text().split()
+    return f"{real_uid}/"
 
 
 def enter_unless_root(cluster: str = "rootless") -> None:
@@ -143,82 +164,117 @@ def enter(cluster: str = "rootless") -> None:
 
     Raises NoNamespaces if the namespaces cannot be created or joined.
     """
-    own = folder()
-    with _in_use(own) as lock:
-        holder = _holder(own)
+    data = folder()
+    with _in_use(data) as lock:
+        holder = _holder(data)
+
         sys.stdout.flush()
         sys.stderr.flush()
         if child := os.fork():
-            code = _wait(child)
-            _stop_holder_if_unused(own, lock)
-            os._exit(code)
-        # Daemons cannot do this later, because systemd does not know the PIDs in the namespace.
+            exit_code = _wait(child)
+            _stop_holder_if_unused(data, lock)
+            os._exit(exit_code)
+
+        # Leave the login session now, so that the daemons we start survive a logout. They cannot do
+        # it themselves, because systemd does not know the PIDs in the namespace.
         scopes.leave_login(os.getpid(), cluster, "command")
         _join(holder)
-        is_only_user.cache_clear()
-        # Only root can open the machine's lock file. Without the link, iptables creates a new one.
-        if IPTABLES_LOCK.is_symlink():
-            IPTABLES_LOCK.unlink(missing_ok=True)
-        # A regular user's PATH may not include `ip` and `iptables`.
-        os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
+        _act_as_root()
+
+
+def _act_as_root() -> None:
+    """Adjust this process, which has just joined the namespaces, to being their root user."""
+    is_only_user.cache_clear()
+    # Only root can open the machine's lock file. Without the link, iptables creates a new one.
+    if IPTABLES_LOCK.is_symlink():
+        IPTABLES_LOCK.unlink(missing_ok=True)
+    # A regular user's PATH may not include `ip` and `iptables`.
+    os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 
 
 @contextmanager
-def _in_use(own: Path) -> Iterator[int]:
+def _in_use(data: Path) -> Iterator[int]:
     """Hold a shared lock that marks the namespaces as in use. Forked children inherit it."""
-    while True:
-        try:
-            (own / "lib").mkdir(parents=True, exist_ok=True)
-            (own / "mount").mkdir(exist_ok=True)
-        except OSError as error:
-            raise NoNamespaces(
-                f"Cannot create the data directory {own}: {error.strerror}. Set XDG_DATA_HOME to a"
-                " writable directory."
-            ) from None
-        own.chmod(0o700)
-        # Override the umask, because provisioning rejects directories that others can write to.
-        (own / "lib").chmod(0o755)
-        lock = os.open(own, os.O_RDONLY)
-        file_locks.lock(lock, shared=True)
-        with suppress(FileNotFoundError):  # another command has just removed the directory
-            if os.path.samestat(os.fstat(lock), own.stat()):
-                break
-        os.close(lock)
+    lock = _lock_data_folder(data)
     try:
         yield lock
     finally:
         os.close(lock)
 
 
-def _holder(own: Path) -> int:
-    """Return the PID of the process that keeps the namespaces alive, starting it if necessary."""
-    process: subprocess.Popen[str] | None = None
-    with (own / "holder").open("a+") as file:  # locked for as long as the holder is alive
+def _lock_data_folder(data: Path) -> int:
+    """Create the data directory if necessary, and return a descriptor with a shared lock on it."""
+    while True:
+        _create_data_folder(data)
+        lock = os.open(data, os.O_RDONLY)
+        file_locks.lock(lock, shared=True)
+
+        # While we waited for the lock, another command may have removed the directory.
+        with suppress(FileNotFoundError):
+            if os.path.samestat(os.fstat(lock), data.stat()):
+                return lock
+        os.close(lock)
+
+
+def _create_data_folder(data: Path) -> None:
+    try:
+        (data / "lib").mkdir(parents=True, exist_ok=True)
+        (data / "mount").mkdir(exist_ok=True)
+    except OSError as error:
+        raise NoNamespaces(
+            f"Cannot create the data directory {data}: {error.strerror}. Set XDG_DATA_HOME to a"
+            " writable directory."
+        ) from None
+
+    data.chmod(0o700)
+    # Override the umask, because provisioning rejects directories that others can write to.
+    (data / "lib").chmod(0o755)
+
+
+def _holder(data: Path) -> int:
+    """Return the PID of the process that keeps the namespaces alive, starting it if necessary.
+
+    The holder writes its PID to a file once it is ready, and keeps that file locked until it exits.
+    """
+    new_holder: subprocess.Popen[str] | None = None
+    with (data / "holder").open("a+") as pid_file:
         for _ in attempts(HOLDER_SECONDS, POLL_SECONDS):
-            if process is None and file_locks.try_lock(file.fileno()):
-                file.truncate(0)
-                start = f'read -r _; exec {NEW} --mount-proc bash -c "$1" bash $$'
-                process = subprocess.Popen(
-                    ["sh", "-c", start, "sh", HOLD],
-                    cwd=own,
-                    stdin=subprocess.PIPE,
-                    stdout=subprocess.DEVNULL,
-                    stderr=subprocess.PIPE,
-                    text=True,
-                    pass_fds=[file.fileno()],
-                    start_new_session=True,
-                    preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
-                )
-                assert process.stdin  # noqa: S101 - narrows the type
-                with process.stdin:  # the holder does not fork until this is closed
-                    scopes.leave_login(process.pid, "namespaces")
-                process.stdin = None  # or communicate() would try to flush it
-            file.seek(0)
-            if (written := file.read().strip()) and Path("/proc", written).exists():
-                return int(written)
-            if process and process.poll() is not None:
-                raise _creation_error(process.communicate()[1].strip())
+            if new_holder is None and file_locks.try_lock(pid_file.fileno()):
+                pid_file.truncate(0)
+                new_holder = _start_holder(data, pid_file.fileno())
+
+            pid_file.seek(0)
+            pid = pid_file.read().strip()
+            if pid and Path("/proc", pid).exists():
+                return int(pid)
+
+            if new_holder and new_holder.poll() is not None:
+                _, errors = new_holder.communicate()
+                raise _creation_error(errors.strip())
     raise _creation_error(f"Timed out after {HOLDER_SECONDS:g} s.")
+
+
+def _start_holder(data: Path, lock: int) -> subprocess.Popen[str]:
+    """Start the holder in new namespaces, outside our login session. It inherits `lock`."""
+    # The shell waits until its input is closed, so that we can move it before it has any children.
+    script = f'read -r _; exec {UNSHARE} --mount-proc bash -c "$1" bash $$'
+    process = subprocess.Popen(
+        ["sh", "-c", script, "sh", HOLD],
+        cwd=data,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+        text=True,
+        pass_fds=[lock],
+        start_new_session=True,
+        preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
+    )
+
+    assert process.stdin  # noqa: S101 - narrows the type
+    with process.stdin:
+        scopes.leave_login(process.pid, "namespaces")
+    process.stdin = None  # or communicate() would try to flush it
+    return process
 
 
 def _creation_error(reason: str) -> NoNamespaces:
@@ -231,15 +287,17 @@ def _creation_error(reason: str) -> NoNamespaces:
 
 def remedy() -> str:
     """Return advice on enabling unprivileged user namespaces on this machine."""
-    engine = "Containers often block namespaces. See docs/how-to/hosts.md for the required flags."
-    return forbidding_setting() or engine
+    if advice := forbidding_setting():
+        return advice
+    return "Containers often block namespaces. See docs/how-to/hosts.md for the required flags."
 
 
 def forbidding_setting() -> str:
     """Describe the sysctl that blocks user namespaces, or return "" if there is none."""
     for name, forbids, allows in SETTINGS:
-        with suppress(OSError):
-            if Path("/proc/sys", *name.split(".")).read_text().strip() == forbids:
+        path = Path("/proc/sys", name.replace(".", "/"))
+        with suppress(OSError):  # this kernel does not have the setting
+            if path.read_text().strip() == forbids:
                 return (
                     "This machine does not let unprivileged users create namespaces. An"
                     f" administrator can allow it with `sudo sysctl -w {name}={allows}`."
@@ -249,15 +307,20 @@ def forbidding_setting() -> str:
 
 def _join(holder: int) -> None:
     """Join the namespaces of the process `holder`, then fork. Only the child returns."""
-    here = os.getcwd()
+    working_directory = os.getcwd()
     libc = ctypes.CDLL(None, use_errno=True)
+
+    # Open all of them first, because joining the mount namespace gives us another /proc.
     names = ("user", "mnt", "pid_for_children")
-    for namespace in [os.open(f"/proc/{holder}/ns/{name}", os.O_RDONLY) for name in names]:
+    namespaces = [os.open(f"/proc/{holder}/ns/{name}", os.O_RDONLY) for name in names]
+    for namespace in namespaces:
         if libc.setns(namespace, 0) != 0:
             reason = os.strerror(ctypes.get_errno())
             raise NoNamespaces(f"Cannot join the namespaces of process {holder}: {reason}")
         os.close(namespace)
-    os.chdir(here)
+    os.chdir(working_directory)
+
+    # A process stays in its PID namespace. Only its children enter the one that it has joined.
     if child := os.fork():
         os._exit(_wait(child))
     libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
@@ -269,26 +332,41 @@ def _wait(child: int) -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda received, _: os.kill(child, received))
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the child receives Ctrl-C directly
-    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-    return code if code >= 0 else 128 - code
+
+    _, status = os.waitpid(child, 0)
+    if os.WIFSIGNALED(status):
+        return KILLED_BY_SIGNAL + os.WTERMSIG(status)
+    return os.WEXITSTATUS(status)
 
 
-def _stop_holder_if_unused(own: Path, lock: int) -> None:
+def _stop_holder_if_unused(data: Path, lock: int) -> None:
     """Stop the process that keeps the user's namespaces alive, and remove its files.
 
     Do nothing if a cluster or another command is still using the namespaces.
     """
-    if (own / "lib/faultline").exists() or not file_locks.try_lock(lock):
+    has_clusters = (data / "lib/faultline").exists()
+    if has_clusters or not file_locks.try_lock(lock):
         return
-    with (own / "holder").open("a+") as file:
-        if not file_locks.try_lock(file.fileno()):
-            file.seek(0)
-            os.kill(int(file.read()), signal.SIGKILL)
-            file_locks.lock(file.fileno())
-    for path in (own / "lib").iterdir():
+
+    _kill_holder(data)
+    _remove_holder_files(data)
+
+
+def _kill_holder(data: Path) -> None:
+    with (data / "holder").open("a+") as pid_file:
+        is_alive = not file_locks.try_lock(pid_file.fileno())
+        if is_alive:
+            pid_file.seek(0)
+            os.kill(int(pid_file.read()), signal.SIGKILL)
+            file_locks.lock(pid_file.fileno())  # wait for it to exit
+
+
+def _remove_holder_files(data: Path) -> None:
+    for path in (data / "lib").iterdir():
         if path.is_symlink():
             path.unlink()
-    (own / "holder").unlink()
-    for path in (own / "lib" / MACHINE, own / "lib", own / "mount", own, own.parent):
+    (data / "holder").unlink()
+
+    for path in (data / "lib" / MACHINE, data / "lib", data / "mount", data, data.parent):
         with suppress(OSError):  # keep any sample data that quickstart unpacked
             path.rmdir()

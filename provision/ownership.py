@@ -35,28 +35,33 @@ def project_of(inventory: Inventory) -> Project | None:
     """Describe the inventory's project. A temporary copy of a cluster does not belong to one."""
     if inventory.cluster.is_copy:
         return None
+
     programs = [program for program in inventory.programs if not program.of_solution]
-    parts = sorted(_describe(inventory, program) for program in programs)
+    fingerprints = sorted(_fingerprint(inventory, program) for program in programs)
     names = [program.name for program in programs]
     if inventory.solution.lab:
-        parts.append(solution_files.version(inventory))
+        fingerprints.append(solution_files.version(inventory))
         names.append(f"a solution of lab {inventory.solution.lab}")
+
     return Project(
         machine=gethostname(),
         inventory=str(inventory.path.resolve()),
         programs=", ".join(names),
-        checksum=hashlib.sha256("\n".join(parts).encode()).hexdigest(),
+        checksum=hashlib.sha256("\n".join(fingerprints).encode()).hexdigest(),
     )
 
 
-def _describe(inventory: Inventory, program: UserProgram) -> str:
+def _fingerprint(inventory: Inventory, program: UserProgram) -> str:
     """Return text that changes with a program's commands and files, but not with its hosts."""
     folder = inventory.path.parent
     names = program_files.shipped_files(inventory, program)
     digests = {}
     with suppress(archive.ArchiveError):  # this is reported when the files are installed
-        for path in filter(Path.is_file, archive.members(names, folder, "inventory")):
-            digests[str(path.relative_to(folder))] = hashlib.sha256(path.read_bytes()).hexdigest()
+        for path in archive.members(names, folder, "inventory"):
+            if path.is_file():
+                name = str(path.relative_to(folder))
+                digests[name] = hashlib.sha256(path.read_bytes()).hexdigest()
+
     settings = [program.name, sorted(program.lines), program.environment, program.pip]
     return json.dumps([settings, digests], sort_keys=True)
 
@@ -65,7 +70,11 @@ def require_ours(inventory: Inventory, host_rosters: Mapping[str, Roster]) -> No
     """Raise OtherProject if the hosts run the programs of another project that may still exist."""
     owners = [roster.project for roster in rosters.current(inventory, host_rosters).values()]
     others = [owner for owner in owners if owner and _may_exist_elsewhere(owner, inventory)]
-    if not others or not (project := project_of(inventory)):
+    if not others:
+        return
+
+    project = project_of(inventory)
+    if project is None:
         return
     for other in others:
         if other.checksum != project.checksum:
@@ -73,11 +82,14 @@ def require_ours(inventory: Inventory, host_rosters: Mapping[str, Roster]) -> No
 
 
 def _may_exist_elsewhere(project: Project, inventory: Inventory) -> bool:
+    """Return False if `project` is in the same directory as `inventory`, or has been deleted."""
     if project.machine != gethostname():
         return True
+
     path = Path(project.inventory)
     if path.parent == inventory.path.resolve().parent:
         return False
+
     try:
         path.stat()
     except (FileNotFoundError, NotADirectoryError):

@@ -25,8 +25,11 @@ def foreign_keys(cluster: Hosts, host: Host) -> ForeignKeys:
     try:
         reply: ForeignKeys = ask(cluster, host, "foreign-keys")
     except CommandFailed as error:
-        raise ConnectorError(error.reason.splitlines()[-1]) from error
-    if not (reply["count"] or reply.get("is_exact")):
+        last_line = error.reason.splitlines()[-1]
+        raise ConnectorError(last_line) from error
+
+    # Older versions overlook some keys, so it proves nothing if they find none.
+    if reply["count"] == 0 and not reply.get("is_exact"):
         raise ConnectorError("It runs an older version of faultline.")
     return reply
 
@@ -44,9 +47,11 @@ def primary(cluster: Hosts, hosts: Sequence[Host]) -> str:
         except ConnectorError as error:
             errors.append(error)
             continue
+
         if not reply.get("minority"):
             return str(reply["primary"])
-        minority_answers.append(str(reply["primary"]))
+        minority_answers.append(str(reply["primary"]))  # this host may have missed a failover
+
     if minority_answers:
         return minority_answers[0]
     raise errors[-1]

@@ -16,6 +16,9 @@ from provision.connect.placement import remapped_address_error
 from provision.host import isolation_prefix
 from provision.inventory.schema import Host, Inventory
 
+#: How much of a failed command's error output to quote.
+ERROR_CHARACTERS = 1000
+
 
 class Ran(TypedDict):
     """The result of running a shell command inside a local cluster."""
@@ -32,10 +35,12 @@ def run(inventory: Inventory, host: Host | None, line: str, listener: Listener) 
     """Run a shell command. In interactive use, the command replaces this process."""
     words = [*_enter(inventory, host, line), "sh", "-c", line]
     if listener.is_person:
-        _replace(words)
+        _replace_this_process(words)
+
     done = subprocess.run(words, capture_output=True, text=True, errors="replace", check=False)
     answer = Ran(exit_code=done.returncode, output=done.stdout, errors=done.stderr)
-    reason = f"exit code {done.returncode}: {done.stderr.strip()[-1000:]}".rstrip(": ")
+    last_errors = done.stderr.strip()[-ERROR_CHARACTERS:]
+    reason = f"exit code {done.returncode}: {last_errors}".rstrip(": ")
     return Result(answer, failed=reason, passed_on=done.returncode)
 
 
@@ -45,7 +50,7 @@ def shell(inventory: Inventory, host: Host | None, listener: Listener) -> NoRetu
         raise UsageError(
             "`fab shell` is interactive and does not support --json. Use `fab exec` instead."
         )
-    _replace(words)
+    _replace_this_process(words)
 
 
 def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> list[str]:
@@ -56,13 +61,14 @@ def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> l
         raise UsageError(reason)
     if not host:
         return []
+
     connector = connect(inventory, host)
     if connector.lacks_network:
         raise UsageError(f"Host {host.name} does not exist yet. Run `fab provision` first.")
     return [*connector.enter(), *isolation_prefix.for_commands(inventory, host)]
 
 
-def _replace(words: list[str]) -> NoReturn:
+def _replace_this_process(words: list[str]) -> NoReturn:
     sys.stdout.flush()
     for number in dispositions.IGNORED_BY_PYTHON:  # `nohup fab exec` must keep ignoring SIGHUP
         signal.signal(number, signal.SIG_DFL)

@@ -129,7 +129,8 @@ def redis_word(last: "Iterable[str]" = ()) -> str:
 @lru_cache(maxsize=None)  # noqa: UP033 - for Python 3.6
 def own_python(one_user: bool) -> "tuple[str, ...]":
     """Return the current interpreter's path in a tuple, or () if local hosts cannot run it."""
-    return _runnable([os.path.realpath(getattr(sys, "_base_executable", sys.executable))], one_user)
+    interpreter = getattr(sys, "_base_executable", sys.executable)  # not a virtual environment's
+    return _runnable([os.path.realpath(interpreter)], one_user)
 
 
 @lru_cache(maxsize=None)  # noqa: UP033
@@ -139,9 +140,14 @@ def own_servers(one_user: bool) -> "tuple[str, ...]":
     Servers that the hosts cannot execute are omitted.
     """
     folders = [*os.get_exec_path(), os.path.join(sys.base_prefix, "bin")]
-    folders = [f for f in dict.fromkeys(folders) if os.path.isabs(f) and f not in PATH.split(":")]
-    names = ("redis-server", "valkey-server")
-    return _runnable([os.path.join(f, name) for f in folders for name in names], one_user)
+    system_folders = PATH.split(":")  # the hosts search these anyway
+
+    paths = []
+    for folder in dict.fromkeys(folders):
+        if os.path.isabs(folder) and folder not in system_folders:
+            paths.append(os.path.join(folder, "redis-server"))
+            paths.append(os.path.join(folder, "valkey-server"))
+    return _runnable(paths, one_user)
 
 
 def _runnable(paths: "list[str]", one_user: bool) -> "tuple[str, ...]":
@@ -149,12 +155,14 @@ def _runnable(paths: "list[str]", one_user: bool) -> "tuple[str, ...]":
 
     These users often cannot access programs that are installed in a home directory.
     """
-    return tuple(
-        path
-        for path in paths
-        if os.access(path, os.X_OK)
-        and (one_user or _output(f"{NOBODY} test -x {shlex.quote(path)} && echo yes"))
-    )
+    executable = [path for path in paths if os.access(path, os.X_OK)]
+    if one_user:
+        return tuple(executable)
+    return tuple(path for path in executable if _can_anyone_execute(path))
+
+
+def _can_anyone_execute(path: str) -> bool:
+    return bool(_output(f"{NOBODY} test -x {shlex.quote(path)} && echo yes"))
 
 
 def namespace_error(may_install: bool) -> str:
@@ -162,12 +170,15 @@ def namespace_error(may_install: bool) -> str:
 
     If `may_install` is true, missing tools are not an error, because they can be installed later.
     """
-    done = _run(TRIAL, "sh", AS_USER if os.geteuid() else "")
-    if done.returncode != 0:
-        error = done.stderr.decode(errors="replace").strip()
-        return error.split("\n")[0] or "Could not create a test namespace."
+    unshare_options = "" if os.geteuid() == 0 else AS_USER
+    trial = _run(TRIAL, "sh", unshare_options)
+    if trial.returncode != 0:
+        first_line, _, _ = trial.stderr.decode(errors="replace").strip().partition("\n")
+        return first_line or "Could not create a test namespace."
+
     manager, *missing = _output(f'echo "$({MANAGER})"; {missing_script(FIREWALL)}').splitlines()
-    if missing and not (may_install and manager == "apt-get"):
+    can_install = may_install and manager == "apt-get"
+    if missing and not can_install:
         return refusal(manager, missing)
     return ""
 
@@ -178,8 +189,9 @@ def missing_script(names: "Iterable[str]", python: str = "", redis: str = "") ->
     `python` and `redis` are shell expressions for the paths of Python and the Redis server.
     """
     python = python or python_word()
-    special = {
-        "redis-server": f"[ -n {redis or redis_word()} ]",
+    redis = redis or redis_word()
+    special_tests = {
+        "redis-server": f"[ -n {redis} ]",
         "python3": f"command -v python3 || [ -n {python} ]",
         # Don't report a missing Python as outdated too.
         "python3.11": f"! command -v python3 || [ -n {python} ]",
@@ -187,8 +199,12 @@ def missing_script(names: "Iterable[str]", python: str = "", redis: str = "") ->
         "Python.h": f"{python} -I -c 'import sysconfig;"
         ' open(sysconfig.get_path("include") + "/Python.h")\'',
     }
-    tests = ((name, special.get(name, f"command -v {name}")) for name in names)
-    return "; ".join(f"{{ {test}; }} >/dev/null 2>&1 || echo {name}" for name, test in tests)
+
+    commands = []
+    for name in names:
+        test = special_tests.get(name, f"command -v {name}")
+        commands.append(f"{{ {test}; }} >/dev/null 2>&1 || echo {name}")
+    return "; ".join(commands)
 
 
 def packages(manager: str, names: "Collection[str]", python: str = "python3") -> "list[str]":
@@ -199,8 +215,13 @@ def packages(manager: str, names: "Collection[str]", python: str = "python3") ->
     column = list(INSTALL).index(manager)
     if "python3.11" in names:  # related packages must match the new Python
         python = HOST["python3.11"][column]
-    found = ",".join({**HOST, **DISKS, **OTHERS}[name][column] for name in names)
-    return list(dict.fromkeys(found.replace("PYTHON", python).split(",")))
+
+    table = {**HOST, **DISKS, **OTHERS}
+    needed = []
+    for name in names:
+        cell = table[name][column]
+        needed += cell.replace("PYTHON", python).split(",")
+    return list(dict.fromkeys(needed))
 
 
 def remedy(manager: str, names: "Collection[str]", python: str = "python3") -> str:
@@ -215,7 +236,9 @@ def refusal(manager: str, names: "Collection[str]", python: str = "python3") -> 
     text = f"Cannot find {', '.join(names)}. {remedy(manager, names, python)}"
     if "python3.11" in names or "python3" in names:
         text += ' To use an existing Python that all users can run, set [cluster] python = "PATH".'
-    return f"{text} No root access? {CONDA_REDIS}" if "redis-server" in names else text
+    if "redis-server" in names:
+        text += f" No root access? {CONDA_REDIS}"
+    return text
 
 
 def remedy_here(names: "Collection[str]") -> str:
@@ -238,7 +261,7 @@ def _output(script: str) -> str:
     return os.fsdecode(_run(script).stdout)
 
 
-def main() -> int:
+def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         description="Check that the required system programs are installed. If any are missing,"
         " list them and show how to install them.",
@@ -262,40 +285,85 @@ def main() -> int:
         action="store_true",
         help="Print the path of a suitable Python interpreter (3.11 or later) and exit.",
     )
+    return parser
+
+
+def main() -> int:
+    parser = _parser()
     options = parser.parse_args()
     if not is_linux():
         print(NEEDS_LINUX)
         return 1
-    one_user = not _output(f"{NOBODY} echo yes")
-    python = python_word(map(shlex.quote, own_python(one_user)))
+
+    one_user = not _output(f"{NOBODY} echo yes")  # we cannot switch to another user
+    python = python_word(shlex.quote(path) for path in own_python(one_user))
     if options.python:
-        found = _output(f"echo {python}").strip()
-        sys.stdout.buffer.write(os.fsencode(found))
-        return 0 if found else 1
-    names = [*EVERY, *([] if one_user else USERS), *options.program]
-    for name in set(options.program) - set(OTHERS):
-        parser.error(f"Unknown program {name!r}. Choose from {', '.join(OTHERS)}.")
+        return _print_python(python)
+
+    for name in options.program:
+        if name not in OTHERS:
+            parser.error(f"Unknown program {name!r}. Choose from {', '.join(OTHERS)}.")
+
+    names = _programs_to_check(options.program, options.inventory, one_user)
+    return _report_missing(names, python, one_user, only_packages=options.packages)
+
+
+def _print_python(python: str) -> int:
+    """Print the path that the shell expression `python` finds, and return the exit code."""
+    path = _output(f"echo {python}").strip()
+    sys.stdout.buffer.write(os.fsencode(path))
+    return 0 if path else 1
+
+
+def _programs_to_check(extras: "list[str]", inventory: "str | None", one_user: bool) -> "list[str]":
+    """Return the programs that a local cluster would use on this machine, and the `extras`."""
+    names = list(EVERY)
+    if not one_user:
+        names += USERS
+    names += extras
     if not namespace_error(may_install=True):
         names += FIREWALL
-    if options.inventory:
-        with open(options.inventory, encoding="utf-8") as file:
-            if re.search(r"^\s*server\s*=", file.read(), re.MULTILINE):
-                names.remove("redis-server")
-    script = missing_script(names, python, redis_word(own_servers(one_user)))
-    manager, python, *missing = _output(
-        f'echo "$({MANAGER})"; echo {python}; {script}'
-    ).splitlines()
-    # Debian's packages for its default Python have no minor version in their names.
-    is_default = not python or os.path.realpath(python) == os.path.realpath("/usr/bin/python3")
-    python = "python3" if is_default else python.rpartition("/")[2]
-    if missing and options.packages and manager:
-        print(" ".join(packages(manager, missing, python)))
+    if inventory and _names_a_server(inventory):
+        names.remove("redis-server")
+    return names
+
+
+def _names_a_server(inventory: str) -> bool:
+    """Return True if an inventory file sets [redis] server. Old Pythons have no TOML parser."""
+    with open(inventory, encoding="utf-8") as file:
+        return bool(re.search(r"^\s*server\s*=", file.read(), re.MULTILINE))
+
+
+def _report_missing(names: "list[str]", python: str, one_user: bool, *, only_packages: bool) -> int:
+    """Say which of the programs are missing and how to install them, and return the exit code.
+
+    `python` is a shell expression for the path of Python.
+    """
+    list_missing = missing_script(names, python, redis_word(own_servers(one_user)))
+    output = _output(f'echo "$({MANAGER})"; echo {python}; {list_missing}')
+    manager, python_path, *missing = output.splitlines()
+    if not missing:
+        return 0
+
+    python_name = _name_in_packages(python_path)
+    if only_packages and manager:
+        print(" ".join(packages(manager, missing, python_name)))
         return 1
-    can_run = set(missing) <= set(OPTIONAL)
-    if missing:
-        message = refusal(manager, missing, python)
-        print(f"Continuing without optional dependencies. {message}" if can_run else message)
-    return 0 if can_run and not (missing and options.packages) else 1
+
+    message = refusal(manager, missing, python_name)
+    if not all(name in OPTIONAL for name in missing):
+        print(message)
+        return 1
+    print(f"Continuing without optional dependencies. {message}")
+    return 1 if only_packages else 0
+
+
+def _name_in_packages(python_path: str) -> str:
+    """Return what an interpreter is called in the names of packages, such as python3.12-venv."""
+    # Debian's packages for its default Python have no minor version in their names.
+    if not python_path or os.path.realpath(python_path) == os.path.realpath("/usr/bin/python3"):
+        return "python3"
+    return os.path.basename(python_path)
 
 
 if __name__ == "__main__":

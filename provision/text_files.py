@@ -20,8 +20,8 @@ _MARKS = {
 #: The parts of a line in a credentials file.
 _LINE = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=(.*)")
 _COMMENT = r"(?:\s+#.*)?"
-_QUOTED = re.compile(rf"""\s*(["'])((?:(?!\1).)*)\1{_COMMENT}""")
-_PLAIN = re.compile(rf"""((?!\s*["']).*?){_COMMENT}""")
+_QUOTED = re.compile(rf"""\s*(["'])(?P<value>(?:(?!\1).)*)\1{_COMMENT}""")
+_PLAIN = re.compile(rf"""(?P<value>(?!\s*["']).*?){_COMMENT}""")
 
 
 def read_text(path: str | Path) -> str:
@@ -30,21 +30,30 @@ def read_text(path: str | Path) -> str:
     Raises OSError if the file cannot be read, or UsageError if it cannot be decoded.
     """
     content = Path(path).read_bytes()
-    encoding = next(
-        (name for mark, name in _MARKS.items() if content.startswith(mark)), "utf-8-sig"
-    )
+    encoding = _encoding_of(content)
     try:
         text = content.decode(encoding)
     except UnicodeDecodeError as error:
-        wrong = error.start
-        reason = f"Byte 0x{content[wrong]:02x} is not valid {encoding.removesuffix('-sig').upper()}"
-    else:
-        if "\0" not in text:
-            return text.replace("\r\n", "\n").replace("\r", "\n")
-        wrong = content.index(0)
+        encoding_name = encoding.removesuffix("-sig").upper()
+        reason = f"Byte 0x{content[error.start]:02x} is not valid {encoding_name}"
+        raise _undecodable(path, content[: error.start], reason) from None
+
+    if "\0" in text:
         reason = "Found a NUL byte, which suggests UTF-16 without a byte order mark"
-    line = content.count(b"\n", 0, wrong) + 1
-    raise UsageError(f"{path}, line {line}: {reason}. Save the file as UTF-8.")
+        raise _undecodable(path, content[: content.index(b"\0")], reason)
+    return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+def _encoding_of(content: bytes) -> str:
+    for mark, encoding in _MARKS.items():
+        if content.startswith(mark):
+            return encoding
+    return "utf-8-sig"  # UTF-8, with or without a byte order mark
+
+
+def _undecodable(path: str | Path, valid_start: bytes, reason: str) -> UsageError:
+    line = valid_start.count(b"\n") + 1
+    return UsageError(f"{path}, line {line}: {reason}. Save the file as UTF-8.")
 
 
 def parse_toml(text: str, name: str) -> dict[str, Any]:
@@ -57,8 +66,9 @@ def parse_toml(text: str, name: str) -> dict[str, Any]:
     except tomllib.TOMLDecodeError as error:
         message = f"{name} is not valid TOML. {error}"
         if place := re.search(r"at line (\d+)", str(error)):
-            lines = text.split("\n")
-            message += f": {lines[int(place[1]) - 1]!r}"
+            line_number = int(place[1])
+            line = text.split("\n")[line_number - 1]
+            message += f": {line!r}"
         raise UsageError(message) from None
 
 
@@ -68,23 +78,27 @@ def read_credentials(path: str | Path) -> str:
     Raises OSError if the file cannot be read, or UsageError if a line is malformed. Error messages
     never include a value.
     """
-    pairs = []
-    for number, line in enumerate(read_text(path).split("\n"), 1):
-        text = line.strip()
-        if not text or text.startswith("#"):
-            continue
-        where = f"{path}, line {number}"
-        if not (pair := _LINE.fullmatch(text)):
-            raise UsageError(f"{where}: Expected NAME=VALUE.")
-        name, value = pair.groups()
-        if quoted := _QUOTED.fullmatch(value):
-            value = quoted[2]
-        elif plain := _PLAIN.fullmatch(value):
-            value = plain[1].strip()
-        else:
-            raise UsageError(
-                f"{where}: The value of {name} has an unclosed quote, or text after the closing"
-                " quote. If the value contains quotes, wrap it in the other kind of quote."
-            )
-        pairs.append(f"{name}={value}\n")
-    return "".join(pairs)
+    assignments = []
+    for number, raw_line in enumerate(read_text(path).split("\n"), 1):
+        line = raw_line.strip()
+        if line and not line.startswith("#"):
+            name, value = _parse_assignment(line, where=f"{path}, line {number}")
+            assignments.append(f"{name}={value}\n")
+    return "".join(assignments)
+
+
+def _parse_assignment(line: str, where: str) -> tuple[str, str]:
+    """Return the name and the value in a line, without any quotes or trailing comment."""
+    assignment = _LINE.fullmatch(line)
+    if not assignment:
+        raise UsageError(f"{where}: Expected NAME=VALUE.")
+
+    name, raw_value = assignment.groups()
+    if quoted := _QUOTED.fullmatch(raw_value):
+        return name, quoted["value"]
+    if plain := _PLAIN.fullmatch(raw_value):
+        return name, plain["value"].strip()
+    raise UsageError(
+        f"{where}: The value of {name} has an unclosed quote, or text after the closing"
+        " quote. If the value contains quotes, wrap it in the other kind of quote."
+    )

@@ -27,10 +27,13 @@ def acting_as_owner(path: Path) -> Iterator[None]:
     Starting from /, find the first path component that root does not own, and switch to its owner.
     Do nothing if root owns every component.
     """
-    if (owner := other_owner(path)) is None:
+    owner = other_owner(path)
+    if owner is None:
         yield
         return
-    groups, group = os.getgroups(), os.getegid()
+
+    original_groups = os.getgroups()
+    original_gid = os.getegid()
     os.setgroups([owner.st_gid])
     os.setegid(owner.st_gid)
     os.seteuid(owner.st_uid)
@@ -38,8 +41,8 @@ def acting_as_owner(path: Path) -> Iterator[None]:
         yield
     finally:
         os.seteuid(0)
-        os.setegid(group)
-        os.setgroups(groups)
+        os.setegid(original_gid)
+        os.setgroups(original_groups)
 
 
 def other_owner(path: Path) -> os.stat_result | None:
@@ -49,10 +52,12 @@ def other_owner(path: Path) -> os.stat_result | None:
     """
     if os.geteuid() != 0 or is_only_user():
         return None
+
     absolute = path.absolute()
     for part in (*reversed(absolute.parents), absolute):
         with suppress(FileNotFoundError):
-            if (status := part.lstat()).st_uid != 0:
+            status = part.lstat()
+            if status.st_uid != 0:
                 return status
     return None
 
@@ -77,9 +82,11 @@ def require_writable(path: Path) -> None:
         with acting_as_owner(path):
             require_writable(path.parent / path.readlink())
         return
+
     try:
         with suppress(FileNotFoundError):
             os.close(os.open(path, os.O_WRONLY))
+        # `write` needs to create a temporary file next to it.
         tempfile.TemporaryFile(dir=path.parent).close()
     except OSError as error:
         raise UsageError(
@@ -101,18 +108,25 @@ def write(path: Path, content: bytes | Iterable[bytes]) -> None:
         with acting_as_owner(path):  # root must not write where another user's link points
             write(path.parent / path.readlink(), content)
         return
+
     unfinished = path.with_name(f".faultline-{secrets.token_hex(8)}")
     try:
-        with unfinished.open("xb") as file:
-            with suppress(FileNotFoundError):
-                os.fchmod(file.fileno(), path.stat().st_mode & 0o777)
-            file.writelines([content] if isinstance(content, bytes) else content)
-            file.flush()
-            os.fsync(file.fileno())
+        _create_replacement(unfinished, path, content)
         unfinished.replace(path)
-    except OSError as error:
+    except OSError as error:  # name the user's file rather than the temporary one
         raise OSError(error.errno, error.strerror, str(path)) from None
     finally:
         with suppress(OSError):
             unfinished.unlink()
     atomic_file.sync(path.parent)  # or a power cut could undo the rename
+
+
+def _create_replacement(path: Path, original: Path, content: bytes | Iterable[bytes]) -> None:
+    """Create a file with the permissions of `original`, if that exists, and sync it to disk."""
+    chunks = [content] if isinstance(content, bytes) else content
+    with path.open("xb") as file:
+        with suppress(FileNotFoundError):
+            os.fchmod(file.fileno(), original.stat().st_mode & 0o777)
+        file.writelines(chunks)
+        file.flush()
+        os.fsync(file.fileno())
