@@ -5,10 +5,14 @@ from __future__ import annotations
 import codecs
 import re
 import tomllib
+from datetime import date, time
 from pathlib import Path
 from typing import Any
 
 from faultline_common.reporting.exit_codes import UsageError
+
+#: A value in a TOML document, before it has been validated.
+TomlValue = str | int | float | bool | date | time | list["TomlValue"] | dict[str, "TomlValue"]
 
 #: Byte order marks. UTF-32 must come first, because its mark starts with the UTF-16 one.
 _MARKS = {

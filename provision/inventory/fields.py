@@ -16,12 +16,15 @@ from typing import Any, get_type_hints
 
 from faultline_common.reporting.formats import format_list
 from provision.inventory import units
+from provision.text_files import TomlValue
 from wc.protocol.host_settings import Key
 
 REQUIRED = object()
 #: The pattern for the names of clusters, hosts and programs, and its description.
 NAME = r"[a-z][a-z0-9-]{0,11}"
 NAME_ALLOWED = "1 to 12 lowercase letters, digits or hyphens, starting with a letter"
+#: The smallest network has 8 addresses.
+LONGEST_PREFIX = 29
 
 
 @dataclass(frozen=True)
@@ -33,23 +36,19 @@ class Field:
     """
 
     allowed: str
-    accept: Callable[[Any], Any]
+    accept: Callable[[TomlValue], Any]
     default: Any = REQUIRED
 
     def or_default(self, default: Any) -> Field:
         return replace(self, default=default)
 
 
-def _require(condition: bool) -> None:
-    if not condition:
-        raise ValueError
+def _validated(allowed: str, is_valid: Callable[[TomlValue], bool]) -> Field:
+    """Return a field that validates values without converting them."""
 
-
-def _validated(allowed: str, test: Callable[[Any], bool]) -> Field:
-    """Return a field that validates values with `test`, without converting them."""
-
-    def accept(value: Any) -> Any:
-        _require(test(value))
+    def accept(value: TomlValue) -> TomlValue:
+        if not is_valid(value):
+            raise ValueError(value)
         return value
 
     return Field(allowed, accept)
@@ -62,12 +61,17 @@ def text(pattern: str, allowed: str) -> Field:
 
 def number(low: int, high: int, *, auto: bool = False) -> Field:
     """Return an integer field. If `auto` is set, the field also accepts "auto"."""
+
+    def is_valid(value: TomlValue) -> bool:
+        if value == "auto":
+            return auto
+        # bool is a subclass of int, but `port = true` is a mistake and not port 1.
+        return type(value) is int and low <= value <= high
+
     allowed = f"an integer between {low} and {high}"
-    # bool is a subclass of int, but `port = true` is a mistake and not port 1.
-    return _validated(
-        f'"auto" or {allowed}' if auto else allowed,
-        lambda value: (auto and value == "auto") or (type(value) is int and low <= value <= high),
-    )
+    if auto:
+        allowed = f'"auto" or {allowed}'
+    return _validated(allowed, is_valid)
 
 
 def boolean() -> Field:
@@ -82,9 +86,11 @@ def choice(*options: str) -> Field:
 def texts(allowed: str, pattern: str = r"(?s).*") -> Field:
     """Return a field that accepts a list of strings and stores it as a tuple."""
 
-    def accept(value: Any) -> tuple[str, ...]:
-        _require(isinstance(value, list))
-        return tuple(map(text(pattern, allowed).accept, value))
+    def accept(value: TomlValue) -> tuple[str, ...]:
+        if not isinstance(value, list):
+            raise ValueError(value)
+        element_field = text(pattern, allowed)
+        return tuple(element_field.accept(element) for element in value)
 
     return Field(allowed, accept)
 
@@ -92,9 +98,9 @@ def texts(allowed: str, pattern: str = r"(?s).*") -> Field:
 def or_table(field: Field) -> Field:
     """Extend a field so that it also accepts a table of values keyed by host name."""
 
-    def accept(value: Any) -> Any:
+    def accept(value: TomlValue) -> Any:
         if isinstance(value, dict):
-            return {name: field.accept(one) for name, one in value.items()}
+            return {host: field.accept(host_value) for host, host_value in value.items()}
         return field.accept(value)
 
     return Field(f"{field.allowed} (or a table with one value per host)", accept)
@@ -103,11 +109,16 @@ def or_table(field: Field) -> Field:
 def variables() -> Field:
     """Return a field for environment variables, stored as (name, value) pairs."""
 
-    def accept(value: Any) -> tuple[tuple[str, str], ...]:
-        _require(isinstance(value, dict))
-        for name, text in value.items():
-            _require(bool(re.fullmatch(r"[A-Za-z_]\w*", name)) and isinstance(text, str))
-        return tuple(value.items())
+    def accept(table: TomlValue) -> tuple[tuple[str, str], ...]:
+        if not isinstance(table, dict):
+            raise ValueError(table)
+
+        pairs = []
+        for name, value in table.items():
+            if not re.fullmatch(r"[A-Za-z_]\w*", name) or not isinstance(value, str):
+                raise ValueError(name)
+            pairs.append((name, value))
+        return tuple(pairs)
 
     names = "names may contain letters, digits and underscores, but cannot start with a digit"
     return Field(f'a table of strings such as {{ LOG = "debug" }} ({names})', accept)
@@ -119,10 +130,12 @@ def address() -> Field:
 
 
 def network() -> Field:
-    def accept(value: Any) -> ipaddress.IPv4Network:
-        _require(isinstance(value, str))
+    def accept(value: TomlValue) -> ipaddress.IPv4Network:
+        if not isinstance(value, str):
+            raise ValueError(value)
         subnet = ipaddress.IPv4Network(value)
-        _require(subnet.prefixlen <= 29)
+        if subnet.prefixlen > LONGEST_PREFIX:
+            raise ValueError(value)
         return subnet
 
     return Field(
@@ -136,12 +149,12 @@ def absolute_path() -> Field:
 
     Spaces and quotes are rejected because the path is embedded in scripts and config files.
     """
-    part = r"/(?!\.\.(/|$))[A-Za-z0-9._-]+"
+    component = r"/(?!\.\.(/|$))[A-Za-z0-9._-]+"  # a slash, and any name except ".."
     allowed = (
         "an absolute path that uses only ASCII letters, digits, dots, underscores and hyphens"
         " (no '..', '//' or trailing slash)"
     )
-    return text(rf"({part})+", allowed)
+    return text(rf"({component})+", allowed)
 
 
 def size(minimum: int = 1, *, auto: bool = False) -> Field:
@@ -155,14 +168,18 @@ def size(minimum: int = 1, *, auto: bool = False) -> Field:
     return Field(quantity.allowed, lambda value: quantity.parse(str(value)))
 
 
-def of_host_setting(key: Key, default: Any) -> Field:
+def of_host_setting(key: Key, default: TomlValue) -> Field:
     """Return the field for a setting that is declared in wc/protocol/host_settings.py."""
     if key.between:
         field = number(*key.between)
     elif key.min_bytes:
         field = size(key.min_bytes)
+    elif key.choices:
+        field = choice(*key.choices)
     else:
-        field = choice(*key.choices) if key.choices else boolean()
+        field = boolean()
+
+    # A computed default depends on other settings, and is filled in once they are all known.
     return field.or_default(None if key.computed else default)
 
 
@@ -181,7 +198,7 @@ def of_table(table: type) -> dict[str, Field]:
 
 
 def read_table(
-    where: str, table: Any, fields: Mapping[str, Field], problems: list[str]
+    where: str, table: TomlValue, fields: Mapping[str, Field], problems: list[str]
 ) -> dict[str, Any]:
     """Validate a table and return its values with defaults applied. Append errors to `problems`.
 
@@ -191,22 +208,29 @@ def read_table(
     if not isinstance(table, dict):
         problems.append(f"{where.removesuffix(':')} must be a table, got {table!r}.")
         return {}
+
     for key in table:
         if key not in fields:
             problems.append(f"{where} {key} is not a valid key. {nearest(key, fields)}")
-    values: dict[str, Any] = {}
+
+    values = {}
     for key, field in fields.items():
-        if key not in table:
-            if field.default is REQUIRED:
-                problems.append(f"{where} {key} is missing. It must be {field.allowed}.")
-            else:
-                values[key] = field.default
-            continue
-        try:
-            values[key] = field.accept(table[key])
-        except ValueError:
-            problems.append(f"{where} {key} must be {field.allowed}, got {table[key]!r}.")
+        if key in table:
+            try:
+                values[key] = field.accept(table[key])
+            except ValueError:
+                problems.append(f"{where} {key} must be {field.allowed}, got {table[key]!r}.")
+        elif field.default is REQUIRED:
+            problems.append(f"{where} {key} is missing. It must be {field.allowed}.")
+        else:
+            values[key] = field.default
     return values
+
+
+def place_in_array(array: str, table: TomlValue, number: int) -> str:
+    """Identify a table for an error message, as in "[[hosts]] h1:". It may not have a name."""
+    label = table.get("name", number) if isinstance(table, dict) else number
+    return f"[[{array}]] {label}:"
 
 
 def nearest(word: str, options: Iterable[str]) -> str:

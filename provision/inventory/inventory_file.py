@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import ipaddress
 import os
-from collections.abc import Iterator
+import stat
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory import fields
-from provision.inventory.fields import nearest, read_table
-from provision.inventory.programs import read_programs
+from provision.inventory.fields import Field, nearest, place_in_array, read_table
+from provision.inventory.programs import UserProgram, read_programs
 from provision.inventory.schema import (
     DEFAULT_DATA,
     DURABILITY,
@@ -29,7 +30,7 @@ from provision.inventory.schema import (
     Inventory,
     switch_address,
 )
-from provision.text_files import parse_toml, read_credentials, read_text
+from provision.text_files import TomlValue, parse_toml, read_credentials, read_text
 from wc.protocol.host_settings import HostSettings
 
 #: The number of local hosts to create if the inventory does not list any.
@@ -39,8 +40,21 @@ WAIT_HOSTS = 3
 
 #: The tables that configure faultline's own word count.
 WORD_COUNT_TABLES = ("redis", "repair", "workers", "job")
-#: A table's valid values by key.
+#: The keys of those tables that also apply to a solution.
+SOLUTION_KEYS = ("[redis] server", "[workers] per_host", "[workers] user")
+#: The number of addresses in a subnet that hosts cannot have: network, broadcast and switch.
+RESERVED_ADDRESSES = 3
+
+#: A table's values by key, on their way into its class. Invalid values have been left out.
 Values = dict[str, Any]
+
+
+class _SshEndpoint(NamedTuple):
+    """The settings that decide which machine an SSH connection reaches."""
+
+    address: str
+    port: int | None
+    proxy_command: str | None
 
 
 class InventoryError(UsageError):
@@ -52,8 +66,28 @@ class InventoryError(UsageError):
 def load(path: str | Path) -> Inventory:
     """Load and validate an inventory. Raises InventoryError listing every problem found."""
     path = Path(path)
+    document = _read_document(path)
+
+    problems: list[str] = []
+    tables = _read_tables(document, problems)
+    hosts = _read_hosts(document, tables["cluster"], problems)
+    programs = _read_programs(document, tables["cluster"], hosts, problems)
+    if "solution" in document:
+        problems += _solution_errors(document)
+        tables["cluster"]["counting"] = False  # the solution replaces the word count
+    problems += _check_across(tables, hosts, path.parent)
+    if problems:
+        raise InventoryError("\n".join(f"{path}: {problem}" for problem in problems))
+
+    _apply_computed_defaults(tables, hosts)
+    _resolve_paths(tables, hosts, path.parent)
+    members = tuple(Host(**host) for host in hosts)
+    return Inventory(path=path, hosts=members, programs=programs, **_settings(tables))
+
+
+def _read_document(path: Path) -> dict[str, TomlValue]:
     try:
-        document = parse_toml(read_text(path), str(path))
+        return parse_toml(read_text(path), str(path))
     except FileNotFoundError:
         raise InventoryError(
             f"{path} does not exist. Choose an inventory with --inventory or FAULTLINE_INVENTORY."
@@ -62,95 +96,149 @@ def load(path: str | Path) -> Inventory:
         raise InventoryError(f"Cannot read {path}: {error.strerror}") from None
     except UsageError as error:
         raise InventoryError(str(error)) from None
-    problems: list[str] = []
-    tables = _read_tables(document, problems)
-    hosts = _read_hosts(document, tables["cluster"], problems)
-    counting = tables["cluster"].get("counting", True)
-    programs = read_programs(document.get("programs", []), hosts, problems, counting=counting)
-    if "solution" in document:
-        problems += _solution_errors(document)
-        tables["cluster"]["counting"] = False
-    elif not (counting or document.get("programs")):
+
+
+def _read_tables(document: Mapping[str, TomlValue], problems: list[str]) -> dict[str, Values]:
+    """Return the valid values of each table in TABLES. Append errors to `problems`."""
+    valid_names = [*TABLES, "ssh", "hosts", "programs"]
+    for name in document:
+        if name not in valid_names:
+            problems.append(f"Unknown table [{name}]. {nearest(name, valid_names)}")
+
+    tables = {}
+    for name, table_fields in _fields_by_table().items():
+        tables[name] = read_table(f"[{name}]", document.get(name, {}), table_fields, problems)
+    return tables
+
+
+def _fields_by_table() -> dict[str, dict[str, Field]]:
+    """Return the fields of each table, including those that HostSettings declares."""
+    fields_by_table = {name: fields.of_table(table_class) for name, table_class in TABLES.items()}
+    for attribute, key in fields.declarations(HostSettings).items():
+        table, name = key.path.split(".")
+        default = getattr(HostSettings, attribute)
+        fields_by_table[table][name] = fields.of_host_setting(key, default)
+    return fields_by_table
+
+
+def _read_hosts(
+    document: Mapping[str, TomlValue], cluster: Values, problems: list[str]
+) -> list[Values]:
+    """Return the valid values of each host, listed or implied. Append errors to `problems`."""
+    host_tables = document.get("hosts")
+    if reason := _host_count_error(cluster, has_host_tables=host_tables is not None):
+        problems.append(f"[cluster] hosts = {cluster['hosts']}: {reason}")
+        if host_tables is None:
+            return []
+
+    if host_tables is None:
+        host_tables = _numbered_hosts(cluster)
+    if not isinstance(host_tables, list) or not host_tables:
+        problems.append("No hosts are defined. Add at least one [[hosts]] table.")
+        return []
+
+    host_fields = _host_fields(document.get("ssh", {}), cluster, problems)
+    return [
+        _read_host(table, number, host_fields, problems)
+        for number, table in enumerate(host_tables, start=1)
+    ]
+
+
+def _host_count_error(cluster: Values, *, has_host_tables: bool) -> str:
+    """Validate the `[cluster] hosts` count. Return an error message, or "" if it is valid."""
+    if not cluster.get("hosts"):
+        return ""
+    if cluster.get("connection") == "ssh":
+        return "Each SSH host needs its own [[hosts]] table. Remove this setting."
+    if has_host_tables:
+        return "A host count cannot be combined with [[hosts]] tables. Remove one or the other."
+
+    if subnet := cluster.get("subnet"):
+        room = subnet.num_addresses - RESERVED_ADDRESSES
+        if cluster["hosts"] > room:
+            return f"The subnet {subnet} only has room for {room} hosts. Choose a larger subnet."
+    return ""
+
+
+def _numbered_hosts(cluster: Values) -> list[TomlValue]:
+    """Return tables for the local hosts h1, h2 and so on, for an inventory that lists none."""
+    if cluster.get("connection") not in LOCAL or "subnet" not in cluster:
+        return []
+
+    count = cluster.get("hosts") or DEFAULT_HOSTS
+    subnet = cluster["subnet"]
+    return [
+        {"name": f"h{number}", "address": str(subnet[number])} for number in range(1, count + 1)
+    ]
+
+
+def _host_fields(ssh_table: TomlValue, cluster: Values, problems: list[str]) -> dict[str, Field]:
+    """Return the fields of a [[hosts]] table. For SSH hosts, [ssh] supplies some defaults."""
+    ssh = read_table("[ssh]", ssh_table, SSH_DEFAULTS, problems)
+    if cluster.get("connection") in LOCAL:
+        if any(ssh.values()):
+            problems.append('[ssh] can only be used with connection = "ssh".')
+        return LOCAL_HOST
+
+    with_defaults = {key: SSH_HOST[key].or_default(value) for key, value in ssh.items()}
+    return SSH_HOST | with_defaults
+
+
+def _read_host(
+    table: TomlValue, number: int, host_fields: Mapping[str, Field], problems: list[str]
+) -> Values:
+    """Return the valid values of one [[hosts]] table. Append errors to `problems`."""
+    where = place_in_array("hosts", table, number)
+    if isinstance(table, dict):
+        ssh_only_keys = [key for key in table if key in SSH_HOST and key not in host_fields]
+        for key in sorted(ssh_only_keys):
+            problems.append(f'{where} {key} can only be used with connection = "ssh".')
+            del table[key]  # or it would also be reported as unknown
+    return read_table(where, table, host_fields, problems)
+
+
+def _read_programs(
+    document: Mapping[str, TomlValue], cluster: Values, hosts: list[Values], problems: list[str]
+) -> tuple[UserProgram, ...]:
+    """Return the user's programs. Append errors to `problems`."""
+    counting = cluster.get("counting", True)
+    program_tables = document.get("programs", [])
+    host_names = [host["name"] for host in hosts if "name" in host]
+    programs = read_programs(program_tables, host_names, problems, counting=counting)
+
+    has_something_to_run = counting or program_tables or "solution" in document
+    if not has_something_to_run:
         problems.append(
             "[cluster] counting = false leaves nothing to run. Add a [[programs]] table."
         )
-    problems += _check_across(tables, hosts, path.parent)
-    if problems:
-        raise InventoryError("\n".join(f"{path}: {problem}" for problem in problems))
-    _apply_computed_defaults(tables, hosts, path.parent)
-    members = tuple(Host(**host) for host in hosts)
-    return Inventory(path=path, hosts=members, programs=programs, **_settings(tables))
+    return programs
 
 
-def _solution_errors(document: Values) -> Iterator[str]:
+def _solution_errors(document: Mapping[str, TomlValue]) -> Iterator[str]:
     """Yield an error for each setting that a solution cannot honor."""
-    tables = {name: table for name, table in document.items() if isinstance(table, dict)}
-    if "lab" not in tables.get("solution", ()):
+    if "lab" not in _raw_table(document, "solution"):
         yield "[solution] lab is missing. It must be an integer between 1 and 5."
-    if tables.get("cluster", {}).get("connection") == "ssh":
+    if _raw_table(document, "cluster").get("connection") == "ssh":
         yield '[solution] only runs on this machine. Set connection = "auto" under [cluster].'
-    keys = [f"[{name}] {key}" for name in WORD_COUNT_TABLES for key in tables.get(name, ())]
-    keys += ["[cluster] counting"] if "counting" in tables.get("cluster", ()) else []
-    for key in keys:
-        if key not in ("[redis] server", "[workers] per_host", "[workers] user"):
+
+    for key in _word_count_keys(document):
+        if key not in SOLUTION_KEYS:
             yield f"{key} does not apply to a solution. Remove it, or remove [solution]."
 
 
-def _read_tables(document: Values, problems: list[str]) -> dict[str, Values]:
-    names = [*TABLES, "ssh", "hosts", "programs"]
-    problems.extend(
-        f"Unknown table [{key}]. {nearest(key, names)}" for key in document if key not in names
-    )
-    keys = {name: fields.of_table(table) for name, table in TABLES.items()}
-    for attribute, key in fields.declarations(HostSettings).items():
-        table, name = key.path.split(".")
-        keys[table][name] = fields.of_host_setting(key, getattr(HostSettings, attribute))
-    return {
-        name: read_table(f"[{name}]", document.get(name, {}), keys[name], problems)
-        for name in TABLES
-    }
+def _word_count_keys(document: Mapping[str, TomlValue]) -> Iterator[str]:
+    """Yield the document's keys that configure faultline's word count, such as "[redis] port"."""
+    for table in WORD_COUNT_TABLES:
+        for key in _raw_table(document, table):
+            yield f"[{table}] {key}"
+    if "counting" in _raw_table(document, "cluster"):
+        yield "[cluster] counting"
 
 
-def _read_hosts(document: Values, cluster: Values, problems: list[str]) -> list[Values]:
-    connection, hosts = cluster.get("connection"), document.get("hosts")
-    if (wanted := cluster.get("hosts")) and (reason := _host_count_error(wanted, cluster, hosts)):
-        problems.append(f"[cluster] hosts = {wanted}: {reason}")
-        if hosts is None:
-            return []
-    if hosts is None and connection in LOCAL and "subnet" in cluster:
-        numbers = range(1, (wanted or DEFAULT_HOSTS) + 1)
-        subnet = cluster["subnet"]
-        hosts = [{"name": f"h{number}", "address": str(subnet[number])} for number in numbers]
-    if not isinstance(hosts, list) or not hosts:
-        problems.append("No hosts are defined. Add at least one [[hosts]] table.")
-        return []
-    ssh = read_table("[ssh]", document.get("ssh", {}), SSH_DEFAULTS, problems)
-    if connection in LOCAL and any(ssh.values()):
-        problems.append('[ssh] can only be used with connection = "ssh".')
-    defaults = {key: SSH_HOST[key].or_default(value) for key, value in ssh.items()}
-    keys = LOCAL_HOST if connection in LOCAL else SSH_HOST | defaults
-    values = []
-    for number, table in enumerate(hosts, start=1):
-        label = table.get("name", number) if isinstance(table, dict) else number
-        where = f"[[hosts]] {label}:"
-        if isinstance(table, dict):
-            for key in sorted(table.keys() & (SSH_HOST.keys() - keys.keys())):
-                problems.append(f'{where} {key} can only be used with connection = "ssh".')
-                del table[key]
-        values.append(read_table(where, table, keys, problems))
-    return values
-
-
-def _host_count_error(wanted: int, cluster: Values, listed: object) -> str:
-    """Validate the `[cluster] hosts` count. Return an error message, or "" if it is valid."""
-    if cluster.get("connection") == "ssh":
-        return "Each SSH host needs its own [[hosts]] table. Remove this setting."
-    if listed is not None:
-        return "A host count cannot be combined with [[hosts]] tables. Remove one or the other."
-    # The network, broadcast and switch addresses are reserved.
-    if (subnet := cluster.get("subnet")) and wanted > (room := subnet.num_addresses - 3):
-        return f"The subnet {subnet} only has room for {room} hosts. Choose a larger subnet."
-    return ""
+def _raw_table(document: Mapping[str, TomlValue], name: str) -> Mapping[str, TomlValue]:
+    """Return a table as the user wrote it, or {} if it is missing or is not a table."""
+    table = document.get(name)
+    return table if isinstance(table, dict) else {}
 
 
 def _check_across(tables: dict[str, Values], hosts: list[Values], base: Path) -> Iterator[str]:
@@ -158,35 +246,54 @@ def _check_across(tables: dict[str, Values], hosts: list[Values], base: Path) ->
 
     Invalid keys have already been reported and removed, so the checks skip any key that is missing.
     """
-    cluster, redis = tables["cluster"], tables["redis"]
-    name = cluster.get("name", "")
+    cluster = tables["cluster"]
+    cluster_name = cluster.get("name", "")
+    yield from _check_cluster_name(cluster_name)
+    yield from _check_workers(cluster_name, tables["workers"])
+
+    yield from _check_unique(hosts, "name")
+    yield from _check_unique(hosts, "address")
+    for host in hosts:
+        for problem in _check_host(host, cluster, base):
+            yield f"[[hosts]] {host.get('name', '?')}: {problem}"
+
+    yield from _check_credentials(tables["job"].get("credentials"), base)
+    if cluster.get("connection") == "ssh":
+        yield from _check_known_hosts(cluster, base)
+        yield from _check_separate_machines(hosts)
+
+    yield from _check_redis(tables["redis"], cluster, hosts)
+    yield from _check_quorum(tables["workers"], tables["redis"], hosts)
+
+
+def _check_cluster_name(name: str) -> Iterator[str]:
     if name.endswith("-redis"):
         yield (
             f'[cluster] name cannot end in "-redis", got {name!r}. That suffix is reserved for the'
             " user that runs Redis."
         )
-    yield from _check_workers(name, tables["workers"])
-    for key in ("name", "address"):
-        yield from _check_unique(hosts, key)
-    for host in hosts:
-        where = f"[[hosts]] {host.get('name', '?')}:"
-        if "address" in host and "subnet" in cluster:
-            yield from _check_address(where, host["address"], cluster)
-        if cluster.get("connection") in LOCAL and host.get("name") == "switch":
-            yield f'{where} The name "switch" is reserved for the cluster\'s bridge.'
-        if host.get("identity_file") and not _resolve(host["identity_file"], base).is_file():
-            yield f"{where} identity_file {host['identity_file']!r} was not found."
-        socket = (
-            f"{host.get('data', DEFAULT_DATA)}/{name}/{host.get('name', '')}/run/supervisor.sock"
+
+
+def _check_host(host: Values, cluster: Values, base: Path) -> Iterator[str]:
+    if "address" in host and "subnet" in cluster:
+        yield from _check_address(host["address"], cluster)
+    if cluster.get("connection") in LOCAL and host.get("name") == "switch":
+        yield 'The name "switch" is reserved for the cluster\'s bridge.'
+
+    identity_file = host.get("identity_file")
+    if identity_file and not _resolve(identity_file, base).is_file():
+        yield f"identity_file {identity_file!r} was not found."
+
+    data = host.get("data", DEFAULT_DATA)
+    socket = f"{data}/{cluster.get('name', '')}/{host.get('name', '')}/run/supervisor.sock"
+    if len(socket) > SOCKET_PATH_BYTES:
+        yield (
+            f"The socket path {socket} is {len(socket)} bytes long, but the limit is"
+            f" {SOCKET_PATH_BYTES}. Choose a shorter data directory."
         )
-        if len(socket) > SOCKET_PATH_BYTES:
-            yield (
-                f"{where} The socket path {socket} is {len(socket)} bytes long, but the limit is"
-                f" {SOCKET_PATH_BYTES}. Choose a shorter data directory."
-            )
-    yield from _check_credentials(tables["job"].get("credentials"), base)
-    if cluster.get("connection") == "ssh":
-        yield from _check_ssh(cluster, hosts, base)
+
+
+def _check_redis(redis: Values, cluster: Values, hosts: list[Values]) -> Iterator[str]:
     if redis.get("replication") == "raft":
         yield from _check_raft(redis, hosts)
     if redis.get("replication") == "wait":
@@ -196,24 +303,31 @@ def _check_across(tables: dict[str, Values], hosts: list[Values], base: Path) ->
             "[redis] tls = true would encrypt nothing, because [cluster] counting = false runs only"
             " your programs. Remove the setting, and configure TLS in the programs themselves."
         )
+
+
+def _check_quorum(workers: Values, redis: Values, hosts: list[Values]) -> Iterator[str]:
+    quorum = workers.get("write_quorum")
+    if not quorum or not hosts:
+        return
+
     # In wait mode, the quorum counts the servers that make up the single replica.
-    on_each_host = redis.get("replication") in (None, "crdt", "wait")
-    replicas = len(hosts) if on_each_host else 1
-    quorum = tables["workers"].get("write_quorum") or 1
-    if hosts and quorum > replicas:
+    replicas = 1 if redis.get("replication") in ("single", "raft") else len(hosts)
+    if quorum > replicas:
         yield (
             f"[workers] write_quorum cannot exceed the number of replicas ({replicas}),"
             f" got {quorum}."
         )
 
 
-def _check_credentials(typed: str | None, base: Path) -> Iterator[str]:
-    if not typed:
+def _check_credentials(setting: str | None, base: Path) -> Iterator[str]:
+    if not setting:
         return
-    where, path = f"[job] credentials = {typed!r}:", _resolve(typed, base)
+
+    where = f"[job] credentials = {setting!r}:"
+    path = _resolve(setting, base)
     if not path.is_file():
         yield f"{where} The file was not found."
-    elif path.stat().st_mode & 0o077:
+    elif path.stat().st_mode & (stat.S_IRWXG | stat.S_IRWXO):
         yield f"{where} Other users can access this file. Run `chmod 600 {path}`."
     else:
         try:
@@ -224,16 +338,20 @@ def _check_credentials(typed: str | None, base: Path) -> Iterator[str]:
             yield f"{where} {error}"
 
 
-def _check_workers(cluster: str, workers: Values) -> Iterator[str]:
+def _check_workers(cluster_name: str, workers: Values) -> Iterator[str]:
     user = workers.get("user", "")
-    if user == "root" or user in (f"fl-{cluster}", f"fl-{cluster}-redis"):
+    if user in ("root", f"fl-{cluster_name}", f"fl-{cluster_name}-redis"):
         reason = "workers must run unprivileged" if user == "root" else "that name is reserved"
         yield (
             f'[workers] user cannot be "{user}", because {reason}. Choose another user, or remove'
             " the setting to have one created for you."
         )
-    minimum, maximum = workers.get("per_host"), workers.get("max_per_host")
-    if minimum and maximum and maximum < minimum:
+
+    minimum = workers.get("per_host")
+    maximum = workers.get("max_per_host")
+    if not minimum or not maximum:
+        return
+    if maximum < minimum:
         yield f"[workers] max_per_host must be between per_host ({minimum}) and 256, got {maximum}."
 
 
@@ -261,6 +379,7 @@ def _check_wait(redis: Values, hosts: list[Values]) -> Iterator[str]:
             f" got {len(hosts)}. The primary is elected by majority vote, so an even number of"
             " hosts adds no fault tolerance."
         )
+
     durability = redis.get("durability")
     if durability not in (None, "", "aof"):
         yield (
@@ -268,87 +387,128 @@ def _check_wait(redis: Values, hosts: list[Values]) -> Iterator[str]:
             " Otherwise, any data that the primary loses in a restart would also be erased from its"
             " replicas. Remove the setting."
         )
+
     if redis.get("port") == redis.get("sentinel_port"):
         yield f"[redis] sentinel_port and port must differ, but both are {redis.get('port')}."
 
 
 def _check_unique(hosts: list[Values], key: str) -> Iterator[str]:
-    values = [host.get(key) for host in hosts]
-    for number, value in enumerate(values, start=1):
-        first = values.index(value) + 1
-        if value is not None and first < number:
+    first_numbers: dict[str, int] = {}
+    for number, host in enumerate(hosts, start=1):
+        if key not in host:
+            continue
+
+        value = host[key]
+        if value in first_numbers:
             yield (
-                f"[[hosts]] {number}: The {key} {value!r} is already used by host {first}. Each"
-                f" host needs a unique {key}."
+                f"[[hosts]] {number}: The {key} {value!r} is already used by host"
+                f" {first_numbers[value]}. Each host needs a unique {key}."
             )
+        else:
+            first_numbers[value] = number
 
 
-def _check_address(where: str, address: str, cluster: Values) -> Iterator[str]:
+def _check_address(address: str, cluster: Values) -> Iterator[str]:
     subnet: ipaddress.IPv4Network = cluster["subnet"]
-    ip = ipaddress.IPv4Address(address)
     reserved = {subnet.network_address: "network", subnet.broadcast_address: "broadcast"}
     if cluster.get("connection") in LOCAL:
         reserved[switch_address(subnet)] = "switch"
+
+    ip = ipaddress.IPv4Address(address)
     if ip not in subnet:
-        yield f"{where} The address {address} is outside the cluster's subnet, {subnet}."
+        yield f"The address {address} is outside the cluster's subnet, {subnet}."
     elif ip in reserved:
-        yield f"{where} {address} is reserved as the {reserved[ip]} address of {subnet}."
+        yield f"{address} is reserved as the {reserved[ip]} address of {subnet}."
 
 
-def _check_ssh(cluster: Values, hosts: list[Values], base: Path) -> Iterator[str]:
+def _check_known_hosts(cluster: Values, base: Path) -> Iterator[str]:
     known_hosts = cluster.get("known_hosts")
     if known_hosts and not _resolve(known_hosts, base).is_file():
         yield (
             f"[cluster] known_hosts file {str(known_hosts)!r} was not found. Collect the host keys"
             " with `ssh-keyscan ADDRESS >> FILE`, and verify their fingerprints."
         )
-    seen: dict[tuple[Any, ...], Any] = {}
+
+
+def _check_separate_machines(hosts: list[Values]) -> Iterator[str]:
+    names_by_endpoint: dict[_SshEndpoint, str] = {}
     for host in hosts:
         if "address" not in host:
             continue
-        target = host.get("ssh_address") or host["address"]
-        key = (target, host.get("port"), host.get("proxy_command"))
-        if key in seen:
+
+        name = host.get("name", "?")
+        endpoint = _SshEndpoint(_ssh_address(host), host.get("port"), host.get("proxy_command"))
+        if endpoint in names_by_endpoint:
             yield (
-                f"[[hosts]] {host.get('name', '?')} has the same SSH address and port as"
-                f" {seen[key]}. Each host must be a separate machine."
+                f"[[hosts]] {name} has the same SSH address and port as"
+                f" {names_by_endpoint[endpoint]}. Each host must be a separate machine."
             )
-        seen.setdefault(key, host.get("name", "?"))
+        else:
+            names_by_endpoint[endpoint] = name
 
 
-def _apply_computed_defaults(tables: dict[str, Values], hosts: list[Values], base: Path) -> None:
-    """Fill in the defaults that depend on other settings, and resolve paths against `base`."""
-    cluster, job, runs = tables["cluster"], tables["job"], tables["runs"]
-    redis, workers = tables["redis"], tables["workers"]
-    redis["durability"] = redis["durability"] or DURABILITY.get(redis["replication"], "checkpoint")
-    majority = len(hosts) // 2 + 1 if redis["replication"] == "wait" else 1
-    workers["write_quorum"] = workers["write_quorum"] or majority
-    workers["max_per_host"] = workers["max_per_host"] or workers["per_host"]
+def _ssh_address(host: Values) -> str:
+    return str(host.get("ssh_address") or host["address"])
+
+
+def _apply_computed_defaults(tables: dict[str, Values], hosts: list[Values]) -> None:
+    """Fill in the defaults that depend on other settings."""
+    redis = tables["redis"]
+    if not redis["durability"]:
+        redis["durability"] = DURABILITY.get(redis["replication"], "checkpoint")
+
+    workers = tables["workers"]
+    if not workers["write_quorum"]:
+        majority = len(hosts) // 2 + 1
+        workers["write_quorum"] = majority if redis["replication"] == "wait" else 1
+    if not workers["max_per_host"]:
+        workers["max_per_host"] = workers["per_host"]
+
+    job = tables["job"]
+    if job["shared_files"] is None:
+        job["shared_files"] = tables["cluster"]["connection"] in LOCAL
+
+    for host in hosts:
+        host["ssh_address"] = _ssh_address(host)
+
+
+def _resolve_paths(tables: dict[str, Values], hosts: list[Values], base: Path) -> None:
+    """Resolve the paths of files on the controller against `base`."""
+    cluster = tables["cluster"]
     if cluster["known_hosts"]:
         cluster["known_hosts"] = _resolve(cluster["known_hosts"], base)
-    if job["shared_files"] is None:
-        job["shared_files"] = cluster["connection"] in LOCAL
+
+    job = tables["job"]
     if job["credentials"]:
         job["credentials"] = str(_resolve(job["credentials"], base))
+
     for host in hosts:
-        host["ssh_address"] = host.get("ssh_address") or host["address"]
         if host.get("identity_file"):
             host["identity_file"] = str(_resolve(host["identity_file"], base))
+
     # Unlike other paths, this one is relative to the current directory.
+    runs = tables["runs"]
     runs["folder"] = _resolve(runs["folder"], Path())
 
 
 def _settings(tables: dict[str, Values]) -> Values:
-    """Return the attributes of an Inventory that hold its validated tables."""
-    for_hosts = {}
+    """Turn the validated tables into objects, by the name of their attribute in an Inventory."""
+    settings = {"host_settings": _host_settings(tables)}
+    for name, table_class in TABLES.items():
+        # Some of a table's keys are only attributes of HostSettings.
+        attributes = table_class.__annotations__
+        values = {key: value for key, value in tables[name].items() if key in attributes}
+        settings[name] = table_class(**values)
+    return settings
+
+
+def _host_settings(tables: dict[str, Values]) -> HostSettings:
+    """Collect the settings that the word count reads on the hosts, from all tables."""
+    values = {}
     for attribute, key in fields.declarations(HostSettings).items():
         table, name = key.path.split(".")
-        for_hosts[attribute] = tables[table][name]
-    settings = {"host_settings": HostSettings(**for_hosts)}
-    for name, table in TABLES.items():
-        keys = table.__annotations__.keys() & tables[name].keys()
-        settings[name] = table(**{key: tables[name][key] for key in keys})
-    return settings
+        values[attribute] = tables[table][name]
+    return HostSettings(**values)
 
 
 def _resolve(path: str | Path, base: Path) -> Path:

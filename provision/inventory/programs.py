@@ -7,18 +7,22 @@ from __future__ import annotations
 
 import re
 import shlex
+import string
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from difflib import get_close_matches
-from typing import Annotated, Any
+from typing import Annotated
 
 from faultline_common.requirements import REQUIREMENT
 from provision.inventory import fields
+from provision.text_files import TomlValue
 
-#: Keys that can be set per host, as in `command.h1`, with `command.others` as the fallback.
-BY_HOST = ("command", "init", "ready")
+#: A setting for all hosts, or one for each host, as in `command.h1`.
 ByHost = str | dict[str, str]
-OTHERS, RUN = "others", "run:"
+#: Stands for the hosts that have no setting of their own, as in `command.others`.
+OTHERS = "others"
+#: The prefix of a readiness check that runs a command.
+RUN = "run:"
 _READY = fields.text(
     r"(?s)(tcp:\d{1,5}|http:\d{1,5}(/\S*)?|run:.*\S.*)?",
     '"tcp:PORT", "http:PORT/PATH" or "run:COMMAND"',
@@ -27,6 +31,7 @@ FILES = fields.texts("a list of paths relative to the inventory file")
 PIP = fields.texts('a list of packages, such as ["requests", "redis>=5"]', REQUIREMENT)
 
 
+@dataclass(frozen=True, kw_only=True)
 class ProgramKeys:
     """The keys of a [[programs]] table, declared like those in provision/inventory/schema.py."""
 
@@ -53,6 +58,22 @@ class ProgramKeys:
     #: system's `python3`.
     pip: Annotated[tuple[str, ...], PIP] = ()
 
+    @property
+    def by_host(self) -> dict[str, dict[str, str]]:
+        """The values of `command`, `init` and `ready`, each by host name or OTHERS."""
+        settings = {"command": self.command, "init": self.init, "ready": self.ready}
+        return {
+            key: setting if isinstance(setting, dict) else {OTHERS: setting}
+            for key, setting in settings.items()
+        }
+
+    def role(self, host: str) -> Role:
+        """Return the commands that apply to a host."""
+        lines = {}
+        for key, setting in self.by_host.items():
+            lines[key] = setting.get(host, setting.get(OTHERS, ""))
+        return Role(host, **lines)
+
 
 TABLE = fields.of_table(ProgramKeys)
 #: The names of the word count's processes, groups and logs. They are free if counting is disabled.
@@ -60,14 +81,19 @@ WORD_COUNT = re.compile("redis|sentinel|driver|repair|commands|scaler|(extra-)?w
 
 #: The placeholders available in addition to host names. `${...}` is left untouched.
 VALUES = ("host", "address", "number", "data")
-_VALUE = re.compile(r"(?<!\$)\{([\w-]+)\}")
+_VALUE = re.compile(r"(?<!\$)\{(?P<name>[\w-]+)\}")
 #: A placeholder that expands to one item per host.
-_LIST = re.compile(r"\{(all|peers):((?:[^{}]|\{[\w-]+\})*)\}")
+_LIST = re.compile(r"\{(?P<hosts>all|peers):(?P<text>(?:[^{}]|\{[\w-]+\})*)\}")
+#: Text in single or double quotes, or a character that is escaped with a backslash.
 _QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
 #: Shell operators and redirections. Lookalikes such as Redis's `>password` are normal arguments.
 _SHELL = re.compile(r"(?<!\S)(?:[|&;<>]+|\d>>?|[\d&]?>>?[&/]\S+|>>?\S+\.(?:log|out|txt))(?!\S)")
-_VARIABLE = re.compile(r"\$\{?(\w+)\}?")
-_ASSIGNMENT = re.compile(r"\s*([A-Za-z_]\w*=)")
+_VARIABLE = re.compile(r"\$\{?(?P<name>\w+)\}?")
+#: The variables that a user may expect to be expanded, besides those that the program sets.
+_COMMON_VARIABLES = ("HOME", "HOSTNAME", "PATH", "PWD", "USER")
+_ASSIGNMENT = re.compile(r"\s*(?P<target>[A-Za-z_]\w*=)")
+#: A backslash at the end of a line, which continues the line.
+_CONTINUATION = "\\\n"
 
 
 @dataclass(frozen=True)
@@ -115,11 +141,14 @@ class UserProgram:
 
         Each item is a (key, line) pair, where the key is "command", "init" or "ready".
         """
-        return list(dict.fromkeys(pair for role in self.roles for pair in role.lines.items()))
+        lines: list[tuple[str, str]] = []
+        for role in self.roles:
+            lines += role.lines.items()
+        return list(dict.fromkeys(lines))
 
 
 def read_programs(
-    tables: Any, hosts: list[dict[str, Any]], problems: list[str], *, counting: bool = True
+    tables: TomlValue, host_names: list[str], problems: list[str], *, counting: bool = True
 ) -> tuple[UserProgram, ...]:
     """Parse the `[[programs]]` tables, appending any errors to `problems`."""
     if not isinstance(tables, list):
@@ -127,58 +156,72 @@ def read_programs(
             "[programs] must be an array of tables. Start each program with [[programs]]."
         )
         return ()
-    host_names = [host["name"] for host in hosts if "name" in host]
+
     programs: dict[str, UserProgram] = {}
     for number, table in enumerate(tables, 1):
-        label = table.get("name", number) if isinstance(table, dict) else number
-        where = f"[[programs]] {label}:"
+        where = fields.place_in_array("programs", table, number)
         values = fields.read_table(where, table, TABLE, problems)
-        if values.keys() < TABLE.keys():
+        if len(values) < len(TABLE):  # a value is invalid or missing, which has been reported
             continue
-        name, found = values["name"], []
-        if name == "supervisord" or (counting and WORD_COUNT.fullmatch(name)):
-            advice = "" if name == "supervisord" else ", or set counting = false under [cluster]"
-            found.append(f'The name "{name}" is reserved by faultline. Choose another{advice}.')
-        if name in programs:
-            found.append(f'The name "{name}" is already used by another program.')
+
+        keys = ProgramKeys(**values)
+        errors = list(_name_errors(keys.name, used_names=programs, counting=counting))
         if host_names:  # if empty, an error has already been reported
-            roles = _roles(values, host_names, found)
-            others = {key: values[key] for key in ("files", "environment", "pip")}
-            programs[name] = UserProgram(name, roles, **others)
-            found += _command_errors(programs[name], host_names)
-        problems.extend(f"{where} {problem}" for problem in dict.fromkeys(found))
+            program = _program(keys, host_names)
+            programs[program.name] = program
+            errors += _host_errors(keys, program, host_names)
+            errors += _command_errors(program, host_names)
+        problems.extend(f"{where} {error}" for error in dict.fromkeys(errors))
     return tuple(programs.values())
 
 
-def _roles(values: dict[str, Any], hosts: list[str], problems: list[str]) -> tuple[Role, ...]:
-    for host in sorted(set(values["hosts"]) - set(hosts)):
-        problems.append(f'Unknown host "{host}" in the hosts list. {fields.nearest(host, hosts)}')
-    own = [host for host in hosts if host in (values["hosts"] or hosts)]
-    texts = {}
-    for key in BY_HOST:
-        table = values[key] if isinstance(values[key], dict) else {OTHERS: values[key]}
-        for host in sorted(table.keys() - {*own, OTHERS}):
-            hint = fields.nearest(host, [*own, OTHERS])
-            problems.append(
-                f'{key}.{host} is set, but the program does not run on "{host}". {hint}'
-            )
-        texts[key] = {host: table.get(host, table.get(OTHERS, "")) for host in own}
-    if without := [host for host in own if not texts["command"][host]]:
-        problems.append(
-            f"No command is set for {', '.join(without)}. Add command.{OTHERS}, or use"
+def _program(keys: ProgramKeys, host_names: list[str]) -> UserProgram:
+    if keys.hosts:
+        host_names = [host for host in host_names if host in keys.hosts]
+    roles = tuple(keys.role(host) for host in host_names)
+    return UserProgram(keys.name, roles, keys.files, keys.environment, keys.pip)
+
+
+def _name_errors(name: str, used_names: Collection[str], *, counting: bool) -> Iterator[str]:
+    reserved = f'The name "{name}" is reserved by faultline.'
+    if name == "supervisord":
+        yield f"{reserved} Choose another."
+    elif counting and WORD_COUNT.fullmatch(name):
+        yield f"{reserved} Choose another, or set counting = false under [cluster]."
+
+    if name in used_names:
+        yield f'The name "{name}" is already used by another program.'
+
+
+def _host_errors(keys: ProgramKeys, program: UserProgram, host_names: list[str]) -> Iterator[str]:
+    """Yield an error for each wrong host in a program's table, and for hosts without a command."""
+    for host in sorted(set(keys.hosts) - set(host_names)):
+        yield f'Unknown host "{host}" in the hosts list. {fields.nearest(host, host_names)}'
+
+    valid_suffixes = [*program.hosts, OTHERS]
+    for key, setting in keys.by_host.items():
+        for host in sorted(setting.keys() - valid_suffixes):
+            hint = fields.nearest(host, valid_suffixes)
+            yield f'{key}.{host} is set, but the program does not run on "{host}". {hint}'
+
+    without_command = [role.host for role in program.roles if not role.command]
+    if without_command:
+        yield (
+            f"No command is set for {', '.join(without_command)}. Add command.{OTHERS}, or use"
             " hosts = [...] to limit where the program runs."
         )
-    return tuple(Role(host, **{key: texts[key][host] for key in BY_HOST}) for host in own)
 
 
-def _command_errors(program: UserProgram, hosts: list[str]) -> Iterator[str]:
+def _command_errors(program: UserProgram, host_names: list[str]) -> Iterator[str]:
     for key, line in program.lines:
         try:
             if not split(line):
                 yield f"{key} is empty."
         except ValueError:  # shlex does not report which quote
             yield f"{key} has an unclosed quote."
-        yield from (f"{key}: {hint}" for hint in misspelt(line, hosts))
+
+        for hint in misspelt(line, host_names):
+            yield f"{key}: {hint}"
 
 
 def shell_problems(programs: Sequence[UserProgram]) -> Iterator[str]:
@@ -202,13 +245,16 @@ def split(line: str) -> tuple[str, ...]:
 
     Newlines count as spaces, and a trailing backslash continues the line, as in a shell.
     """
+    return tuple(shlex.split(_QUOTED.sub(_without_continuations, line)))
 
-    def joined(quoted: re.Match[str]) -> str:
-        if quoted[0].startswith("'"):
-            return quoted[0]
-        return re.sub(r"\\\n|(\\.)", r"\1", quoted[0])
 
-    return tuple(shlex.split(_QUOTED.sub(joined, line)))
+def _without_continuations(match: re.Match[str]) -> str:
+    """Remove each backslash and newline that continues a line, because shlex would keep them."""
+    quoted = match[0]
+    if quoted.startswith("'"):  # a shell keeps them too, between single quotes
+        return quoted
+    # Other escapes are matched and put back, so that an escaped backslash continues nothing.
+    return re.sub(r"\\\n|(\\.)", r"\1", quoted)
 
 
 def shell_word(line: str, variables: Collection[str]) -> str:
@@ -216,24 +262,43 @@ def shell_word(line: str, variables: Collection[str]) -> str:
 
     Return the matching text, or "" if there is none.
     """
-    bare = _QUOTED.sub(lambda quoted: "" if quoted[0] == "\\\n" else "''", line)
-    known = {*variables, "HOME", "HOSTNAME", "PATH", "PWD", "USER"}
-    found = [match[0] for match in _VARIABLE.finditer(bare) if match[1] in known]
-    found += _SHELL.findall(bare)
-    found += [match[1]] if (match := _ASSIGNMENT.match(bare)) else []
-    return found[0] if found else ""
+    unquoted = _QUOTED.sub(_blanked, line)
+
+    for variable in _VARIABLE.finditer(unquoted):
+        if variable["name"] in variables or variable["name"] in _COMMON_VARIABLES:
+            return variable[0]
+    if operator := _SHELL.search(unquoted):
+        return operator[0]
+    if assignment := _ASSIGNMENT.match(unquoted):
+        return assignment["target"]
+    return ""
+
+
+def _blanked(quoted: re.Match[str]) -> str:
+    """Replace quoted text with empty quotes, so that it still counts as part of a word."""
+    return "" if quoted[0] == _CONTINUATION else "''"
 
 
 def misspelt(text: str, hosts: Collection[str]) -> Iterator[str]:
-    """Yield a hint for each placeholder that looks like a typo."""
-    stems = {host.rstrip("0123456789") for host in hosts if host[-1].isdigit()}
+    """Yield a hint for each placeholder that looks like a typo.
+
+    Other text in braces is left alone, because the program may give it a meaning.
+    """
     for name in _VALUE.findall(text):
         if name in VALUES or name in hosts:
             continue
-        if name[-1].isdigit() and name.rstrip("0123456789") in stems:
+
+        if any(_differ_only_in_number(name, host) for host in hosts):
             yield f"Unknown host {{{name}}}. Choose from {', '.join(hosts)}."
-        elif "-" not in name and (close := get_close_matches(name, VALUES, n=1, cutoff=0.7)):
-            yield f"Unknown placeholder {{{name}}}. Did you mean {{{close[0]}}}?"
+        elif "-" not in name:
+            for similar in get_close_matches(name, VALUES, n=1, cutoff=0.7):
+                yield f"Unknown placeholder {{{name}}}. Did you mean {{{similar}}}?"
+
+
+def _differ_only_in_number(name: str, other: str) -> bool:
+    """Return True for names such as h1 and h7."""
+    are_numbered = name[-1].isdigit() and other[-1].isdigit()
+    return are_numbered and name.rstrip(string.digits) == other.rstrip(string.digits)
 
 
 def fill(
@@ -249,16 +314,21 @@ def fill(
     number is short for {address}:PORT.
     """
 
-    def fill_for(name: str, part: str) -> str:
-        number = str(list(addresses).index(name) + 1)
-        own = zip(VALUES, (name, addresses[name], number, data), strict=True)
-        values = {**everyone, **dict(own)}
-        return _VALUE.sub(lambda match: values.get(match[1], match[0]), part)
+    def fill_values(template: str, name: str) -> str:
+        number = list(addresses).index(name) + 1
+        of_host = {"host": name, "address": addresses[name], "number": str(number), "data": data}
+        values = {**everyone, **of_host}
+        return _VALUE.sub(lambda match: values.get(match["name"], match[0]), template)
 
-    def join(match: re.Match[str]) -> str:
-        part = f"{{address}}:{match[2]}" if match[2].isdigit() else match[2]
-        return ",".join(
-            fill_for(name, part) for name in addresses if match[1] == "all" or name != host
-        )
+    def expand_list(match: re.Match[str]) -> str:
+        template = match["text"]
+        if template.isdigit():
+            template = "{address}:" + template
 
-    return fill_for(host, _LIST.sub(join, text))
+        names = list(addresses)
+        if match["hosts"] == "peers":
+            names = [name for name in names if name != host]
+        return ",".join(fill_values(template, name) for name in names)
+
+    with_lists = _LIST.sub(expand_list, text)
+    return fill_values(with_lists, host)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, MutableMapping
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -25,16 +25,21 @@ VARIABLES: dict[str, str] = {}
 def renamed(name: str, new_name: str) -> Iterator[None]:
     """Make `name` refer to the cluster `new_name`, in this process and in any that it starts."""
     variable = _variable(name)
-    before = [(values, values.get(variable)) for values in (os.environ, VARIABLES)]
-    os.environ[variable] = VARIABLES[variable] = new_name
+    with _overridden(os.environ, variable, new_name), _overridden(VARIABLES, variable, new_name):
+        yield
+
+
+@contextmanager
+def _overridden(variables: MutableMapping[str, str], name: str, value: str) -> Iterator[None]:
+    original = variables.get(name)
+    variables[name] = value
     try:
         yield
     finally:
-        for values, value in before:
-            if value is None:
-                values.pop(variable, None)
-            else:
-                values[variable] = value
+        if original is None:
+            variables.pop(name, None)
+        else:
+            variables[name] = original
 
 
 def with_current_name(inventory: Inventory) -> Inventory:
@@ -45,6 +50,7 @@ def with_current_name(inventory: Inventory) -> Inventory:
         return inventory
     if not re.fullmatch(NAME, name):
         raise UsageError(f"{variable} must be {NAME_ALLOWED}, got {name!r}.")
+
     is_copy = name != inventory.cluster.name
     return replace(inventory, cluster=replace(inventory.cluster, name=name, is_copy=is_copy))
 

@@ -29,6 +29,8 @@ LOCAL = ("auto", "netns", "loopback")
 READY_SECONDS = 60
 #: Replication modes that require a specific durability setting.
 DURABILITY = {"wait": "aof", "raft": "log"}
+#: The lab in which every host has a Redis server.
+REPLICATED_LAB = 5
 SOCKET_PATH_BYTES = 100  # the kernel's limit is 107; supervisord needs a few for a temporary name
 
 _WORKER_USER = text(
@@ -268,7 +270,7 @@ class Inventory:
         """The hosts that run a solution's Redis server and driver."""
         if not self.solution.lab:
             return ()
-        return self.hosts if self.solution.lab == 5 else self.hosts[:1]
+        return self.hosts if self.solution.lab == REPLICATED_LAB else self.hosts[:1]
 
     def programs_of(self, host: Host) -> list[UserProgram]:
         """Return the user programs that run on a host."""
@@ -276,10 +278,10 @@ class Inventory:
 
     def workers_of(self, host: Host) -> WorkerSettings:
         """Return the [workers] settings for a host, which can have its own number of workers."""
-        workers, number = self.workers, host.workers or self.workers.per_host
-        scales = workers.max_per_host > workers.per_host
-        most = max(number, workers.max_per_host) if scales else number
-        return replace(workers, per_host=number, max_per_host=most)
+        per_host = host.workers or self.workers.per_host
+        can_scale = self.workers.max_per_host > self.workers.per_host
+        max_per_host = max(per_host, self.workers.max_per_host) if can_scale else per_host
+        return replace(self.workers, per_host=per_host, max_per_host=max_per_host)
 
     @property
     def worker_count(self) -> int:
@@ -319,8 +321,8 @@ class Inventory:
     @property
     def repairing(self) -> tuple[Host, ...]:
         """The hosts that run background repair. Empty if there is only one replica."""
-        on = self.repair.interval_seconds > 0 and len(self.replicas) > 1
-        return self.replicas if on else ()
+        is_enabled = self.repair.interval_seconds > 0 and len(self.replicas) > 1
+        return self.replicas if is_enabled else ()
 
     @property
     def saving(self) -> tuple[Host, ...]:

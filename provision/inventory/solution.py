@@ -13,28 +13,41 @@ from provision.inventory.programs import Role, UserProgram
 from provision.inventory.schema import Host, Inventory
 
 RUN = "python3 -m faultline.solution.host"
+#: Succeeds once the driver accepts connections.
 CONNECT = "import socket, sys; sys.exit(socket.socket(socket.AF_UNIX).connect_ex('driver.sock'))"
 
 
 def with_solution(inventory: Inventory) -> Inventory:
     """Add the Redis servers, drivers and workers of the inventory's solution, if it has one."""
-    if not (replicas := inventory.solution_replicas):
+    replicas = inventory.solution_replicas
+    if not replicas:
         return inventory
 
-    pip = inventory.solution.pip
-    pip += () if any(re.match(r"redis(?![\w-])", one) for one in pip) else ("redis",)
+    pip = _with_redis_py(inventory.solution.pip)
+    redis = _program("redis", replicas, "sh .redis", ready=f"tcp:{inventory.redis.port}")
+    workers = _workers(inventory, pip)
+    driver = _program("driver", replicas, RUN, ready=f'run:python3 -IS -c "{CONNECT}"', pip=pip)
+    return replace(inventory, programs=(redis, *workers, driver, *inventory.programs))
 
-    def program(name: str, hosts: Iterable[Host], command: str, ready: str = "") -> UserProgram:
-        roles = tuple(Role(host.name, command, "", ready) for host in hosts)
-        return UserProgram(name, roles, (), (), pip if command == RUN else (), of_solution=True)
 
-    workers = {host: inventory.workers_of(host).per_host for host in inventory.hosts}
-    programs = (
-        program("redis", replicas, "sh .redis", f"tcp:{inventory.redis.port}"),
-        *(
-            program(f"worker-{n}", (host for host in workers if n < workers[host]), RUN)
-            for n in range(max(workers.values()))
-        ),
-        program("driver", replicas, RUN, f'run:python3 -IS -c "{CONNECT}"'),
-    )
-    return replace(inventory, programs=(*programs, *inventory.programs))
+def _with_redis_py(packages: tuple[str, ...]) -> tuple[str, ...]:
+    # This matches `redis` and `redis>=5`, but not other packages such as `redis-om`.
+    has_redis_py = any(re.match(r"redis(?![\w-])", package) for package in packages)
+    return packages if has_redis_py else (*packages, "redis")
+
+
+def _workers(inventory: Inventory, pip: tuple[str, ...]) -> list[UserProgram]:
+    """Return worker-0, worker-1 and so on, each on the hosts that have that many workers."""
+    counts = {host: inventory.workers_of(host).per_host for host in inventory.hosts}
+    workers = []
+    for index in range(max(counts.values())):
+        hosts = [host for host, count in counts.items() if index < count]
+        workers.append(_program(f"worker-{index}", hosts, RUN, pip=pip))
+    return workers
+
+
+def _program(
+    name: str, hosts: Iterable[Host], command: str, *, ready: str = "", pip: tuple[str, ...] = ()
+) -> UserProgram:
+    roles = tuple(Role(host.name, command, init="", ready=ready) for host in hosts)
+    return UserProgram(name, roles, files=(), environment=(), pip=pip, of_solution=True)

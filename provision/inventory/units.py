@@ -27,12 +27,17 @@ T_co = TypeVar("T_co", covariant=True)
 W = TypeVar("W")
 N = TypeVar("N", int, float)
 
-NUMBER = re.compile(r"((?:[0-9]+\.?|[0-9]*\.[0-9]+)(?:e[+-]?[0-9]+)?)\s*([a-z%]*)", re.IGNORECASE)
+NUMBER = re.compile(
+    r"(?P<number>(?:[0-9]+\.?|[0-9]*\.[0-9]+)(?:e[+-]?[0-9]+)?)\s*(?P<unit>[a-z%]*)", re.IGNORECASE
+)
 SIZES = {"": 1, "b": 1, "kb": 10**3, "mb": 10**6, "gb": 10**9}
 SIZES |= {"kib": 2**10, "mib": 2**20, "gib": 2**30}
-DURATIONS = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
-#: The maximum size in bytes and the maximum duration in seconds.
-LARGEST, LONGEST = 1 << 40, 365 * 86400.0
+DAY = 86400.0
+DURATIONS = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "h": 3600.0, "d": DAY}
+#: The maximum size, in bytes.
+LARGEST = 1 << 40
+#: The maximum duration, in seconds.
+LONGEST = 365 * DAY
 
 
 @dataclass(frozen=True)
@@ -46,19 +51,19 @@ class Quantity(Generic[T_co]):
     parse: Callable[[str], T_co]
     allowed: str
 
-    def option(self, name: str, given: QuantityOption) -> T_co:
+    def option(self, name: str, value: QuantityOption) -> T_co:
         """Parse an option's value. Raises UsageError if it is invalid."""
         try:
-            return self.parse(str(given))
+            return self.parse(str(value))
         except ValueError:
-            raise UsageError(f"{name} must be {self.allowed}, got {str(given)!r}.") from None
+            raise UsageError(f"{name} must be {self.allowed}, got {str(value)!r}.") from None
 
-    def optional(self, name: str, given: QuantityOption, default: W) -> T_co | W:
+    def optional(self, name: str, value: QuantityOption, default: W) -> T_co | W:
         """Parse an option's value, or return ``default`` if it was omitted.
 
         Raises UsageError if the value is invalid.
         """
-        return default if given is None else self.option(name, given)
+        return default if value is None else self.option(name, value)
 
     def or_word(self, word: str, value: W) -> Quantity[T_co | W]:
         """Return a parser that also accepts the keyword `word` and converts it to `value`."""
@@ -67,24 +72,43 @@ class Quantity(Generic[T_co]):
         )
 
 
-def listed(given: ListOption, separator: str | None = ",") -> list[str]:
+def listed(value: ListOption, separator: str | None = ",") -> list[str]:
     """Convert "h1,h2" or ["h1", "h2"] to a list. Strings are not split if `separator` is None."""
-    is_one = isinstance(given, str) or not isinstance(given, Iterable)
-    items = [] if given is None else [str(given)] if is_one else map(str, given)  # type: ignore[arg-type]
+    if value is None:
+        return []
+
+    if isinstance(value, Iterable) and not isinstance(value, str):
+        texts = [str(element) for element in value]
+    else:
+        texts = [str(value)]
     if separator is None:
-        return list(items)
-    return [word.strip() for item in items for word in item.split(separator)]
+        return texts
+
+    words = []
+    for text in texts:
+        words += [word.strip() for word in text.split(separator)]
+    return words
 
 
 def one_of(*words: str) -> Quantity[str]:
     """Return a parser that accepts only the given words."""
-    return Quantity(lambda text: words[words.index(text)], f"one of {', '.join(words)}")
+
+    def parse(text: str) -> str:
+        if text not in words:
+            raise ValueError(text)
+        return text
+
+    return Quantity(parse, f"one of {', '.join(words)}")
 
 
 def count(minimum: int = 0, maximum: int | None = None) -> Quantity[int]:
     """Return a parser for integers in an inclusive range."""
-    limits = f"of at least {minimum}" if maximum is None else f"between {minimum} and {maximum}"
-    allowed = str(minimum) if minimum == maximum else f"an integer {limits}"
+    if maximum is None:
+        allowed = f"an integer of at least {minimum}"
+    elif maximum == minimum:
+        allowed = str(minimum)
+    else:
+        allowed = f"an integer between {minimum} and {maximum}"
     return _in_range(int, {"": 1}, minimum, maximum, allowed)
 
 
@@ -122,8 +146,8 @@ def share() -> Quantity[float]:
 
 def describe_duration(seconds: float) -> str:
     """Format a duration in the most convenient unit, such as 50ms or 2h."""
-    if seconds > 86400 and seconds % 86400 == 0:
-        return f"{seconds // 86400:.0f}d"
+    if seconds > DAY and seconds % DAY == 0:  # a single day reads better as 24h
+        return f"{seconds // DAY:.0f}d"
     for unit, length in (("h", 3600), ("m", 60), ("s", 1)):
         if seconds and seconds % length == 0:
             return f"{seconds // length:.0f}{unit}"
@@ -136,14 +160,26 @@ def _describe_size(size: int) -> str:
 
 
 def _in_range(
-    kind: type[N], units: Mapping[str, N], minimum: float, maximum: float | None, allowed: str
+    number_type: type[N],
+    units: Mapping[str, N],
+    minimum: float,
+    maximum: float | None,
+    allowed: str,
 ) -> Quantity[N]:
+    """Return a parser for a number with a unit. `units` has the factor of each unit."""
+
     def parse(text: str) -> N:
         match = NUMBER.fullmatch(text)
-        if not match or match[2].lower() not in units:
+        if not match:
             raise ValueError(text)
-        value = kind(match[1]) * units[match[2].lower()]
-        if value < minimum or (maximum is not None and value > maximum):
+
+        unit = match["unit"].lower()
+        if unit not in units:
+            raise ValueError(text)
+
+        value = number_type(match["number"]) * units[unit]
+        is_too_large = maximum is not None and value > maximum
+        if value < minimum or is_too_large:
             raise ValueError(text)
         return value
 
