@@ -27,7 +27,8 @@ class BackgroundCall:
 
     def wait(self) -> None:
         """Wait for the current call to finish."""
-        last, self._last = self._last, None
+        last = self._last
+        self._last = None
         if last is not None:
             last.result()
 

@@ -14,7 +14,7 @@ import os
 import signal
 import socket
 import sys
-from _thread import allocate_lock, start_new_thread
+from _thread import LockType, allocate_lock, start_new_thread
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
@@ -44,15 +44,22 @@ def serve(
     for client in clients:
         gc.freeze()  # keep the children's garbage collectors from dirtying shared pages
         with client:
-            if os.fork() == 0:
-                try:
-                    listener.close()
-                    os.setsid()
-                    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-                    while _answer(client, run, greeting, stop, linger_seconds):
-                        pass
-                finally:
-                    os._exit(0)
+            if os.fork() != 0:
+                continue
+
+            try:
+                _detach_from_server(listener)
+                has_request = True
+                while has_request:
+                    has_request = _answer(client, run, greeting, stop, linger_seconds)
+            finally:
+                os._exit(0)
+
+
+def _detach_from_server(listener: socket.socket) -> None:
+    listener.close()
+    os.setsid()
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
 
 
 def _reap(*_: object) -> None:
@@ -62,8 +69,10 @@ def _reap(*_: object) -> None:
     process's resource usage.
     """
     with suppress(ChildProcessError):
-        while os.waitpid(-1, os.WNOHANG)[0]:
-            pass
+        while True:
+            pid, _status = os.waitpid(-1, os.WNOHANG)
+            if pid == 0:  # the remaining children are still running
+                return
 
 
 def _answer(
@@ -75,23 +84,57 @@ def _answer(
 ) -> bool:
     """Answer one request. Return True if the client has another."""
     client.send(greeting)
-    request, files, _, _ = socket.recv_fds(client, LONGEST, 3)
+    request, streams, _flags, _address = socket.recv_fds(client, LONGEST, maxfds=3)
     if not request:
         return False  # the client disconnected or rejected the greeting
-    for descriptor, file in enumerate(files):
-        os.dup2(file, descriptor)
-        os.close(file)
-    asked_again = allocate_lock()
-    asked_again.acquire()
 
-    def stop_with_client() -> None:
+    _adopt_streams(streams)
+    next_request = _watch_client(client, stop, may_ask_again=bool(linger_seconds))
+    exit_code = _exit_code_of(run, request)
+
+    if linger_seconds:  # this process stays alive, but the client may be waiting for end of file
+        _release_streams(len(streams))
+    client.send(bytes([exit_code]))
+    return next_request.acquire(timeout=linger_seconds)
+
+
+def _adopt_streams(streams: list[int]) -> None:
+    """Make the client's file descriptors our standard input, output and error."""
+    for number, descriptor in enumerate(streams):
+        os.dup2(descriptor, number)
+        os.close(descriptor)
+
+
+def _release_streams(count: int) -> None:
+    """Let go of the client's streams, by pointing our first `count` descriptors at /dev/null."""
+    with open(os.devnull, "r+b", buffering=0) as null:
+        for number in range(count):
+            os.dup2(null.fileno(), number)
+
+
+def _watch_client(client: socket.socket, stop: int, may_ask_again: bool) -> LockType:
+    """Start a thread that sends this process the `stop` signal if the client disconnects.
+
+    Return a lock that becomes free if the client announces another request instead. It stands in
+    for `threading.Event`, because importing `threading` would slow down clients.
+    """
+    next_request = allocate_lock()
+    next_request.acquire()
+
+    def watch() -> None:
         with suppress(OSError):
-            if client.recv(1) and linger_seconds:
-                asked_again.release()
+            announcement = client.recv(1)  # empty if the client has disconnected
+            if announcement and may_ask_again:
+                next_request.release()
                 return
         os.kill(os.getpid(), stop)
 
-    start_new_thread(stop_with_client, ())  # importing `threading` would slow down clients
+    start_new_thread(watch, ())
+    return next_request
+
+
+def _exit_code_of(run: Callable[[bytes], int], request: bytes) -> int:
+    """Call `run(request)` as if it were a program: print any exception, and return an exit code."""
     code = 1
     try:
         code = run(request)
@@ -100,9 +143,4 @@ def _answer(
         code = error.code if isinstance(error.code, int) else 1
     except BaseException as error:
         sys.excepthook(type(error), error, error.__traceback__)
-    if linger_seconds:  # the client may be waiting for the end of the output
-        with open(os.devnull, "r+b", buffering=0) as null:
-            for descriptor in range(len(files)):
-                os.dup2(null.fileno(), descriptor)
-    client.send(bytes([code]))
-    return asked_again.acquire(timeout=linger_seconds)
+    return code

@@ -9,12 +9,22 @@ import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
-#: For cgroup v2 and v1, keyed by the controller name in /proc/self/cgroup: the files that hold the
-#: limit and the usage, and the prefix of the fields in memory.stat that include child groups.
+
+class MemoryFiles(NamedTuple):
+    """The names under which one version of cgroups reports a group's memory."""
+
+    limit: str
+    usage: str
+    #: The prefix of the fields in memory.stat that include child groups.
+    stat_prefix: str
+
+
+#: The names for cgroup v2 and v1, keyed by the controller name in /proc/self/cgroup.
 CGROUP_FILES = {
-    "": ("memory.max", "memory.current", ""),
-    "memory": ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),
+    "": MemoryFiles("memory.max", "memory.current", ""),
+    "memory": MemoryFiles("memory.limit_in_bytes", "memory.usage_in_bytes", "total_"),
 }
 
 
@@ -22,7 +32,9 @@ def free_memory(root: Path = Path("/")) -> int:
     """Return the bytes available within the machine's and cgroups' limits, or sys.maxsize."""
     amounts = [sys.maxsize]
     with suppress(OSError, KeyError):
-        amounts.append(1024 * _fields(root / "proc/meminfo")["MemAvailable:"])
+        available_kib = _fields(root / "proc/meminfo")["MemAvailable:"]
+        amounts.append(1024 * available_kib)
+
     with suppress(OSError):
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, controller, group = line.split(":", 2)
@@ -33,15 +45,21 @@ def free_memory(root: Path = Path("/")) -> int:
 
 def _free_in_cgroups(root: Path, controller: str, group: Path) -> Iterator[int]:
     """Yield the bytes available in a cgroup and in each of its ancestors that has a limit."""
-    limit, usage, prefix = CGROUP_FILES[controller]
+    files = CGROUP_FILES[controller]
     for name in (group, *group.parents):
         directory = root / "sys/fs/cgroup" / controller / name
         with suppress(OSError, KeyError, ValueError):  # An unlimited group has the limit "max".
-            unused = int((directory / limit).read_text()) - int((directory / usage).read_text())
-            stat = _fields(directory / "memory.stat")
+            limit = int((directory / files.limit).read_text())
+            usage = int((directory / files.usage).read_text())
+
             # The usage includes the page cache, which the kernel can reclaim.
-            yield unused + stat[f"{prefix}active_file"] + stat[f"{prefix}inactive_file"]
+            stat = _fields(directory / "memory.stat")
+            active_cache = stat[f"{files.stat_prefix}active_file"]
+            inactive_cache = stat[f"{files.stat_prefix}inactive_file"]
+            yield limit - usage + active_cache + inactive_cache
 
 
 def _fields(path: Path) -> dict[str, int]:
-    return {name: int(value) for name, value, *_ in map(str.split, path.read_text().splitlines())}
+    """Parse a file in which each line starts with a name and a number."""
+    rows = [line.split() for line in path.read_text().splitlines()]
+    return {name: int(value) for name, value, *_ in rows}

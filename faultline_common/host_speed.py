@@ -20,7 +20,8 @@ from itertools import repeat
 
 #: A host is slow if CALLS calls to a built-in function take longer than SLOW_SECONDS, which is
 #: about three times as long as on a typical server.
-CALLS, SLOW_SECONDS = 10_000, 0.0008
+CALLS = 10_000
+SLOW_SECONDS = 0.0008
 #: How many measurements must agree that a host is slow.
 SAMPLES = 9
 #: The largest factor. It keeps Redis timeouts well below the controller's command timeout.
@@ -32,12 +33,20 @@ def slowdown() -> float:
     """Return the factor by which to lengthen intervals. It is exactly 1 on ordinary hardware."""
     factors = []
     for _ in range(SAMPLES):
-        started = time.thread_time()
-        sum(map(len, repeat("", CALLS)))  # runs in C, so that debuggers and coverage have no effect
-        factors.append((time.thread_time() - started) / SLOW_SECONDS)
-        if factors[-1] <= 1:
+        factor = _time_calls() / SLOW_SECONDS
+        if factor <= 1:  # one fast sample proves that the hardware is fast
             return 1.0
-    return min(sorted(factors)[SAMPLES // 2], MAX_SLOWDOWN)
+        factors.append(factor)
+
+    median = sorted(factors)[SAMPLES // 2]
+    return min(median, MAX_SLOWDOWN)
+
+
+def _time_calls() -> float:
+    """Return the CPU seconds that it takes to call a built-in function CALLS times."""
+    started = time.thread_time()
+    sum(map(len, repeat("", CALLS)))  # runs in C, so that debuggers and coverage have no effect
+    return time.thread_time() - started
 
 
 def scaled(seconds: float) -> float:

@@ -30,7 +30,7 @@ class TokenBucket:
         self._burst = burst
         self._clock = clock
         self._level = burst
-        self._at = clock()
+        self._filled_at = clock()
         self._closed = False
 
     def left(self) -> int:
@@ -49,5 +49,5 @@ class TokenBucket:
 
     def _fill(self) -> None:
         now = self._clock()
-        self._level = min(self._burst, self._level + (now - self._at) * self._rate)
-        self._at = now
+        self._level = min(self._burst, self._level + (now - self._filled_at) * self._rate)
+        self._filled_at = now

@@ -3,7 +3,10 @@
 
 def plural(count: int, singular: str, several: str = "") -> str:
     """Return a number with its noun: `1 split`, `2 splits`."""
-    return f"{count:,} {singular if count == 1 else several or singular + 's'}"
+    if count == 1:
+        return f"{count:,} {singular}"
+    noun = several or f"{singular}s"
+    return f"{count:,} {noun}"
 
 
 def sentence(message: object) -> str:

@@ -40,26 +40,37 @@ def members(names: Iterable[str], folder: Path, owner: str) -> Iterator[Path]:
     `owner` says whose directory `folder` is, for use in messages. Raises ArchiveError if a file is
     missing or outside `folder`, if a symlink forms a loop, or if the files exceed the size limit.
     """
-    size, seen = 0, set()
-    for name in dict.fromkeys(map(os.path.normpath, names)):
-        top = folder / name
-        if name.split("/")[0] in ("", ".."):
-            raise ArchiveError(
-                f"{top} is outside the {owner}'s directory. Copy it into that directory."
-            )
-        if not top.exists():
-            raise ArchiveError(f"{top} does not exist.")
+    total_bytes = 0
+    seen = set()
+    unique_names = dict.fromkeys(os.path.normpath(name) for name in names)
+    for name in unique_names:
+        top = _existing_path(name, folder, owner)
         for path in _tree(top, folder, owner):
             if path in seen:
                 continue
             seen.add(path)
-            size += path.stat().st_size if path.is_file() else 0
-            if size > LARGEST:
+
+            if path.is_file():
+                total_bytes += path.stat().st_size
+            if total_bytes > LARGEST:
                 raise ArchiveError(
                     f"{top} puts the files over the {LARGEST >> 20} MiB limit. Copy large files"
                     " to the hosts yourself, and refer to them by absolute path."
                 )
             yield path
+
+
+def _existing_path(name: str, folder: Path, owner: str) -> Path:
+    """Resolve a normalized name. Raises ArchiveError unless it exists inside `folder`."""
+    path = folder / name
+    first_part, _, _ = name.partition("/")
+    if os.path.isabs(name) or first_part == "..":
+        raise ArchiveError(
+            f"{path} is outside the {owner}'s directory. Copy it into that directory."
+        )
+    if not path.exists():
+        raise ArchiveError(f"{path} does not exist.")
+    return path
 
 
 def unpack(content: bytes, directory: Path) -> None:
@@ -69,46 +80,69 @@ def unpack(content: bytes, directory: Path) -> None:
             path = directory / member.name
             if not path.resolve().is_relative_to(directory.resolve()):
                 raise ArchiveError(f"{member.name} is outside the archive's directory.")
-            (path if member.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
+
+            if member.isdir():
+                path.mkdir(parents=True, exist_ok=True)
+                continue
+
+            path.parent.mkdir(parents=True, exist_ok=True)
             if file := tar.extractfile(member):
                 path.write_bytes(file.read())
                 path.chmod(member.mode & 0o755)
 
 
-def _tree(path: Path, folder: Path, owner: str, above: tuple[Path, ...] = ()) -> Iterator[Path]:
+def _tree(path: Path, folder: Path, owner: str, parents: tuple[Path, ...] = ()) -> Iterator[Path]:
     """Yield `path` and everything under it, following symlinks.
 
-    Raises ArchiveError if a symlink to a directory points outside `folder` or forms a loop.
+    `parents` holds the real paths of the directories that led to `path`. Raises ArchiveError if a
+    symlink to a directory points outside `folder` or forms a loop.
     """
     if path.is_file():
         yield path
-    elif path.is_dir() and path.name != "__pycache__":
-        real = path.resolve()
-        if not real.is_relative_to(folder.resolve()):
-            raise ArchiveError(
-                f"{path} points outside the {owner}'s directory. Replace the link with a copy."
-            )
-        if real in above:
-            raise ArchiveError(f"{path} links to one of its parent directories. Remove the link.")
-        yield path
-        for child in sorted(path.iterdir()):
-            yield from _tree(child, folder, owner, (*above, real))
+        return
+    if not path.is_dir() or path.name == "__pycache__":
+        return
+
+    real_path = path.resolve()
+    if not real_path.is_relative_to(folder.resolve()):
+        raise _link_leads_outside(path, owner)
+    if real_path in parents:
+        raise ArchiveError(f"{path} links to one of its parent directories. Remove the link.")
+
+    yield path
+    for child in sorted(path.iterdir()):
+        yield from _tree(child, folder, owner, (*parents, real_path))
+
+
+def _link_leads_outside(path: Path, owner: str) -> ArchiveError:
+    return ArchiveError(
+        f"{path} points outside the {owner}'s directory. Replace the link with a copy."
+    )
 
 
 def _add(tar: tarfile.TarFile, path: Path, folder: Path, owner: str) -> None:
+    """Add a file or an empty directory, with a mode that lets only its owner write to it."""
     entry = tarfile.TarInfo(str(path.relative_to(folder)))
     if entry.name == ".":  # leave the top directory's mode alone
         return
-    data = b"" if path.is_dir() else _content(path, folder, owner)
-    entry.type = tarfile.DIRTYPE if path.is_dir() else tarfile.REGTYPE
-    entry.mode = path.stat().st_mode & 0o755 | (0o700 if path.is_dir() else 0o600)
+
+    if path.is_dir():
+        entry.type = tarfile.DIRTYPE
+        data = b""
+        minimum_mode = 0o700
+    else:
+        data = _content(path, folder, owner)
+        minimum_mode = 0o600
+
+    entry.mode = (path.stat().st_mode & 0o755) | minimum_mode
     _add_content(tar, entry, data)
 
 
 def _add_content(tar: tarfile.TarFile, entry: tarfile.TarInfo, data: bytes) -> None:
     # Derive the mtime from the content, so that hosts notice changes and Python does not use stale
-    # bytecode.
-    entry.mtime, entry.size = crc32(data) >> 2, len(data)
+    # bytecode. Dropping two bits keeps the time in the past.
+    entry.mtime = crc32(data) >> 2
+    entry.size = len(data)
     tar.addfile(entry, io.BytesIO(data))
 
 
@@ -118,10 +152,8 @@ def _content(path: Path, folder: Path, owner: str) -> bytes:
     Without this check, a user could plant a symlink to obtain a file that only root can read.
     """
     with path.open("rb") as file:
+        # Ask which file we really opened, in case the link has been changed since.
         opened = f"/proc/self/fd/{file.fileno()}" if sys.platform == "linux" else path
-        real = os.path.realpath(opened)
-        if not real.startswith(f"{os.path.realpath(folder)}/"):
-            raise ArchiveError(
-                f"{path} points outside the {owner}'s directory. Replace the link with a copy."
-            )
+        if not os.path.realpath(opened).startswith(f"{os.path.realpath(folder)}/"):
+            raise _link_leads_outside(path, owner)
         return file.read()

@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 from faultline_common.files.atomic_file import sync
 
@@ -19,12 +19,19 @@ from faultline_common.files.atomic_file import sync
 def read(path: Path, *, last_bytes: int | None = None) -> Iterator[Any]:
     """Yield the rows in a file, or only in its ``last_bytes``. A missing file has no rows."""
     with suppress(FileNotFoundError), path.open("rb") as lines:
-        if last_bytes is not None and (start := os.fstat(lines.fileno()).st_size - last_bytes) > 0:
-            lines.seek(start - 1)
-            lines.readline()
+        if last_bytes is not None:
+            _skip_to_last(lines, last_bytes)
         for line in lines:
             with suppress(ValueError):
                 yield json.loads(line)
+
+
+def _skip_to_last(file: BinaryIO, last_bytes: int) -> None:
+    """Move to the first line that starts within the ``last_bytes`` of a file."""
+    start = os.fstat(file.fileno()).st_size - last_bytes
+    if start > 0:
+        file.seek(start - 1)  # one byte early, in case a line begins exactly at `start`
+        file.readline()
 
 
 def append(path: Path, rows: Iterable[Any], *, durable: bool = True) -> None:
@@ -34,16 +41,20 @@ def append(path: Path, rows: Iterable[Any], *, durable: bool = True) -> None:
     """
     text = b"".join(json.dumps(row).encode() + b"\n" for row in rows)
     with path.open("ab+", buffering=0) as file:
-        end = file.tell()
-        if end and os.pread(file.fileno(), 1, end - 1) != b"\n":
-            text = b"\n" + text
+        old_size = file.tell()
+        was_empty = old_size == 0
+        if not was_empty and os.pread(file.fileno(), 1, old_size - 1) != b"\n":
+            text = b"\n" + text  # end the partial line that a crash left behind
+
         try:
             while text:
-                text = text[file.write(text) :]
+                written = file.write(text)
+                text = text[written:]
+
             if durable:
                 os.fdatasync(file.fileno())
-                if not end:
+                if was_empty:  # a new file's name must survive too
                     sync(path.parent)
         except OSError:
-            file.truncate(end)
+            file.truncate(old_size)
             raise

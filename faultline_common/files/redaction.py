@@ -23,9 +23,13 @@ def without_secret(path: str) -> str:
     The hash keeps URLs distinct when they differ only in their query strings.
     """
     name, _, query = path.partition("?")
-    if not (query and is_link(path)) or query.startswith(_HIDDEN):
+    if not query or not is_link(path):
         return path
-    return f"{name}?{_HIDDEN}{hashlib.sha256(query.encode(errors='replace')).hexdigest()[:8]}"
+    if query.startswith(_HIDDEN):  # it has already been redacted
+        return path
+
+    digest = hashlib.sha256(query.encode(errors="replace")).hexdigest()
+    return f"{name}?{_HIDDEN}{digest[:8]}"
 
 
 def without_secrets(patterns: str) -> str:

@@ -35,7 +35,9 @@ def absolute(typed: str, folder: str = "") -> str:
 
     Relative paths are resolved against ``folder``, which defaults to the working directory.
     """
-    return typed if "://" in typed else _tidy(os.path.join(*_start(typed, folder)), os.path.islink)
+    if "://" in typed:
+        return typed
+    return _tidy(_joined(typed, folder), os.path.islink)
 
 
 def patterns(typed: Iterable[str], folder: str = "") -> list[str]:
@@ -43,18 +45,26 @@ def patterns(typed: Iterable[str], folder: str = "") -> list[str]:
 
     Raises ValueError if a glob is invalid, for example if it is empty or contains a newline.
     """
-    found: list[str] = []
+    globs = []
     for text in typed:
-        if not text or "\n" in text:
-            raise ValueError(f"{text!r} is not a valid glob. It must be a single, non-empty line.")
-        is_name = os.path.exists(os.path.join(*_start(text.removeprefix(FILE), folder)))
-        if not is_name and (sequence := SEQUENCE.search(text)):
-            raise ValueError(
-                f"{without_secret(text)!r} contains the range {sequence[0]}, which is not "
-                "supported. Use a pattern such as [0-9] or {a,b} instead."
-            )
-        found += (pattern(one, folder) for one in ([text] if is_name else _alternatives(text)))
-    return list(dict.fromkeys(found))
+        globs += [pattern(alternative, folder) for alternative in _expanded(text, folder)]
+    return list(dict.fromkeys(globs))
+
+
+def _expanded(text: str, folder: str) -> Iterable[str]:
+    """Validate a glob and expand its braces, unless it is the name of an existing file."""
+    if not text or "\n" in text:
+        raise ValueError(f"{text!r} is not a valid glob. It must be a single, non-empty line.")
+
+    if os.path.exists(_joined(text.removeprefix(FILE), folder)):
+        return [text]
+
+    if sequence := SEQUENCE.search(text):
+        raise ValueError(
+            f"{without_secret(text)!r} contains the range {sequence[0]}, which is not "
+            "supported. Use a pattern such as [0-9] or {a,b} instead."
+        )
+    return _alternatives(text)
 
 
 def pattern(typed: str, folder: str = "") -> str:
@@ -63,18 +73,23 @@ def pattern(typed: str, folder: str = "") -> str:
         return FILE + pattern(typed.removeprefix(FILE), folder)
     if "://" in typed:
         return typed
-    start, rest = _start(typed, folder)
-    if os.path.exists(os.path.join(start, rest)):
+
+    base, rest = _split_base(typed, folder)
+    if os.path.exists(os.path.join(base, rest)):  # an existing name is never treated as a glob
         return escape(absolute(typed, folder))
-    if typed.startswith(("{/", "{~")):
+    if typed.startswith(("{/", "{~")):  # as in {/a,/b}, the braces hold absolute paths
         return typed
-    whole = os.path.join(escape(start), rest)
-    return _tidy(whole, lambda part: any(map(os.path.islink, glob.iglob(part))))
+    return _tidy(os.path.join(escape(base), rest), _matches_a_link)
+
+
+def _matches_a_link(path_glob: str) -> bool:
+    return any(os.path.islink(path) for path in glob.iglob(path_glob))
 
 
 def escape(path: str) -> str:
     """Return the glob that matches only this path."""
-    if not (MAGIC.search(path) or BRACES.search(path) or SEQUENCE.search(path)):
+    looks_like_glob = MAGIC.search(path) or BRACES.search(path) or SEQUENCE.search(path)
+    if not looks_like_glob:
         return path
     return re.sub(r"[*?[{]", r"[\g<0>]", path)
 
@@ -113,14 +128,24 @@ def _is_descriptor(path: str) -> bool:
     return False
 
 
-def _start(typed: str, folder: str) -> tuple[str, str]:
-    """Split a path into its base directory and the remainder."""
-    first, _, rest = typed.partition("/")
-    if (home := os.path.expanduser(first)) != first:
+def _joined(typed: str, folder: str) -> str:
+    """Make a path absolute, without collapsing `.` and `..`."""
+    base, rest = _split_base(typed, folder)
+    return os.path.join(base, rest)
+
+
+def _split_base(typed: str, folder: str) -> tuple[str, str]:
+    """Return the absolute directory that a path starts from, and the rest of the path."""
+    first_part, _, rest = typed.partition("/")
+    home = os.path.expanduser(first_part)
+    if home != first_part:  # the path starts with ~ or ~USER
         return home, rest.lstrip("/")
+
     if os.path.isabs(typed):
         return "/", typed
-    return (folder if os.path.isabs(folder) else os.path.join(os.getcwd(), folder)), typed
+    if os.path.isabs(folder):
+        return folder, typed
+    return os.path.join(os.getcwd(), folder), typed
 
 
 def _tidy(path: str, is_link: Callable[[str], bool]) -> str:
@@ -131,11 +156,21 @@ def _tidy(path: str, is_link: Callable[[str], bool]) -> str:
     """
     parts: list[str] = []
     for part in path.split("/"):
-        if part == ".." and parts[-1:] != [".."] and not is_link("/" + "/".join(parts)):
-            del parts[-1:]
-        elif part not in ("", "."):
+        if part in ("", "."):
+            continue
+
+        if part != ".." or not _can_collapse(parts, is_link):
             parts.append(part)
+        elif parts:  # at the root, `..` has no effect
+            parts.pop()
     return "/" + "/".join(parts)
+
+
+def _can_collapse(parts: list[str], is_link: Callable[[str], bool]) -> bool:
+    """Return True if a `..` after these parts of a path simply cancels the last one."""
+    if parts and parts[-1] == "..":
+        return False
+    return not is_link("/" + "/".join(parts))
 
 
 def _alternatives(text: str) -> Iterator[str]:
@@ -144,5 +179,8 @@ def _alternatives(text: str) -> Iterator[str]:
     if not match:
         yield text
         return
+
+    before = text[: match.start()]
+    after = text[match.end() :]
     for word in match[1].split(","):
-        yield from _alternatives(text[: match.start()] + word + text[match.end() :])
+        yield from _alternatives(before + word + after)

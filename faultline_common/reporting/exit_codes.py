@@ -20,7 +20,10 @@ from contextlib import contextmanager
 from faultline_common.reporting.output import print_json, print_text, with_program_name
 from faultline_common.wording import sentence
 
-DONE, FAILED, UNKNOWN, INTERRUPTED = 0, 1, 2, 130
+DONE = 0
+FAILED = 1
+UNKNOWN = 2
+INTERRUPTED = 130
 #: Two interruptions within this many seconds count as one.
 SAME_SECONDS = 1.0
 #: How long to wait before resending an interrupt that Python ignored.
@@ -147,12 +150,20 @@ def exit_code(command: Callable[[], int], *, as_json: bool = False) -> int:
             code = command()
             sys.stdout.flush()
         return code
-    except (CommandError, KeyboardInterrupt) as raised:
-        error = raised if isinstance(raised, CommandError) else Interrupted()
+    except CommandError as error:
+        failure = error
+    except KeyboardInterrupt:
+        failure = Interrupted()
+
+    _print_error(failure, as_json)
+    return failure.code
+
+
+def _print_error(error: CommandError, as_json: bool) -> None:
     if isinstance(error, Detached) and not as_json:
         print_text(f"\n{error}")
     else:
         print_text(str(error), sys.stderr)
+
     if as_json:
         print_json(error.answer_of_json())
-    return error.code

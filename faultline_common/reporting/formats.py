@@ -27,7 +27,8 @@ NOT_READY_LABELS = {
 
 def format_inputs(globs: str) -> str:
     """Format newline-separated globs as --input options, or summarize them if there are many."""
-    if len(lines := globs.split("\n")) > SHOWN_INPUTS:
+    lines = globs.split("\n")
+    if len(lines) > SHOWN_INPUTS:
         return f"--input ... ({len(lines):,} inputs)"
     return " ".join(f"--input {shlex.quote(line)}" for line in lines)
 
@@ -67,14 +68,20 @@ def format_times(count: int) -> str:
 
 def format_list(items: Iterable[str], conjunction: str = "and") -> str:
     """Join items for use in a sentence: `h1, h2 and h3`."""
-    *rest, last = list(items) or [""]
-    return f"{', '.join(rest)} {conjunction} {last}" if rest else last
+    words = list(items)
+    if len(words) < 2:
+        return "".join(words)
+
+    *earlier, last = words
+    return f"{', '.join(earlier)} {conjunction} {last}"
 
 
 def format_checkpoint(checkpoint: Mapping[str, Any]) -> str:
     """Format a checkpoint's duration and size."""
-    took, fork = checkpoint["milliseconds"], checkpoint["fork_milliseconds"]
-    return f"{took:,.0f} ms + fork {fork:.1f} ms, {format_size(checkpoint['bytes'])}"
+    milliseconds = checkpoint["milliseconds"]
+    fork_milliseconds = checkpoint["fork_milliseconds"]
+    size = format_size(checkpoint["bytes"])
+    return f"{milliseconds:,.0f} ms + fork {fork_milliseconds:.1f} ms, {size}"
 
 
 def format_not_ready(reason: str) -> str:
@@ -94,8 +101,13 @@ def printable(word: str) -> str:
     """Prepare a word for display: truncate it if it is long, and escape control characters."""
     if not word:
         return EMPTY_WORD
-    text = word if len(word) <= SHOWN_WORD else word[:SHOWN_WORD] + "..."
-    text = text if text.isprintable() else repr(text)[1:-1]
+
+    text = word
+    if len(text) > SHOWN_WORD:
+        text = text[:SHOWN_WORD] + "..."
+    if not text.isprintable():
+        text = repr(text)[1:-1]  # Python's escapes, without the quotes
+
     # Escape unencodable characters now. Standard output would do it after the columns are aligned.
     encoding = getattr(sys.stdout, "encoding", None) or "utf-8"
     return text.encode(encoding, "backslashreplace").decode(encoding)

@@ -20,7 +20,7 @@ import textwrap
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import Any, TextIO
+from typing import TextIO
 
 #: The exit code that a shell reports for a program killed by SIGPIPE.
 BROKEN_PIPE = 141
@@ -49,13 +49,19 @@ def sudo_command() -> str:
     sudo resets PATH and the environment, so the command includes the program's full path and all
     FAULTLINE_* variables.
     """
-    program, words = os.path.abspath(sys.argv[0]), sys.argv[1:]
-    if not os.access(program, os.X_OK) or os.path.isdir(program):  # python -m ..., python SCRIPT
-        program, words = sys.executable, sys.orig_argv[1:]
-    ours = [
+    variables = [
         f"{name}={value}" for name, value in os.environ.items() if name.startswith("FAULTLINE_")
     ]
-    return shlex.join(["sudo", *(["env", *ours] if ours else []), program, *words])
+    prefix = ["sudo", "env", *variables] if variables else ["sudo"]
+    return shlex.join(prefix + _command_line())
+
+
+def _command_line() -> list[str]:
+    """Return the command line of this process, with the full path of its program."""
+    program = os.path.abspath(sys.argv[0])
+    if os.access(program, os.X_OK) and not os.path.isdir(program):
+        return [program, *sys.argv[1:]]
+    return [sys.executable, *sys.orig_argv[1:]]  # it was run as `python -m ...` or `python SCRIPT`
 
 
 def with_program_name(text: str) -> str:
@@ -73,25 +79,36 @@ class LongList(ABC):
         """Yield the list's items as JSON. Each string holds one or more, separated by commas."""
 
 
-def json_pieces(answer: Mapping[str, Any]) -> Iterator[str]:
+def json_pieces(answer: Mapping[str, object]) -> Iterator[str]:
     """Yield the JSON text of a result that may contain LongList objects."""
-    marker, lists = os.urandom(16).hex(), []
+    # Encode the result with a random marker in place of each long list's items, and then yield the
+    # items wherever the marker appears.
+    marker = os.urandom(16).hex()
+    long_lists: list[LongList] = []
 
-    def postpone(value: object) -> list[str]:
+    def replace_with_marker(value: object) -> list[str]:
         if not isinstance(value, LongList):
             raise TypeError(f"Cannot convert a {type(value).__name__} to JSON.")
-        lists.append(value)
+        long_lists.append(value)
         return [marker]
 
-    first, *rest = json.dumps(answer, default=postpone).split(f'"{marker}"')
-    yield first
-    for long_list, following in zip(lists, rest, strict=True):
-        for number, items in enumerate(long_list.json_items()):
-            yield f", {items}" if number else items
-        yield following
+    skeleton = json.dumps(answer, default=replace_with_marker)
+    opening_text, *texts_after_lists = skeleton.split(f'"{marker}"')
+
+    yield opening_text
+    for long_list, text_after_list in zip(long_lists, texts_after_lists, strict=True):
+        yield from _separated_items(long_list)
+        yield text_after_list
 
 
-def print_json(answer: Mapping[str, Any]) -> None:
+def _separated_items(long_list: LongList) -> Iterator[str]:
+    separator = ""
+    for items in long_list.json_items():
+        yield separator + items
+        separator = ", "
+
+
+def print_json(answer: Mapping[str, object]) -> None:
     """Print one JSON object on one line of standard output."""
     sys.stdout.writelines(json_pieces(answer))
     sys.stdout.write("\n")
@@ -104,29 +121,43 @@ def print_text(text: str, out: TextIO | None = None, *, fold: bool = True) -> No
     On a terminal, long lines are wrapped and control characters are escaped, so that a file name or
     a log line cannot corrupt the screen. Redirected output is left unchanged.
     """
-    out, text = sys.stdout if out is None else out, with_program_name(text)
+    if out is None:
+        out = sys.stdout
+
+    text = with_program_name(text)
     if out.isatty():
-        text = CONTROL.sub(lambda match: repr(match[0])[1:-1], text)
-        width = shutil.get_terminal_size().columns
-        text = "\n".join(folded(line, width) if fold else line for line in text.split("\n"))
+        text = _escape_control_characters(text)
+        if fold:
+            width = shutil.get_terminal_size().columns
+            text = "\n".join(folded(line, width) for line in text.split("\n"))
+
     out.write(f"{text}\n")
     out.flush()
+
+
+def _escape_control_characters(text: str) -> str:
+    """Replace control characters, other than tabs and newlines, with Python's escapes."""
+    return CONTROL.sub(lambda match: repr(match[0])[1:-1], text)
 
 
 def folded(line: str, width: int) -> str:
     """Wrap a line to `width` columns, without breaking a command that users may want to paste."""
     if line.startswith("sudo "):
         return line
-    indent = line[: len(line) - len(line.lstrip())]
+
     # NUL stands in for a non-breaking space. `print_text` has already escaped any real NUL.
-    return textwrap.fill(
-        INLINE_CODE.sub(lambda code: code[0].replace(" ", "\0"), line),
+    protected = INLINE_CODE.sub(lambda code: code[0].replace(" ", "\0"), line)
+
+    indent = line.removesuffix(line.lstrip())
+    wrapped = textwrap.fill(
+        protected,
         width,
         subsequent_indent=f"{indent}  " if indent else "",
         break_long_words=False,
         break_on_hyphens=False,
         replace_whitespace=False,
-    ).replace("\0", " ")
+    )
+    return wrapped.replace("\0", " ")
 
 
 class _Stdout(io.FileIO):
@@ -145,6 +176,8 @@ class _Stdout(io.FileIO):
         except OSError as error:
             self.exit_code = WRITE_FAILED
             _report_failed_write(error)
+
+        # Discard any further output, so that cleanup code does not run into the same error.
         null = os.open(os.devnull, os.O_WRONLY)
         os.dup2(null, self.fileno())
         os.close(null)
@@ -179,9 +212,12 @@ def _escape(error: UnicodeError) -> tuple[str | bytes, int]:
     """
     assert isinstance(error, UnicodeEncodeError)  # noqa: S101 - narrows the type
     character = error.object[error.start]
+
+    # Python represents an undecodable byte as a surrogate in this range.
     is_byte = "\udc80" <= character <= "\udcff"
-    errors = "surrogateescape" if is_byte else "backslashreplace"
-    return character.encode("ascii", errors), error.start + 1
+    replacement = character.encode("ascii", "surrogateescape" if is_byte else "backslashreplace")
+    resume_at = error.start + 1
+    return replacement, resume_at
 
 
 def handle_output_errors() -> None:
@@ -193,7 +229,8 @@ def handle_output_errors() -> None:
         codecs.register_error("faultline", _escape)
         stdout = _Stdout(sys.stdout.fileno(), "w", closefd=False)
         sys.stdout = _reopen(sys.stdout, stdout, errors="faultline")
-        atexit.register(_leave, stdout)
+        atexit.register(_flush_at_exit, stdout)
+
     if isinstance(sys.stderr, io.TextIOWrapper):
         stderr = _Stderr(sys.stderr.fileno(), "w", closefd=False)
         sys.stderr = _reopen(sys.stderr, stderr, errors="backslashreplace")
@@ -211,7 +248,7 @@ def _reopen(old: io.TextIOWrapper, raw: io.FileIO, errors: str) -> TextIO:
     )
 
 
-def _leave(raw: _Stdout) -> None:
+def _flush_at_exit(raw: _Stdout) -> None:
     """Flush standard output at exit, because the interpreter's final flush ignores errors."""
     with suppress(SystemExit):
         sys.stdout.flush()

@@ -6,8 +6,8 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from contextlib import AbstractContextManager, contextmanager
+from typing import TYPE_CHECKING, TextIO
 
 from faultline_common.reporting.exit_codes import (
     DONE,
@@ -30,7 +30,11 @@ def code_of(result: AnyResult) -> int:
     """Return the exit code of a result."""
     if result.passed_on is not None:
         return result.passed_on
-    return UNKNOWN if result.unknown else FAILED if result.failed else DONE
+    if result.unknown:
+        return UNKNOWN
+    if result.failed:
+        return FAILED
+    return DONE
 
 
 class Printer(Listener):
@@ -40,21 +44,22 @@ class Printer(Listener):
     """
 
     def __init__(self, *, as_json: bool = False) -> None:
-        self.out, self.is_person = sys.stderr if as_json else sys.stdout, not as_json
-        self._shown: object = None
+        self.out = sys.stderr if as_json else sys.stdout
+        self.is_person = not as_json
+        self._shown_answer: object = None
         self._spinner: Status | None = None
         self._lock = threading.Lock()
 
     def run(self, operation: Callable[[Listener], AnyResult]) -> int:
         """Call an operation, print its result or its error, and return the exit code."""
 
-        def shown() -> int:
+        def run_and_show() -> int:
             result = operation(self)
-            if result.answer is not self._shown:
+            if result.answer is not self._shown_answer:  # the operation may have shown it already
                 self.show(result)
             return code_of(result)
 
-        return exit_code(shown, as_json=not self.is_person)
+        return exit_code(run_and_show, as_json=not self.is_person)
 
     def say(self, text: str) -> None:
         with self._lock:
@@ -68,10 +73,11 @@ class Printer(Listener):
         print_text(text, sys.stderr)
 
     def show(self, result: AnyResult) -> None:
-        self._shown = result.answer
+        self._shown_answer = result.answer
         if not self.is_person:
             print_json(result.answer)
             return
+
         for part in result.text:
             if isinstance(part, str):
                 print_text(part, fold=not isinstance(part, Verbatim))
@@ -91,31 +97,40 @@ class Printer(Listener):
         if sys.stdin.readline().strip().lower() not in ("y", "yes"):
             raise Declined("Nothing was changed.")
 
-    @contextmanager
-    def activity(self, interval: float = 5.0) -> Iterator[Callable[[str], None]]:
+    def activity(self, interval: float = 5.0) -> AbstractContextManager[Callable[[str], None]]:
         """Show a status line on standard error.
 
         If standard error is not a terminal, print at most one line every ``interval`` seconds, so
         quick commands print nothing. An interval of 0 prints every update.
         """
-        out = sys.stderr
-        if out.isatty():
-            from rich.console import Console  # noqa: PLC0415 - as above
+        if sys.stderr.isatty():
+            return self._spinner_line(sys.stderr)
+        return _occasional_lines(sys.stderr, interval)
 
-            with Console(file=out, highlight=False, markup=False).status("") as live:
-                outer, self._spinner = self._spinner, live
-                try:
-                    yield live.update
-                finally:
-                    with self._lock:
-                        self._spinner = outer
-            return
-        printed = time.monotonic()
+    @contextmanager
+    def _spinner_line(self, out: TextIO) -> Iterator[Callable[[str], None]]:
+        """Show a spinner during the block, and yield a function that sets the text beside it."""
+        from rich.console import Console  # noqa: PLC0415 - slow to import
 
-        def show(text: str) -> None:
-            nonlocal printed
-            if time.monotonic() - printed >= interval:
-                printed = time.monotonic()
-                print(text, file=out, flush=True)
+        with Console(file=out, highlight=False, markup=False).status("") as spinner:
+            outer_spinner = self._spinner
+            self._spinner = spinner
+            try:
+                yield spinner.update
+            finally:
+                with self._lock:
+                    self._spinner = outer_spinner
 
-        yield show
+
+@contextmanager
+def _occasional_lines(out: TextIO, interval: float) -> Iterator[Callable[[str], None]]:
+    """Yield a function that prints a line, if `interval` seconds have passed since the last."""
+    printed_at = time.monotonic()
+
+    def show(text: str) -> None:
+        nonlocal printed_at
+        if time.monotonic() - printed_at >= interval:
+            printed_at = time.monotonic()
+            print(text, file=out, flush=True)
+
+    yield show
