@@ -165,12 +165,12 @@ def _decode(inventory: Inventory, roster_text: str, config_text: str) -> Roster:
 
     hosts = [host for entry in document["hosts"] if (host := _decode_host(inventory, entry))]
     member_names = document["members"]
-    project = document["project"]
+    project = Project(**document["project"]) if document["project"] else None
     return Roster(
         members=tuple(host for host in hosts if host.name in member_names),
         orphans=tuple(host for host in hosts if host.name not in member_names),
         settings=document["settings"],
-        project=Project(**project) if project else None,
+        project=project,
     )
 
 

@@ -18,8 +18,10 @@ def compile_checkout() -> None:
 
     This may switch users, so call it before starting any threads.
     """
-    if IN_CHECKOUT:
-        with acting_as_owner(PACKAGES):
-            if os.access(PACKAGES, os.W_OK, effective_ids=True):
-                for name in PACKAGE_NAMES:
-                    compileall.compile_dir(PACKAGES / name, quiet=2)
+    if not IN_CHECKOUT:
+        return
+
+    with acting_as_owner(PACKAGES):
+        if os.access(PACKAGES, os.W_OK, effective_ids=True):
+            for name in PACKAGE_NAMES:
+                compileall.compile_dir(PACKAGES / name, quiet=2)

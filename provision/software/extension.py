@@ -56,19 +56,33 @@ def build() -> Path:
     """
     if not IN_CHECKOUT and _has_libraries(PACKAGES):  # already built during installation
         return PACKAGES
+
+    compiler = _find_compiler()
+    target = cache() / "kernel" / _cache_key(compiler)
+    if not _has_libraries(target):
+        _compile(target)
+    return target
+
+
+def _find_compiler() -> str:
+    """Return the path of the C compiler. Raises CannotBuild if it or the headers are missing."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:
         raise CannotBuild("No C compiler was found.")
-    if not (Path(sysconfig.get_path("include")) / "Python.h").exists():
-        raise CannotBuild(f"The Python headers were not found in {sysconfig.get_path('include')}.")
+
+    headers = sysconfig.get_path("include")
+    if not Path(headers, "Python.h").exists():
+        raise CannotBuild(f"The Python headers were not found in {headers}.")
+    return compiler
+
+
+def _cache_key(compiler: str) -> str:
+    """Return a hash of the compiler's version and the extensions' source."""
     version = subprocess.run([compiler, "--version"], capture_output=True, check=False).stdout
     key = hashlib.sha256(version)
     for source in kernel_sources():
         key.update(source.read_bytes())
-    target = cache() / "kernel" / key.hexdigest()[:16]
-    if not _has_libraries(target):
-        _compile(target)
-    return target
+    return key.hexdigest()[:16]
 
 
 def kernel_sources() -> list[Path]:
@@ -81,35 +95,50 @@ def _has_libraries(folder: Path) -> bool:
 
 
 def _compile(target: Path) -> None:
+    """Build the LIBRARIES in a temporary directory, and then move them into `target`."""
     target.parent.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=target.parent) as folder:
-        command = [sys.executable, "-P", "-B", str(DATA / "setup.py"), "--quiet", "build_ext"]
-        command += ["--build-lib", f"{folder}/lib", "--build-temp", f"{folder}/temp"]
-        try:
-            done = subprocess.run(
-                command,
-                cwd=PACKAGES,
-                capture_output=True,
-                text=True,
-                timeout=BUILD_SECONDS,
-                check=False,
-            )
-        except subprocess.TimeoutExpired:
-            raise CannotBuild(f"The build timed out after {BUILD_SECONDS} s.") from None
-        if done.returncode != 0 or not _has_libraries(Path(folder, "lib")):
-            raise CannotBuild(f"Compilation failed: {(done.stderr or done.stdout).strip()[-600:]}")
+    with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
+        output = Path(scratch, "lib")
+        _run_setup_py(output, Path(scratch, "temp"))
+
         for name in LIBRARIES:  # Safe even if a concurrent build finished first.
             (target / name).parent.mkdir(parents=True, exist_ok=True)
-            Path(folder, "lib", name).replace(target / name)
+            (output / name).replace(target / name)
+
+
+def _run_setup_py(output: Path, temporary: Path) -> None:
+    """Have setuptools build the LIBRARIES in `output`. Raises CannotBuild if it does not."""
+    command = [sys.executable, "-P", "-B", str(DATA / "setup.py"), "--quiet", "build_ext"]
+    command += ["--build-lib", str(output), "--build-temp", str(temporary)]
+    try:
+        done = subprocess.run(
+            command,
+            cwd=PACKAGES,
+            capture_output=True,
+            text=True,
+            timeout=BUILD_SECONDS,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise CannotBuild(f"The build timed out after {BUILD_SECONDS} s.") from None
+
+    if done.returncode != 0 or not _has_libraries(output):
+        log = (done.stderr or done.stdout).strip()
+        raise CannotBuild(f"Compilation failed: {log[-600:]}")
 
 
 def install() -> None:
     """Bring the extensions that this Python imports up to date. Raises CannotBuild or OSError."""
     built = build()
     for name in LIBRARIES:
-        if not ((path := PACKAGES / name).exists() and filecmp.cmp(built / name, path)):
-            # Do not overwrite the old file, because processes may have it mapped.
-            Path(shutil.copy(built / name, f"{path}.{os.getpid()}")).replace(path)
+        installed = PACKAGES / name
+        if installed.exists() and filecmp.cmp(built / name, installed):
+            continue
+
+        # Do not overwrite the old file, because processes may have it mapped.
+        temporary = Path(f"{installed}.{os.getpid()}")
+        shutil.copy(built / name, temporary)
+        temporary.replace(installed)
 
 
 if __name__ == "__main__":

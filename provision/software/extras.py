@@ -35,19 +35,28 @@ def _installer() -> list[str]:
 
 
 def _requirement(extras: str) -> list[str]:
+    """Return the installer's arguments for this copy of faultline, with `extras` such as [a,b]."""
     if IN_CHECKOUT:
         return ["--editable", f"{PACKAGES}{extras}"]
+    if url := _source_url():
+        return [f"faultline{extras} @ {url}"]
+    return [f"/path/to/faultline{extras}"]
+
+
+def _source_url() -> str | None:
+    """Return the URL that faultline was installed from, or None if it was not recorded."""
     from importlib.metadata import distributions  # noqa: PLC0415 - slow to import
 
     installed = next(iter(distributions(name="faultline", path=[str(PACKAGES)])), None)
     # Installers record the source URL in this file (PEP 610), with any password removed.
     text = installed.read_text("direct_url.json") if installed else None
     if not text:
-        return [f"/path/to/faultline{extras}"]
+        return None
+
     source = json.loads(text)
-    url = source["url"]
+    url: str = source["url"]
     if vcs := source.get("vcs_info"):
         url = f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
     if "subdirectory" in source:
         url += f"#subdirectory={source['subdirectory']}"
-    return [f"faultline{extras} @ {url}"]
+    return url

@@ -18,6 +18,7 @@ from email import message_from_bytes
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
+from packaging.markers import Marker
 from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name, parse_wheel_filename
 
@@ -32,12 +33,7 @@ PREFIX = "pip-"
 
 def bundle(requirements: Sequence[str], platform: Platform) -> Bundle:
     """Build a bundle that installs ``requirements``. Raises WheelError if a download fails."""
-    wanted = sorted(set(requirements))
-    while True:
-        wheels = _wheels(wanted, platform)
-        if not (missing := set(_missing(wanted, wheels, platform)) - set(wanted)):
-            break
-        wanted += sorted(missing)
+    wheels = _all_wheels(requirements, platform)
     content = runnable({path.name: path.read_bytes() for path in wheels})
     key = hashlib.sha256(f"{platform}\n".encode() + content).hexdigest()[:16]
     return Bundle(f"{PREFIX}{key}", lambda: content)
@@ -52,24 +48,49 @@ def install_in_cache(requirements: Sequence[str], report: Callable[[str], None])
     if not is_linux():
         pip = shlex.join([sys.executable, "-m", "pip", "install", *requirements])
         raise WheelError(f"Packages are only installed automatically on Linux. Run `{pip}`.")
+
     platform = Platform(sys.version_info[:3], os.uname().machine)
     key = hashlib.sha256(f"{sorted(requirements)}{platform}".encode()).hexdigest()[:16]
     target = cache() / "packages" / key
     target.parent.mkdir(parents=True, exist_ok=True)
+
     with locked(target.with_suffix(".lock")):
         if not (target / ".complete").exists():
             report(f"installing {', '.join(requirements)} in {target}")
-            with NamedTemporaryFile(dir=target.parent) as file:
-                file.write(bundle(requirements, platform).content)
-                file.flush()
-                command = [sys.executable, "-I", file.name, str(target)]
-                done = subprocess.run(command, capture_output=True, text=True, check=False)
-            if done.returncode:
-                raise WheelError(done.stderr.strip().rpartition("\n")[2])
+            _install_here(bundle(requirements, platform), target)
     return target / f"lib/python{_dotted(platform.python[:2])}/site-packages"
 
 
-def _wheels(requirements: list[str], platform: Platform) -> list[Path]:
+def _install_here(packages: Bundle, target: Path) -> None:
+    """Run a bundle on this machine, to create the environment `target`. Raises WheelError."""
+    with NamedTemporaryFile(dir=target.parent) as file:
+        file.write(packages.content)
+        file.flush()
+        command = [sys.executable, "-I", file.name, str(target)]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    if done.returncode:
+        _, _, last_line = done.stderr.strip().rpartition("\n")
+        raise WheelError(last_line)
+
+
+def _all_wheels(requirements: Sequence[str], platform: Platform) -> list[Path]:
+    """Return the wheels that a host needs for `requirements`, including their dependencies.
+
+    pip can miss dependencies, because it evaluates environment markers for the controller rather
+    than for the host. We therefore ask again, naming the missing ones, until none are left.
+    """
+    wanted = sorted(set(requirements))
+    while True:
+        wheels = _wheels_from_pip(wanted, platform)
+        missing = set(_unmet_requirements(wanted, wheels, platform)) - set(wanted)
+        if not missing:
+            return wheels
+        wanted += sorted(missing)
+
+
+def _wheels_from_pip(requirements: list[str], platform: Platform) -> list[Path]:
+    """Return the wheels that pip chooses for `requirements`, from the cache if possible."""
     text = "".join(f"{line}\n" for line in requirements)
     key = hashlib.sha256(f"{text}{platform}".encode()).hexdigest()[:16]
     folder = cache() / "wheels" / f"{PREFIX}{key}"
@@ -78,12 +99,37 @@ def _wheels(requirements: list[str], platform: Platform) -> list[Path]:
     return sorted(folder.glob("*.whl"))
 
 
-def _missing(wanted: list[str], wheels: list[Path], platform: Platform) -> Iterator[str]:
-    """Yield any requirements that the host needs but that pip did not download.
+def _unmet_requirements(wanted: list[str], wheels: list[Path], platform: Platform) -> Iterator[str]:
+    """Yield the requirements and dependencies that the host needs, but that no wheel satisfies."""
+    wheel_by_project = {_project_name(wheel): wheel for wheel in wheels}
+    to_check = [Requirement(line) for line in wanted]
+    checked = set()
+    while to_check:
+        requirement = to_check.pop()
+        requirement.marker = None  # we know that the host needs it, so pip must not skip it
+        if str(requirement) in checked:
+            continue
+        checked.add(str(requirement))
 
-    pip can miss dependencies because it evaluates environment markers for the controller rather
-    than for the host.
-    """
+        wheel = wheel_by_project.get(canonicalize_name(requirement.name))
+        if wheel is not None and _has_allowed_version(wheel, requirement):
+            to_check += _dependencies_on_host(wheel, requirement.extras, platform)
+        else:
+            yield str(requirement)
+
+
+def _project_name(wheel: Path) -> str:
+    name, _version, _build, _tags = parse_wheel_filename(wheel.name)
+    return name
+
+
+def _has_allowed_version(wheel: Path, requirement: Requirement) -> bool:
+    _name, version, _build, _tags = parse_wheel_filename(wheel.name)
+    return requirement.specifier.contains(version, prereleases=True)
+
+
+def _dependencies_on_host(wheel: Path, extras: set[str], platform: Platform) -> list[Requirement]:
+    """Return the dependencies that a wheel has on a host, if it is installed with `extras`."""
     host = {
         "python_version": _dotted(platform.python[:2]),
         "python_full_version": _dotted(platform.python),
@@ -91,34 +137,28 @@ def _missing(wanted: list[str], wheels: list[Path], platform: Platform) -> Itera
         "platform_system": "Linux",
         "sys_platform": "linux",
     }
-    found = {parse_wheel_filename(path.name)[0]: path for path in wheels}
-    todo, seen = [*map(Requirement, wanted)], set()
-    while todo:
-        requirement = todo.pop()
-        requirement.marker = None
-        if str(requirement) in seen:
-            continue
-        seen.add(str(requirement))
-        wheel = found.get(canonicalize_name(requirement.name))
-        if not wheel or not requirement.specifier.contains(
-            parse_wheel_filename(wheel.name)[1], prereleases=True
-        ):
-            yield str(requirement)
-            continue
-        uses = [host | {"extra": extra} for extra in ("", *requirement.extras)]
-        for needed in _dependencies(wheel):
-            if needed.marker is None or any(map(needed.marker.evaluate, uses)):
-                todo.append(needed)
+    # A marker is evaluated for one extra at a time, and "" stands for the package without extras.
+    environments = [host | {"extra": extra} for extra in ("", *extras)]
+
+    def applies(marker: Marker | None) -> bool:
+        return marker is None or any(marker.evaluate(environment) for environment in environments)
+
+    return [dependency for dependency in _dependencies(wheel) if applies(dependency.marker)]
 
 
 def _dependencies(wheel: Path) -> Iterator[Requirement]:
+    """Yield all the dependencies in a wheel's metadata, whatever their markers say."""
     with zipfile.ZipFile(wheel) as archive:
-        for name in archive.namelist():
-            if name.endswith(".dist-info/METADATA") and name.count("/") == 1:
-                lines = message_from_bytes(archive.read(name)).get_all("Requires-Dist", [])
-                for line in lines:
-                    with suppress(InvalidRequirement):  # older pip versions allow invalid syntax
-                        yield Requirement(line)
+        for name in filter(_is_metadata, archive.namelist()):
+            metadata = message_from_bytes(archive.read(name))
+            for line in metadata.get_all("Requires-Dist", []):
+                with suppress(InvalidRequirement):  # older pip versions allow invalid syntax
+                    yield Requirement(line)
+
+
+def _is_metadata(name: str) -> bool:
+    """Return True for a wheel's own METADATA file, but not for that of a vendored package."""
+    return name.endswith(".dist-info/METADATA") and name.count("/") == 1
 
 
 def _dotted(version: tuple[int, ...]) -> str:

@@ -11,7 +11,8 @@ from pathlib import Path
 
 from provision.software.cache import cache
 
-SERVER, MODULE = "redis-server", "redisraft.so"
+SERVER = "redis-server"
+MODULE = "redisraft.so"
 INSTALL = "fab install-raft --module PATH"
 #: How long to wait for a node to start, in tenths of a second.
 START_POLLS = 100
@@ -37,8 +38,11 @@ def trial(server: str, module: str, nobody: str = "") -> str:
         r'port 0\nunixsocket socket\nsave ""\nappendonly no\ndatabases 1\n'
         r'loadmodule "%s"\nraft.addr 127.0.0.1:1\n'
     )
+    give_folder_to_nobody = "chown 65534:65534 ." if nobody else ":"
+
+    # Start the node in a temporary directory, and watch its log until it is ready or has exited.
     return f"""
-folder=$(mktemp -d) && cd "$folder" && {"chown 65534:65534 ." if nobody else ":"} || exit 1
+folder=$(mktemp -d) && cd "$folder" && {give_folder_to_nobody} || exit 1
 trap 'kill $node 2>/dev/null; wait; rm -rf "$folder"' EXIT
 : >log
 printf {shlex.quote(config)} {shlex.quote(module)} |

@@ -51,47 +51,78 @@ def run(
     Without `server` or `source`, the server in the cache is kept, or else Redis is downloaded and
     built. Raises CommandError, and leaves the cached pair unchanged, if any step fails.
     """
-    if server and source:
-        raise UsageError("--server and --redis-source cannot be used together.")
-    for option, file in (("--module", module), ("--server", server)):
-        if file is not None and not _is_compiled(file):
-            raise UsageError(f"{option} must be a compiled Linux binary, got {file}.")
-    if source is not None and not Path(source, "src/server.c").is_file():
-        raise UsageError(f"--redis-source must be a directory of Redis's source, got {source}.")
-    cached = {name: raft.path(name) for name in (raft.SERVER, raft.MODULE)}
-    if not (server or source) and cached[raft.SERVER].exists():
-        server = str(cached[raft.SERVER])
-    folder = cached[raft.SERVER].parent
+    _check_options(module, server, source)
+    cached_server = raft.path(raft.SERVER)
+    if not server and not source and cached_server.exists():
+        server = str(cached_server)
+
+    folder = cached_server.parent
     folder.mkdir(parents=True, exist_ok=True)
     with (
         locked(folder),
-        tempfile.TemporaryDirectory(dir=folder) as name,
+        tempfile.TemporaryDirectory(dir=folder) as work_folder,
         listener.activity(interval=0) as show,
     ):
-        work = Path(name).absolute()
         # Test copies, because the hosts do not get any libraries that are next to the originals.
-        for original, target in ((module, raft.MODULE), (server, raft.SERVER)):
-            shutil.copyfile(original or _build_redis(source, work, show), work / target)
-            (work / target).chmod(0o755)
+        work = Path(work_folder).absolute()
+        _copy_executable(module, work / raft.MODULE)
+        if not server:
+            server = str(_build_redis(source, work, show))
+        _copy_executable(server, work / raft.SERVER)
+
         show("Starting a Raft node as a test")
-        script = raft.trial(str(work / raft.SERVER), str(work / raft.MODULE))
-        if error := _failure(["sh", "-c", script], work):
-            reason = sentence(error.replace(f"{work}/", ""))
-            raise CommandError(
-                f"The server could not start with this module: {reason}\nPass RedisRaft's"
-                " redisraft.so as --module, and Redis 7.2 as --server or --redis-source."
-            )
-        for target, path in cached.items():
-            atomic_file.write(path, (work / target).read_bytes(), mode=0o755)
-    tls = all(map(raft.has_tls, cached.values()))
+        _require_node_starts(work)
+        _store_in_cache(work)
+    return _result()
+
+
+def _check_options(module: str, server: str | None, source: str | None) -> None:
+    if server and source:
+        raise UsageError("--server and --redis-source cannot be used together.")
+
+    for option, file in (("--module", module), ("--server", server)):
+        if file is not None and not _is_compiled(file):
+            raise UsageError(f"{option} must be a compiled Linux binary, got {file}.")
+
+    if source is not None and not Path(source, "src/server.c").is_file():
+        raise UsageError(f"--redis-source must be a directory of Redis's source, got {source}.")
+
+
+def _copy_executable(original: str, copy: Path) -> None:
+    shutil.copyfile(original, copy)
+    copy.chmod(0o755)
+
+
+def _require_node_starts(work: Path) -> None:
+    """Raise CommandError unless the server in `work` can start with the module in `work`."""
+    script = raft.trial(str(work / raft.SERVER), str(work / raft.MODULE))
+    if error := _failure(["sh", "-c", script], work):
+        reason = sentence(error.replace(f"{work}/", ""))
+        raise CommandError(
+            f"The server could not start with this module: {reason}\nPass RedisRaft's"
+            " redisraft.so as --module, and Redis 7.2 as --server or --redis-source."
+        )
+
+
+def _store_in_cache(work: Path) -> None:
+    for name in (raft.SERVER, raft.MODULE):
+        atomic_file.write(raft.path(name), (work / name).read_bytes(), mode=0o755)
+
+
+def _result() -> Result[RaftFiles]:
+    """Describe the server and the module that are now in the cache."""
+    server = raft.path(raft.SERVER)
+    module = raft.path(raft.MODULE)
+    has_tls = raft.has_tls(server) and raft.has_tls(module)
+
+    caveat = "" if has_tls else ", without TLS support"
     lines = [
-        f"Installed RedisRaft and Redis in {folder}{'' if tls else ', without TLS support'}.",
+        f"Installed RedisRaft and Redis in {server.parent}{caveat}.",
         LICENCE,
         'Next, set replication = "raft" under [redis] and run `fab provision`, or run'
         " `fab report --lab 4 --quick`.",
     ]
-    files = RaftFiles(server=str(cached[raft.SERVER]), module=str(cached[raft.MODULE]), tls=tls)
-    return Result(files, lines)
+    return Result(RaftFiles(server=str(server), module=str(module), tls=has_tls), lines)
 
 
 def _is_compiled(path: str) -> bool:
@@ -109,20 +140,27 @@ def _build_redis(source: str | None, work: Path, show: Show) -> Path:
     )
     if missing := [name for name in ("make", "cc") if not shutil.which(name)]:
         raise CommandError(f"Cannot find {' or '.join(missing)}. {remedy}")
+
     tree = work / f"redis-{REDIS}"
     if source:
         shutil.copytree(source, tree, symlinks=True, ignore=shutil.ignore_patterns(".git"))
     else:
         show(f"Downloading Redis {REDIS}")
-        (archive := work / "redis.tar.gz").write_bytes(_download())
-        if error := _failure(["tar", "--no-same-owner", "-xzf", str(archive)], work):
-            raise CommandError(f"Could not unpack Redis: {error}")
+        _download_and_unpack(work)
+
     show("Building Redis, which takes a few minutes")
     # jemalloc would tie the server to this machine's page size, which the hosts may not share.
     make = ["make", f"-j{os.cpu_count() or 1}", "BUILD_TLS=yes", "MALLOC=libc", "redis-server"]
     if error := _failure(make, tree / "src"):
         raise CommandError(f"Could not build Redis:\n{error}\n{remedy}")
     return tree / "src/redis-server"
+
+
+def _download_and_unpack(work: Path) -> None:
+    archive = work / "redis.tar.gz"
+    archive.write_bytes(_download())
+    if error := _failure(["tar", "--no-same-owner", "-xzf", str(archive)], work):
+        raise CommandError(f"Could not unpack Redis: {error}")
 
 
 def _download() -> bytes:
@@ -134,8 +172,12 @@ def _download() -> bytes:
     except requests.RequestException as error:
         reason = error.response.reason if error.response is not None else "The connection failed"
         raise CommandError(f"Could not download {URL}: {reason}. {remedy}") from None
-    if (found := hashlib.sha256(response.content).hexdigest()) != SHA256:
-        raise CommandError(f"The SHA-256 checksum of {URL} must be {SHA256}, got {found}. {remedy}")
+
+    checksum = hashlib.sha256(response.content).hexdigest()
+    if checksum != SHA256:
+        raise CommandError(
+            f"The SHA-256 checksum of {URL} must be {SHA256}, got {checksum}. {remedy}"
+        )
     return response.content
 
 
@@ -144,5 +186,8 @@ def _failure(command: list[str], folder: Path) -> str:
     done = subprocess.run(
         command, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, check=False
     )
-    errors = done.stderr.decode(errors="replace").strip().splitlines()[-10:]
-    return ("\n".join(errors) or f"exit code {done.returncode}") if done.returncode else ""
+    if done.returncode == 0:
+        return ""
+
+    last_lines = done.stderr.decode(errors="replace").strip().splitlines()[-10:]
+    return "\n".join(last_lines) or f"exit code {done.returncode}"

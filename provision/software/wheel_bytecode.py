@@ -36,6 +36,7 @@ def suits(python: tuple[int, ...]) -> bool:
 
 def archive(name: str, wheel: bytes) -> bytes:
     """Return a zip file with the bytecode of the wheel `name`, from the cache if possible."""
+    # The header identifies the version of Python, which the bytecode depends on.
     key = hashlib.sha256(_header(0) + wheel).hexdigest()[:16]
     path = cache() / "bytecode" / f"{name}.{key}"
     with suppress(OSError):
@@ -45,7 +46,7 @@ def archive(name: str, wheel: bytes) -> bytes:
     with suppress(OSError):  # the cache may be read-only
         _store(path, content)
         _remove_old_versions(path)
-        return path.read_bytes()
+        return path.read_bytes()  # if another command stored its copy first, use the same bytes
     return content
 
 
@@ -67,6 +68,7 @@ def _remove_old_versions(path: Path) -> None:
 
 
 def _compile_wheel(wheel: bytes) -> bytes:
+    """Return a zip file with a .pyc file for each of a wheel's modules, except for its tests."""
     output = io.BytesIO()
     with zipfile.ZipFile(io.BytesIO(wheel)) as sources, zipfile.ZipFile(output, "w") as compiled:
         for name in sources.namelist():

@@ -84,13 +84,11 @@ def bundle(platform: Platform) -> Bundle:
     dependencies = dependency_wheels(platform)
     compiled = extension(platform.machine)
     project = _sources()
-    sources = {"installer": INSTALLER.read_bytes(), "pins": locked(platform).encode(), **project}
+
+    hashed_files = {"installer": INSTALLER.read_bytes(), "pins": locked(platform).encode()}
+    hashed_files |= project
     if compiled is not None:
-        sources |= {path.name: path.read_bytes() for path in kernel_sources()}
-    python = ".".join(map(str, platform.python))
-    key = hashlib.sha256(f"{python} {platform.machine} {version()}\n".encode())
-    for name, data in sorted(sources.items()):
-        key.update(f"{name} {hashlib.sha256(data).hexdigest()}\n".encode())
+        hashed_files |= {path.name: path.read_bytes() for path in kernel_sources()}
 
     @functools.cache
     def pack() -> bytes:
@@ -99,7 +97,16 @@ def bundle(platform: Platform) -> Bundle:
         wheels[name] = content
         return runnable(_with_bytecode(wheels, platform))
 
-    return Bundle(key.hexdigest()[:16], pack)
+    return Bundle(_bundle_name(platform, hashed_files), pack)
+
+
+def _bundle_name(platform: Platform, files: dict[str, bytes]) -> str:
+    """Return a hash of the platform, faultline's version, and the names and contents of files."""
+    python = ".".join(map(str, platform.python))
+    key = hashlib.sha256(f"{python} {platform.machine} {version()}\n".encode())
+    for name, data in sorted(files.items()):
+        key.update(f"{name} {hashlib.sha256(data).hexdigest()}\n".encode())
+    return key.hexdigest()[:16]
 
 
 def _with_bytecode(wheels: dict[str, bytes], platform: Platform) -> dict[str, bytes]:
@@ -120,18 +127,26 @@ def runnable(wheels: dict[str, bytes]) -> bytes:
 
 def _sources() -> dict[str, bytes]:
     """Return the source files to ship to hosts, keyed by relative path."""
-    sources = {
-        str(path.relative_to(PACKAGES)): path.read_bytes()
-        for package in HOST_PACKAGES
-        for pattern in SOURCES
-        for path in sorted((PACKAGES / package).rglob(pattern))
-    }
+    sources = {}
+    for package in HOST_PACKAGES:
+        for pattern in SOURCES:
+            for path in sorted((PACKAGES / package).rglob(pattern)):
+                sources[str(path.relative_to(PACKAGES))] = path.read_bytes()
+
+    empty_packages = {"provision/__init__.py": b"", "faults/host/__init__.py": b""}
+    return sources | _forwarding_modules() | empty_packages
+
+
+def _forwarding_modules() -> dict[str, bytes]:
+    """Return the modules that keep older versions' module names working, by relative path."""
     stub = "from provision.agent.legacy_commands import main\nmain({!r})\n"
-    sources |= {f"faults/host/{name}.py": stub.format(name).encode() for name in LEGACY_MODULES}
-    sources["wc/driver/scaler.py"] = stub.format("scaler").encode()
+    modules = {f"faults/host/{name}.py": stub.format(name).encode() for name in LEGACY_MODULES}
+    modules["wc/driver/scaler.py"] = stub.format("scaler").encode()
+
     for name, old_name in OLD_NAMES.items():
-        sources[f"{old_name.replace('.', '/')}.py"] = f"from {name} import *\n".encode()
-    return sources | {"provision/__init__.py": b"", "faults/host/__init__.py": b""}
+        old_path = old_name.replace(".", "/") + ".py"
+        modules[old_path] = f"from {name} import *\n".encode()
+    return modules
 
 
 def project_wheel(
@@ -141,20 +156,34 @@ def project_wheel(
 
     ``compiled`` has the C extensions to include, by path, or is None for a pure Python wheel.
     """
+    is_pure = compiled is None
+    tag = "py3-none-any" if is_pure else f"cp311-abi3-linux_{os.uname().machine}"
     label = f"faultline-{version()}"
+    dist_info = f"{label}.dist-info"
+
     members = sources | (compiled or {})
-    info = f"{label}.dist-info"
-    # The dependencies are not listed, because the bundle already contains them.
-    metadata = f"Metadata-Version: 2.1\nName: faultline\nVersion: {version()}\n"
-    members[f"{info}/METADATA"] = metadata.encode()
-    tag = "py3-none-any" if compiled is None else f"cp311-abi3-linux_{os.uname().machine}"
-    pure = "true" if compiled is None else "false"
-    members[f"{info}/WHEEL"] = (
-        f"Wheel-Version: 1.0\nGenerator: faultline\nRoot-Is-Purelib: {pure}\nTag: {tag}\n"
-    ).encode()
-    record = "".join(f"{name},{_record_hash(data)},{len(data)}\n" for name, data in members.items())
-    members[f"{info}/RECORD"] = f"{record}{info}/RECORD,,\n".encode()
+    members[f"{dist_info}/METADATA"] = _metadata_file()
+    members[f"{dist_info}/WHEEL"] = _wheel_file(tag, is_pure)
+    members[f"{dist_info}/RECORD"] = _record_file(members, dist_info)
     return f"{label}-{tag}.whl", _zip(members, zipfile.ZIP_DEFLATED)
+
+
+def _metadata_file() -> bytes:
+    # The dependencies are not listed, because the bundle already contains them.
+    return f"Metadata-Version: 2.1\nName: faultline\nVersion: {version()}\n".encode()
+
+
+def _wheel_file(tag: str, is_pure: bool) -> bytes:
+    purelib = "true" if is_pure else "false"
+    text = f"Wheel-Version: 1.0\nGenerator: faultline\nRoot-Is-Purelib: {purelib}\nTag: {tag}\n"
+    return text.encode()
+
+
+def _record_file(members: dict[str, bytes], dist_info: str) -> bytes:
+    """Return a wheel's list of files, which has the hash and size of every file but itself."""
+    lines = [f"{name},{_record_hash(data)},{len(data)}\n" for name, data in members.items()]
+    lines.append(f"{dist_info}/RECORD,,\n")
+    return "".join(lines).encode()
 
 
 def dependency_wheels(platform: Platform) -> list[Path]:
@@ -173,6 +202,7 @@ def locked(platform: Platform) -> str:
     text = LOCK.read_text()
     for name, python in ONLY_BEFORE.items():
         if platform.python >= python:
+            # Remove the package's line, and its hashes on the continuation lines.
             text = re.sub(rf"^{name}==(.*\\\n)*.*\n", "", text, flags=re.MULTILINE)
     return text
 
@@ -184,18 +214,9 @@ def download(requirements: str, python: str, machine: str, folder: Path, *flags:
     """
     folder.parent.mkdir(parents=True, exist_ok=True)
     staging = Path(tempfile.mkdtemp(prefix="download-", dir=folder.parent))
-    command = [sys.executable, "-P", "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
-    command += [f"--dest={staging}", f"--python-version={python}", "--implementation=cp"]
-    command += [*flags, "--disable-pip-version-check", f"--requirement={staging / LOCK.name}"]
-    command += [f"--platform={tag}_{machine}" for tag in GLIBC_TAGS]
     try:
-        (staging / LOCK.name).write_text(requirements)
-        subprocess.run(command, capture_output=True, text=True, timeout=PIP_SECONDS, check=True)
-        try:
-            staging.rename(folder)
-        except OSError:  # A concurrent download may have finished first.
-            if not folder.is_dir():
-                raise
+        _pip_download(requirements, python, machine, staging, flags)
+        _rename_unless_present(staging, folder)
     except subprocess.CalledProcessError as error:
         raise WheelError(
             f"Cannot download the wheels for Python {python} on {machine}. Access to a "
@@ -209,6 +230,28 @@ def download(requirements: str, python: str, machine: str, folder: Path, *flags:
         ) from None
     finally:
         shutil.rmtree(staging, ignore_errors=True)
+
+
+def _pip_download(
+    requirements: str, python: str, machine: str, folder: Path, flags: tuple[str, ...]
+) -> None:
+    """Have pip download wheels for another platform. Raises subprocess's errors if it fails."""
+    requirements_file = folder / LOCK.name
+    requirements_file.write_text(requirements)
+
+    command = [sys.executable, "-P", "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
+    command += [f"--dest={folder}", f"--python-version={python}", "--implementation=cp"]
+    command += [*flags, "--disable-pip-version-check", f"--requirement={requirements_file}"]
+    command += [f"--platform={tag}_{machine}" for tag in GLIBC_TAGS]
+    subprocess.run(command, capture_output=True, text=True, timeout=PIP_SECONDS, check=True)
+
+
+def _rename_unless_present(staging: Path, folder: Path) -> None:
+    try:
+        staging.rename(folder)
+    except OSError:  # A concurrent download may have finished first.
+        if not folder.is_dir():
+            raise
 
 
 def _record_hash(data: bytes) -> str:
