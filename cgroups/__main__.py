@@ -32,6 +32,7 @@ WORKER_WEIGHT = 20
 
 
 def main(arguments: list[str]) -> int:
+    """Run a subcommand, or print the usage, and return the exit code. `exec` never returns."""
     match arguments:
         case ["exec", "--group", group, "--user", user, "--", *command] if command:
             execute(group, user, command)

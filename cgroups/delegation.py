@@ -113,6 +113,7 @@ def _parse(output: str) -> list[Unit]:
 
 
 def _parse_unit(paragraph: str) -> Unit:
+    """Parse one unit's NAME=VALUE lines from `systemctl show`."""
     properties = dict(line.split("=", 1) for line in paragraph.splitlines())
     state = properties["ActiveState"]
     # A unit stays inactive while the job that starts it is waiting in systemd's queue.

@@ -43,6 +43,7 @@ class V1(Hierarchy):
             self._set_quota(path, percent)
 
     def _set_quota(self, path: Path, percent: float) -> None:
+        """Limit the group at `path` to `percent` of one core. Raises GroupError."""
         quota, period = quota_and_period(percent)
         self._write(path / PERIOD, str(period))
         try:

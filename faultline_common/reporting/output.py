@@ -169,6 +169,7 @@ class _Stdout(io.FileIO):
     exit_code = 0
 
     def write(self, data: bytes) -> int:  # type: ignore[override]
+        """Write `data` and return the number of bytes written, or exit the program."""
         try:
             return super().write(data)
         except BrokenPipeError:

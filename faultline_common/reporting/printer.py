@@ -73,6 +73,7 @@ class Printer(Listener):
         print_text(text, sys.stderr)
 
     def show(self, result: AnyResult) -> None:
+        """Print a result's lines and tables for a person, or its data as JSON for a program."""
         self._shown_answer = result.answer
         if not self.is_person:
             print_json(result.answer)

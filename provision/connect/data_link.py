@@ -59,6 +59,7 @@ def create(inventory: Inventory) -> None:
 
 
 def _make_link(link: Path, target: Path) -> None:
+    """Create `target`, and a symlink to it in a directory that only we can change."""
     target.mkdir(0o700, parents=True, exist_ok=True)
     link.parent.mkdir(0o700, exist_ok=True)
     _require_private(link.parent)

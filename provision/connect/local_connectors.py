@@ -83,6 +83,7 @@ class LoopbackConnector(Connector):
     def _execute(
         self, script: str, stdin: bytes | None, timeout: float | None, outside: bool
     ) -> RawResult | None:
+        """Run a script to completion. Return None if it timed out and was killed."""
         # Pass the input in a file, because a pipe would transfer only 4 KB at a time.
         opened = nullcontext(subprocess.DEVNULL) if stdin is None else unnamed_file(stdin)
         with opened as source, self._started(script, source, subprocess.PIPE, outside) as process:
@@ -127,6 +128,7 @@ class LoopbackConnector(Connector):
         return None
 
     def close(self) -> None:
+        """Shut down the open sockets, and kill the commands that are still running."""
         self._idle.clear()
         for server in list(self._sockets):
             with suppress(OSError):

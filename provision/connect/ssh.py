@@ -223,6 +223,7 @@ class SshConnector(Connector):
         timeout: float | None,
         outside: bool,  # noqa: ARG002 - an SSH host has only one network
     ) -> RawResult | None:
+        """Run a script on the host. Return None if it timed out and was killed."""
         mark = secrets.token_hex(16)  # separates the script's output from the login shell's
         frame = _frame(mark, script, stdin or b"", timeout)
         with _run_with_input(self.command_line(GUARDED), frame) as process:
@@ -238,6 +239,7 @@ class SshConnector(Connector):
         return RawResult(code, stdout, stderr)
 
     def _follow(self, script: str, stdin: bytes) -> Iterator[str | int]:
+        """Run a script on the host. Yield its output lines as they arrive, then its exit code."""
         mark = secrets.token_hex(16)
         frame = _frame(mark, f"exec 2>&1\n{script}", stdin, None)
         with _run_with_input(self.command_line(GUARDED), frame) as process:
@@ -331,16 +333,21 @@ def _explain_changed_key(fingerprint: str, message: str, accept: str) -> str:
 
 
 def _explain_unknown_key(fingerprint: str, files: ssh_config.KeyFiles, accept: str) -> str:
+    """Say how to verify and save a host's key. `accept` is the command that saves it."""
     verify = (
         "Verify the fingerprint by running `ssh-keygen -lf /etc/ssh/ssh_host_*_key.pub` on the"
         " host's console"
     )
-    if not files.user or files.user[0] == Path(os.devnull):
+
+    # ssh saves a new key in the first of the user's files.
+    discards_new_keys = not files.user or files.user[0] == Path(os.devnull)
+    if discards_new_keys:
         return (
             f"The host key {fingerprint} is unknown, and UserKnownHostsFile in ssh_config discards"
             f" new keys. {verify}, then save the key with `ssh-keyscan ADDRESS >> FILE` and set"
             ' known_hosts = "FILE" under [cluster].'
         )
+
     paths = " or ".join(map(str, files.user))
     return (
         f"The host key {fingerprint} is not in {paths}. {verify}, then accept it with `{accept}`."
@@ -355,6 +362,7 @@ class _Connection:
     """
 
     def __init__(self, host: Host, known_hosts: Path | None, greeting: str) -> None:
+        """Start connecting in the background. The host will run the command `greeting` first."""
         self._folder = _private_folder()
         folder = Path(self._folder.name)
         (folder / "config").write_bytes(os.fsencode(ssh_config.config()))

@@ -142,6 +142,7 @@ class WheelInstaller:
                     self._install_file(member, archive.read(member))
 
     def _install_file(self, member: zipfile.ZipInfo, content: bytes) -> None:
+        """Write one file of the wheel. If it declares commands, write their scripts too."""
         folder, name = self._destination(member.filename)
         if folder == self._scripts:
             self._write(folder, name, self._with_interpreter(content), is_executable=True)
@@ -181,6 +182,7 @@ class WheelInstaller:
             self._write(self._scripts, command, script.encode(), is_executable=True)
 
     def _write(self, folder: Path, name: str, content: bytes, *, is_executable: bool) -> None:
+        """Create or replace the file `name`, which must stay inside `folder`."""
         if name.startswith("/") or ".." in name.split("/"):
             sys.exit(
                 f"Cannot install {self._wheel_name} because the path {name} is outside the"

@@ -77,6 +77,7 @@ def run(
 
 
 def _check_options(module: str, server: str | None, source: str | None) -> None:
+    """Raise UsageError if the options conflict, or if one names the wrong kind of file."""
     if server and source:
         raise UsageError("--server and --redis-source cannot be used together.")
 
