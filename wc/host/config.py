@@ -106,18 +106,13 @@ class _Version(msgspec.Struct, frozen=True):
 def load(path: Path) -> Config:
     """Read a configuration file. Raises ConfigError if it is invalid or its format is too new."""
     try:
-        header = msgspec.json.decode(path.read_bytes(), type=_Version)
-        if header.format > FORMAT:
-            raise ConfigError(
-                f"{path} was written by faultline {header.version} in format {header.format}, but "
-                f"this host only supports formats up to {FORMAT}. Run `fab provision` with the "
-                "newer version."
-            )
+        _require_supported_format(path)
         # Path is the only type here that needs a dec_hook.
         config = msgspec.json.decode(
             path.read_bytes(), type=Config, dec_hook=lambda _, raw: Path(raw)
         )
-        _export_credentials(config.credentials)
+        if config.credentials:
+            _export_credentials(config.credentials)
         return config
     except OSError as error:
         raise ConfigError(f"Cannot read {path}: {error.strerror}.") from None
@@ -125,10 +120,20 @@ def load(path: Path) -> Config:
         raise ConfigError(f"{path}: {sentence(error)} Run `fab provision` again.") from None
 
 
-def _export_credentials(path: Path | None) -> None:
+def _require_supported_format(path: Path) -> None:
+    header = msgspec.json.decode(path.read_bytes(), type=_Version)
+    if header.format > FORMAT:
+        raise ConfigError(
+            f"{path} was written by faultline {header.version} in format {header.format}, but "
+            f"this host only supports formats up to {FORMAT}. Run `fab provision` with the "
+            "newer version."
+        )
+
+
+def _export_credentials(path: Path) -> None:
     """Export credentials as environment variables so that the storage clients can find them."""
     with suppress(OSError):  # commands that do not need credentials may be unable to read the file
-        for line in path.read_text(encoding="utf-8").splitlines() if path else []:
-            name, is_pair, value = line.partition("=")
-            if is_pair and not name.startswith("#"):
+        for line in path.read_text(encoding="utf-8").splitlines():
+            name, equals_sign, value = line.partition("=")
+            if equals_sign and not name.startswith("#"):
                 os.environ[name.strip()] = value.strip()

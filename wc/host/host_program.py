@@ -32,13 +32,16 @@ def run_daemon(
     options = parser(module, doc, "0 clean shutdown").parse_args(argv)
     start_logging()
     try:
-        daemon = create(config := load(options.config))
+        config = load(options.config)
+        daemon = create(config)
     except ConfigError as error:
         print(error, file=sys.stderr)
         return 2
+
     hold_points.enable(config.jobs)
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: daemon.end())
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(signal_number, lambda *_: daemon.end())
+
     logging.getLogger(module).info("%s: ready", config.host)
     daemon.serve()
     return 0
@@ -51,16 +54,16 @@ def parser(
 
     ``codes`` describes the program's exit codes. Code 2 (bad configuration) is added automatically.
     """
-    result = argparse.ArgumentParser(
+    argument_parser = argparse.ArgumentParser(
         prog=f"python -m {module}",
         description=doc,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog=f"exit codes: {codes}; 2 bad configuration\nexample: python -m {module} {example}",
     )
-    result.add_argument(
+    argument_parser.add_argument(
         "--config", type=Path, required=True, help="Path to this host's configuration file."
     )
-    return result
+    return argument_parser
 
 
 class RepeatFilter(logging.Filter):
@@ -73,9 +76,13 @@ class RepeatFilter(logging.Filter):
     def filter(self, record: logging.LogRecord) -> bool:
         if record.levelno < logging.WARNING:
             return True
-        text, now = record.getMessage(), time.monotonic()
-        if now - self._logged.get(text, -QUIET_SECONDS) < QUIET_SECONDS:
+
+        text = record.getMessage()
+        now = time.monotonic()
+        logged_at = self._logged.get(text)
+        if logged_at is not None and now - logged_at < QUIET_SECONDS:
             return False
+
         if len(self._logged) >= MAX_MESSAGES:
             self._logged.clear()
         self._logged[text] = now

@@ -14,10 +14,13 @@ from faultline_common import host_speed
 
 #: Intervals are scaled up only in clusters with more replicas than this.
 FEW_REPLICAS = 3
-#: Upper limits on a pause: per polling process, and overall.
-SECONDS_EACH, LONGEST_SECONDS = 0.075, 2.0
+#: The upper limit on a pause, per polling process.
+SECONDS_EACH = 0.075
+#: The upper limit on a pause, however many processes there are.
+LONGEST_SECONDS = 2.0
 #: ``ticks`` waits BACKOFF_FACTOR times as long as the last poll took, up to MAX_BACKOFF_SECONDS.
-BACKOFF_FACTOR, MAX_BACKOFF_SECONDS = 9, 60.0
+BACKOFF_FACTOR = 9
+MAX_BACKOFF_SECONDS = 60.0
 
 
 def interval(seconds: float, replicas: int) -> float:
@@ -40,4 +43,6 @@ def ticks(seconds: float, stop: threading.Event) -> Iterator[None]:
     while not stop.wait(wait):
         started = time.monotonic()
         yield
-        wait = max(seconds, min(BACKOFF_FACTOR * (time.monotonic() - started), MAX_BACKOFF_SECONDS))
+        body_seconds = time.monotonic() - started
+        backoff = min(BACKOFF_FACTOR * body_seconds, MAX_BACKOFF_SECONDS)
+        wait = max(seconds, backoff)

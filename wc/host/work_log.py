@@ -17,8 +17,10 @@ import msgspec
 from faultline_common.files import atomic_file
 from wc.host import worker_files
 
-#: How many individual batches and per-job totals to keep.
-BATCHES, JOBS = 200, 100
+#: How many individual batches to keep.
+BATCHES = 200
+#: How many per-job totals to keep.
+JOBS = 100
 SUFFIX = ".work"
 
 
@@ -36,7 +38,8 @@ class Work(NamedTuple):
     bytes: int = 0
 
 
-_DECODER, _ENCODER = msgspec.json.Decoder(Work), msgspec.json.Encoder()
+_DECODER = msgspec.json.Decoder(Work)
+_ENCODER = msgspec.json.Encoder()
 
 
 class WorkLog:
@@ -47,35 +50,56 @@ class WorkLog:
         self._added = 0
 
     def add(self, work: Work) -> None:
+        """Append a batch to the log, which is condensed now and then."""
         with suppress(OSError):
             if self._added % BATCHES == 0:
-                rows = _read(self._path)
-                rows[:-BATCHES] = list(totals(rows[:-BATCHES]).values())[-JOBS:]
-                atomic_file.write(self._path, _ENCODER.encode_lines(rows), durable=False)
+                self._condense()
             self._added += 1
             with self._path.open("ab", buffering=0) as file:
                 file.write(_ENCODER.encode_lines([work]))
 
+    def _condense(self) -> None:
+        """Replace all but the latest batches with the totals of the most recent jobs."""
+        rows = _read(self._path)
+        latest_batches = rows[-BATCHES:]
+        job_totals = list(totals(rows[:-BATCHES]).values())
+        kept = job_totals[-JOBS:] + latest_batches
+        atomic_file.write(self._path, _ENCODER.encode_lines(kept), durable=False)
+
 
 def read(jobs: Path) -> dict[str, list[Work]]:
     """Return the log entries for each worker on this host, oldest first."""
-    return {p.stem: _read(p) for p in sorted((jobs / worker_files.FOLDER).glob(f"*{SUFFIX}"))}
+    paths = sorted((jobs / worker_files.FOLDER).glob(f"*{SUFFIX}"))
+    return {path.stem: _read(path) for path in paths}
 
 
 def of_job(jobs: Path, job: str) -> dict[str, Work]:
     """Return the totals for each worker that contributed to a job."""
-    sums = {worker: totals(rows) for worker, rows in read(jobs).items()}
-    return {worker: by_job[job] for worker, by_job in sums.items() if job in by_job}
+    by_worker = {}
+    for worker, rows in read(jobs).items():
+        if batches := [row for row in rows if row.job == job]:
+            by_worker[worker] = _combined(job, batches)
+    return by_worker
 
 
 def totals(rows: Iterable[Work]) -> dict[str, Work]:
     """Return the totals for each job, with the most recently active job last."""
-    batches: dict[str, list[Work]] = {}
+    by_job: dict[str, list[Work]] = {}
     for row in rows:
-        batches[row.job] = batches.pop(row.job, [])
-        batches[row.job].append(row)
-    columns = {job: list(zip(*of_one, strict=True))[2:] for job, of_one in batches.items()}
-    return {job: Work(job, 0.0, *map(sum, numbers)) for job, numbers in columns.items()}
+        batches = by_job.pop(row.job, [])  # adding the job again moves it to the end
+        batches.append(row)
+        by_job[row.job] = batches
+    return {job: _combined(job, batches) for job, batches in by_job.items()}
+
+
+def _combined(job: str, batches: list[Work]) -> Work:
+    return Work(
+        job,
+        seconds=sum(batch.seconds for batch in batches),
+        cpu_seconds=sum(batch.cpu_seconds for batch in batches),
+        splits=sum(batch.splits for batch in batches),
+        bytes=sum(batch.bytes for batch in batches),
+    )
 
 
 def _read(path: Path) -> list[Work]:

@@ -53,6 +53,8 @@ def live_workers(jobs: Path) -> dict[str, int]:
 def resident_bytes(pid: int) -> int:
     """Return a process's RSS in bytes, including shared pages, or 0 if it has exited."""
     try:
-        return int(Path(f"/proc/{pid}/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        sizes_in_pages = Path(f"/proc/{pid}/statm").read_bytes().split()
     except OSError:
         return 0
+    resident_pages = int(sizes_in_pages[1])
+    return resident_pages * os.sysconf("SC_PAGE_SIZE")

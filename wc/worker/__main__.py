@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import logging
 import signal
 import sys
@@ -16,7 +17,7 @@ from wc.worker.worker_daemon import Worker
 log = logging.getLogger(__name__)
 
 
-def main(argv: list[str] | None = None) -> int:
+def _parse_options(argv: list[str] | None) -> argparse.Namespace:
     parser = host_program.parser(
         "wc.worker",
         worker_daemon.__doc__,
@@ -30,7 +31,11 @@ def main(argv: list[str] | None = None) -> int:
         help="Zero-based index of this worker on its host (default: 0).",
     )
     parser.add_argument("--job", help="Work on this job only, and exit when it is finished.")
-    options = parser.parse_args(argv)
+    return parser.parse_args(argv)
+
+
+def main(argv: list[str] | None = None) -> int:
+    options = _parse_options(argv)
     host_program.start_logging()
     try:
         config = configuration.load(options.config)
@@ -41,18 +46,24 @@ def main(argv: list[str] | None = None) -> int:
         print(error, file=sys.stderr)
         return 2
 
+    _handle_signals(worker)
+    # The agent does not send SIGUSR1 until it has a handler, so we may have missed a change.
+    worker.crash.reload()
+    log.info("%s: ready, %s kernel", worker.name, kernel.KERNEL)
+
+    worker.run(options.job)
+    worker.crash.at("before-exit")
+    worker.close()
+    return 0
+
+
+def _handle_signals(worker: Worker) -> None:
     def stop(*_: object) -> None:
         worker.stopping = True
 
     signal.signal(signal.SIGTERM, stop)
     signal.signal(signal.SIGINT, stop)
     signal.signal(signal.SIGUSR1, worker.crash.reload)
-    worker.crash.reload()  # the agent does not send SIGUSR1 until the handler is installed
-    log.info("%s: ready, %s kernel", worker.name, kernel.KERNEL)
-    worker.run(options.job)
-    worker.crash.at("before-exit")
-    worker.close()
-    return 0
 
 
 if __name__ == "__main__":

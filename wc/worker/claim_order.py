@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from operator import methodcaller
 
 from wc.backends.backend_types import Claim
 from wc.backends.redis.replica import Replica
@@ -30,41 +29,71 @@ class ClaimOrder:
     """The order in which the worker called ``worker`` tries the queues of one job."""
 
     def __init__(self, spec: JobSpec, config: Config, replicas: ReplicaSet, worker: str) -> None:
-        self._spec, self._config, self._replicas, self._worker = spec, config, replicas, worker
+        self._spec = spec
+        self._config = config
+        self._replicas = replicas
+        self._worker = worker
         self._first_seen = time.monotonic()
 
     def requests(self) -> Iterator[tuple[Replica, Request]]:
         """Yield requests for splits, in order of preference. The caller stops once it has some."""
-        homes, host = self._homes(), self._config.host
-        is_early = time.monotonic() - self._first_seen < HEAD_START_SECONDS
-        defers = is_early and any(r.name == host for r, _ in homes) and not self._spec.workers
+        homes = self._homes()
+        gives_head_start = self._gives_head_start(homes)
         for replica, origins in homes:
-            yield replica, self._new(origins, defers=defers and replica.name != host)
+            is_remote = replica.name != self._config.host
+            yield replica, self._new(origins, only_if_started=gives_head_start and is_remote)
             yield replica, self._expired(origins)
         yield from self._stragglers(homes)
 
     def note_claimed(self, splits: int) -> None:
         """Tell subclasses how many splits the last request returned."""
 
-    def _homes(self) -> Homes:
-        spec, host, by_name = self._spec, self._config.host, self._replicas.by_name
-        # Each Redis server holds its own host's queue, plus any queues that its driver has adopted.
-        origins = spec.origins if spec.shared else (host,)
-        # Each host starts with the next host in the ring, which spreads the load.
-        ring = sorted(
-            by_name.keys() & set(spec.origins) & set(origins), key=lambda o: (o < host, o)
-        )
-        away = [name for name in ring if not by_name[name].available()]
-        # Check another host's adopted queues only if their origins are unreachable from here too.
-        return [(by_name[o], origins if o == host else (o, *away)) for o in ring]
+    def _gives_head_start(self, homes: Homes) -> bool:
+        """Return True if other hosts' workers should still get the first of their own splits."""
+        if self._spec.workers:  # the other hosts may have no workers for this job
+            return False
+        is_early = time.monotonic() - self._first_seen < HEAD_START_SECONDS
+        return is_early and any(replica.name == self._config.host for replica, _ in homes)
 
-    def _new(self, origins: Sequence[str], *, defers: bool = False) -> Request:
-        return methodcaller("join" if defers else "claim", self._worker, self._spec.batch, origins)
+    def _homes(self) -> Homes:
+        """Return the replicas whose queues this worker may use, starting with the local one.
+
+        Each Redis server holds its own host's queue, plus any queues that its driver has adopted.
+        """
+        host = self._config.host
+        replicas = self._replicas.by_name
+        readable_origins = self._spec.origins if self._spec.shared else (host,)
+
+        # Each host continues with the next host in the ring, which spreads the load.
+        names = replicas.keys() & set(self._spec.origins) & set(readable_origins)
+        ring = sorted(names, key=lambda name: (name < host, name))
+        away = [name for name in ring if not replicas[name].available()]
+
+        homes: Homes = []
+        for name in ring:
+            # Check another host's adopted queues only if we cannot reach their origins either.
+            origins = readable_origins if name == host else (name, *away)
+            homes.append((replicas[name], origins))
+        return homes
+
+    def _new(self, origins: Sequence[str], *, only_if_started: bool = False) -> Request:
+        """Return a request for splits that no worker has claimed yet."""
+        if only_if_started:
+            return lambda queue: queue.join(self._worker, self._spec.batch, origins)
+        return lambda queue: queue.claim(self._worker, self._spec.batch, origins)
 
     def _expired(self, origins: Sequence[str]) -> Request:
-        lease_ms, limit = int(self._config.lease_seconds * 1000), self._config.max_deliveries
-        return methodcaller("takeover", self._worker, lease_ms, self._spec.batch, limit, origins)
+        """Return a request for splits whose leases have expired."""
+        lease_ms = int(self._config.lease_seconds * 1000)
+        batch = self._spec.batch
+        max_deliveries = self._config.max_deliveries
+        return lambda queue: queue.takeover(self._worker, lease_ms, batch, max_deliveries, origins)
+
+    def _speculative(self, origins: Sequence[str]) -> Request:
+        """Return a request for one split that another worker is taking too long to count."""
+        return lambda queue: queue.speculate(self._worker, 1, origins)
 
     def _stragglers(self, homes: Homes) -> Iterator[tuple[Replica, Request]]:
-        for replica, origins in homes if self._spec.speculate else []:
-            yield replica, methodcaller("speculate", self._worker, 1, origins)
+        if self._spec.speculate:
+            for replica, origins in homes:
+                yield replica, self._speculative(origins)

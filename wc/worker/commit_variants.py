@@ -68,17 +68,21 @@ class Pipeline(Deltas):
     def commit(
         self, store: ResultStore, origin: str, commits: Sequence[Commit], *, settle: bool
     ) -> list[bool]:
-        for _, _, delta in commits:
-            counts = list(tally_of(delta).items())
-            if self.crash.armed("between-increments"):
-                half = len(counts) // 2
-                store.increment(counts[:half])
-                self.crash.at("between-increments")
-                counts = counts[half:]
-            store.increment(counts)
+        for commit in commits:
+            self._increment(store, commit.delta)
         self.crash.at("after-increments")
-        settled = [commit._replace(delta=EMPTY) for commit in commits]
-        return store.commit(origin, settled, settle=settle)
+
+        empty_commits = [commit._replace(delta=EMPTY) for commit in commits]
+        return store.commit(origin, empty_commits, settle=settle)
+
+    def _increment(self, store: ResultStore, delta: bytes) -> None:
+        counts = list(tally_of(delta).items())
+        if self.crash.armed("between-increments"):  # crash with half of the words added
+            half = len(counts) // 2
+            store.increment(counts[:half])
+            self.crash.at("between-increments")
+            counts = counts[half:]
+        store.increment(counts)
 
 
 class PerWord(Deltas):

@@ -29,10 +29,15 @@ from wc.worker.crash_points import CrashPoints
 
 log = logging.getLogger(__name__)
 
-#: The retry interval, and how long to wait for a quorum before logging a warning.
-RETRY_SECONDS, WRITE_TIMEOUT = 0.1, 5.0
+#: How long to wait before sending a commit again.
+RETRY_SECONDS = 0.1
+#: How many seconds to wait for a quorum before logging a warning.
+WRITE_TIMEOUT = 5.0
 #: How often to rewrite an unchanged reason for waiting, so that it does not expire.
 REPEAT_SECONDS = 5.0
+
+#: Sends a commit to one replica, and returns for each split whether it was new there.
+Write = Callable[[Replica], list[bool]]
 
 
 class ShutdownRequested(Exception):
@@ -67,7 +72,8 @@ class Committer:
         commits are idempotent, unless the job uses a non-atomic commit variant. Raises
         ShutdownRequested if the worker is stopped while waiting.
         """
-        origin, home = claims[0].origin, claims[0].home
+        origin = claims[0].origin
+        home = claims[0].home
         quorum = min(write_quorum, len(self.replicas.all))
         commits = [
             Commit(claim.seq, claim.entry, delta)
@@ -75,61 +81,99 @@ class Committer:
         ]
 
         def write(replica: Replica) -> list[bool]:
-            store, settle = replica.job(job), replica.name == home
+            store = replica.job(job)
             if notes:
                 record_notes.keep(store, origin, notes)
-            new = variant.commit(store, origin, commits, settle=settle)
+            are_new = variant.commit(store, origin, commits, settle=replica.name == home)
             self.crash.at("after-first-ack")
-            return new
+            return are_new
 
+        description = f"{plural(len(commits), 'split')} from {origin}"
+        acknowledged = self._write_until_quorum(job, write, home, quorum, description)
+        self.crash.at("before-ack-handled")
+        self.note.write(job, "")
+
+        if home in acknowledged:
+            return acknowledged[home]
+        return next(iter(acknowledged.values()))
+
+    def _write_until_quorum(
+        self, job: str, write: Write, home: str, quorum: int, description: str
+    ) -> dict[str, list[bool]]:
+        """Keep sending a commit until ``quorum`` replicas have it, and return their replies."""
         acknowledged: dict[str, list[bool]] = {}
         warn_at = time.monotonic() + WRITE_TIMEOUT
         while True:
-            pending = [r for r in self.replicas.available() if r.name not in acknowledged]
-            if self.crash.armed("between-commits"):
-                acknowledged |= self.replicas.ask_all(write, pending[:1])
-                self.crash.at("between-commits")
-            # Committing to the queue's replica also releases the lease, so write to it last if the
-            # quorum is larger than one.
-            first = [r for r in pending if quorum == 1 or r.name != home]
-            acknowledged |= self.replicas.ask_all(write, first)
-            if len(acknowledged) >= quorum - 1:
-                acknowledged |= self.replicas.ask_all(write, [r for r in pending if r not in first])
+            self._write_to_the_rest(write, home, quorum, acknowledged)
             if len(acknowledged) >= quorum:
-                self.crash.at("before-ack-handled")
-                self.note.write(job, "")
-                return acknowledged.get(home) or next(iter(acknowledged.values()))
+                return acknowledged
             if self.stopping():
                 raise ShutdownRequested
+
             if time.monotonic() > warn_at:
-                reason = (
-                    f"{len(acknowledged)} of {plural(len(self.replicas.all), 'replica')} "
-                    f"acknowledged {plural(len(commits), 'split')} from {origin}, but the write "
-                    f"quorum is {quorum}"
-                )
-                for name, trouble in self.replicas.failure_reasons().items():
-                    reason += f"; replica {name}: {trouble}"
-                log.warning("%s: %s", job, reason)
-                self.note.write(job, reason)
+                self._report_wait(job, description, len(acknowledged), quorum)
                 warn_at = time.monotonic() + WRITE_TIMEOUT
             time.sleep(RETRY_SECONDS)
+
+    def _write_to_the_rest(
+        self, write: Write, home: str, quorum: int, acknowledged: dict[str, list[bool]]
+    ) -> None:
+        """Send a commit to the replicas that are not in ``acknowledged``, and add their replies.
+
+        ``home`` is the replica that holds the queue. Committing there also removes the splits from
+        the queue, so it must wait until its reply would complete the quorum.
+        """
+        available = self.replicas.available()
+        pending = [replica for replica in available if replica.name not in acknowledged]
+        if self.crash.armed("between-commits"):  # crash when only one replica has the commit
+            acknowledged.update(self.replicas.ask_all(write, pending[:1]))
+            self.crash.at("between-commits")
+
+        if quorum == 1:
+            acknowledged.update(self.replicas.ask_all(write, pending))
+            return
+
+        other_replicas = [replica for replica in pending if replica.name != home]
+        acknowledged.update(self.replicas.ask_all(write, other_replicas))
+        if len(acknowledged) >= quorum - 1:
+            home_replica = [replica for replica in pending if replica.name == home]
+            acknowledged.update(self.replicas.ask_all(write, home_replica))
+
+    def _report_wait(self, job: str, description: str, acknowledgments: int, quorum: int) -> None:
+        """Tell the log and the driver why a commit has not reached its quorum."""
+        reason = (
+            f"{acknowledgments} of {plural(len(self.replicas.all), 'replica')} "
+            f"acknowledged {description}, but the write quorum is {quorum}"
+        )
+        for name, trouble in self.replicas.failure_reasons().items():
+            reason += f"; replica {name}: {trouble}"
+
+        log.warning("%s: %s", job, reason)
+        self.note.write(job, reason)
 
 
 class WaitNote:
     """Tells the driver why a worker is waiting. ``jobs`` is the host's jobs directory."""
 
     def __init__(self, jobs: Path, worker: str) -> None:
-        self._jobs, self._worker = jobs, worker
+        self._jobs = jobs
+        self._worker = worker
         self._written: dict[str, tuple[str, float]] = {}  # job -> reason, monotonic seconds
 
     def write(self, job: str, reason: str) -> None:
         """Record why the worker is waiting. Pass an empty ``reason`` when the wait is over."""
-        known, at = self._written.get(job, ("", 0.0))
-        if reason == known and (not reason or time.monotonic() - at < REPEAT_SECONDS):
+        if self._is_up_to_date(job, reason):
             return
+
         if reason:
-            self._written[job] = reason, time.monotonic()
+            self._written[job] = (reason, time.monotonic())
         else:
             del self._written[job]
         with suppress(OSError):  # a full disk must not stop the worker
             JobFolder(self._jobs / job).write_wait(self._worker, reason)
+
+    def _is_up_to_date(self, job: str, reason: str) -> bool:
+        if job not in self._written:
+            return not reason
+        written_reason, written_at = self._written[job]
+        return reason == written_reason and time.monotonic() - written_at < REPEAT_SECONDS

@@ -18,7 +18,7 @@ from wc.backends.backend_types import Claim
 from wc.crdt.batching import LARGEST_VALUE
 from wc.inputs import split_counts
 from wc.inputs.split_counts import Pieces
-from wc.jobs.manifests.splits import SharedSplit
+from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import SplitError
 
@@ -58,38 +58,49 @@ def count_split(
     The ``count`` callback does the counting and must read its input from ``pieces``. SplitAbandoned
     is propagated to the caller.
     """
-    split = claim.split
     try:
         delta = count()
-        if len(delta) > LARGEST_VALUE:
-            raise TooManyWords(
-                f"{split.describe()}: The counts take up {len(delta):,} bytes, which exceeds the "
-                f"Redis limit of {LARGEST_VALUE:,}. Use a smaller --split-size. If the file is "
-                "counted as a single split, divide it into smaller files."
-            )
-        return delta
+        _require_storable(claim.split, delta)
     except SplitAbandoned:
         pieces.close()
         raise
     except Exception as error:  # record any error and keep the worker running
-        final = isinstance(error, FINAL)
-        if not final:
-            log.exception("%s: %s", spec.name, split.describe())
-        path, reason = split_counts.describe(error, pieces)
-        if isinstance(split, SharedSplit) and not spec.tasks:
-            others = plural(split.file_count - 1, "other file")
-            reason = (
-                f"{sentence(reason)} This file also prevents {others} in the same split from being "
-                "counted. Fix it, or remove it with `fab retract`."
-            )
-        details: SplitError = {
-            "error": reason,
-            "path": without_secret(path),
-            "offset": 0 if isinstance(split, SharedSplit) else split.offset,
-            "length": split.length,
-            "worker": worker,
-            "at": time.time(),
-        }
+        is_final = isinstance(error, FINAL)
+        if not is_final:
+            log.exception("%s: %s", spec.name, claim.split.describe())
         # For example, a mount may be missing only on this host.
-        host_specific = spec.shared and isinstance(error, OSError | TaskFailed)
-        return Failure(details, final, host_specific)
+        is_host_specific = spec.shared and isinstance(error, OSError | TaskFailed)
+        details = _describe(error, spec, claim.split, worker, pieces)
+        return Failure(details, is_final, is_host_specific)
+    return delta
+
+
+def _require_storable(split: Split, delta: bytes) -> None:
+    if len(delta) > LARGEST_VALUE:
+        raise TooManyWords(
+            f"{split.describe()}: The counts take up {len(delta):,} bytes, which exceeds the "
+            f"Redis limit of {LARGEST_VALUE:,}. Use a smaller --split-size. If the file is "
+            "counted as a single split, divide it into smaller files."
+        )
+
+
+def _describe(
+    error: Exception, spec: JobSpec, split: Split, worker: str, pieces: Pieces
+) -> SplitError:
+    """Explain to the user why a split failed, and where."""
+    path, reason = split_counts.describe(error, pieces)
+    if isinstance(split, SharedSplit) and not spec.tasks:
+        others = plural(split.file_count - 1, "other file")
+        reason = (
+            f"{sentence(reason)} This file also prevents {others} in the same split from being "
+            "counted. Fix it, or remove it with `fab retract`."
+        )
+
+    return {
+        "error": reason,
+        "path": without_secret(path),
+        "offset": 0 if isinstance(split, SharedSplit) else split.offset,
+        "length": split.length,
+        "worker": worker,
+        "at": time.time(),
+    }

@@ -62,14 +62,15 @@ class CrashPoints:
         self._at = None
         try:
             settings = json.loads(self._file.read_text())
-            at = settings["at"]
-            if at not in NAMES:
-                raise ValueError(f"Unknown crash point {at!r}. Choose from {', '.join(NAMES)}.")
+            name = settings["at"]
+            if name not in NAMES:
+                raise ValueError(f"Unknown crash point {name!r}. Choose from {', '.join(NAMES)}.")
+
             self._probability = float(settings.get("probability", 1.0))
             self._once = bool(settings.get("once", True))
             self._random = random.Random(settings.get("seed"))  # noqa: S311
-            self._at = at
-            log.warning("crash point %s is armed", at)
+            self._at = name
+            log.warning("crash point %s is armed", name)
         except FileNotFoundError:
             return
         except (OSError, ValueError, KeyError, TypeError) as error:

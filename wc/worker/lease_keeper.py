@@ -11,6 +11,7 @@ import logging
 import threading
 from collections import defaultdict
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from faultline_common.wording import plural
 from wc.backends.backend_types import Claim
@@ -21,6 +22,14 @@ log = logging.getLogger(__name__)
 
 #: Renewals per lease period, so that two can fail before the lease expires.
 BEATS_PER_LEASE = 3
+
+
+class _Queue(NamedTuple):
+    """Identifies the queue of one origin's splits, on the replica ``home``."""
+
+    job: str
+    home: str
+    origin: str
 
 
 class LeaseKeeper:
@@ -57,15 +66,19 @@ class LeaseKeeper:
 
     def _beat(self) -> None:
         while not self._stop.wait(self._interval):
-            with self._lock:
-                claimed = list(self._claims.values())
-            queues: dict[tuple[str, str, str], list[Claim]] = defaultdict(list)
-            for job, claim in claimed:
-                queues[job, claim.home, claim.origin].append(claim)
-            for (job, home, origin), claims in queues.items():
-                self._renew(job, home, origin, claims)
+            for queue, claims in self._claims_by_queue().items():
+                self._renew(queue, claims)
 
-    def _renew(self, job: str, home: str, origin: str, claims: list[Claim]) -> None:
+    def _claims_by_queue(self) -> dict[_Queue, list[Claim]]:
+        claims: dict[_Queue, list[Claim]] = defaultdict(list)
+        with self._lock:
+            for job, claim in self._claims.values():
+                claims[_Queue(job, claim.home, claim.origin)].append(claim)
+        return claims
+
+    def _renew(self, queue: _Queue, claims: list[Claim]) -> None:
+        """Renew the leases from one queue, and remember any that have been lost."""
+        job, home, origin = queue
         replica = self._replicas.by_name[home]
         entries = [claim.entry for claim in claims]
         try:
@@ -74,10 +87,11 @@ class LeaseKeeper:
             # The split may be counted twice, but it will only be applied once.
             log.warning("cannot renew %s on %s: %s", plural(len(entries), "lease"), home, error)
             return
+
         with self._lock:
             for claim, is_renewed in zip(claims, renewed, strict=True):
                 key = _key(job, claim)
-                if not is_renewed and key in self._claims:
+                if not is_renewed and key in self._claims:  # it may have been released meanwhile
                     self._lost.add(key)
 
 

@@ -71,7 +71,7 @@ class Stepper:
     def __post_init__(self) -> None:
         jobs = self.config.jobs
         self._leases = LeaseKeeper(self.replicas, self.name, self.config.lease_seconds)
-        self._worker = self.name.rpartition("/")[2].partition(":")[0]
+        self._worker = _short_name(self.name)
         note = WaitNote(jobs, self._worker)
         self._committer = Committer(self.replicas, note, self.crash, self.stopping)
         self._variants = {name: variant(self.crash) for name, variant in VARIANTS.items()}
@@ -90,14 +90,18 @@ class Stepper:
         if not claims:
             return False
         self.crash.at("after-claim")
-        leased = [claim for claim in claims if claim.deliveries]
+        leased = [claim for claim in claims if not _is_speculative(claim)]
         self._leases.hold(spec.name, leased)
-        copies, done = self._look_up(spec, claims)
-        self._drop(spec, [claim for claim in claims if claim.seq in done])
-        batch = self._count(spec, [c for c in claims if c.seq not in done], copies)
-        self._background.run(partial(self._commit, spec, batch, leased))
+
+        copies, skipped_seqs = self._look_up(spec, claims)
+        skipped = [claim for claim in claims if claim.seq in skipped_seqs]
+        needed = [claim for claim in claims if claim.seq not in skipped_seqs]
+        self._drop(spec, skipped)
+
+        batch = self._count(spec, needed, copies)
+        self._background.run(partial(self._commit_and_release, spec, batch, leased))
         # If this worker cannot read any files, False makes it pause so that other workers can try.
-        return bool(batch or done)
+        return bool(batch or skipped)
 
     def wait(self) -> None:
         """Wait until the last batch has been committed."""
@@ -111,7 +115,8 @@ class Stepper:
 
     def _claim(self, spec: JobSpec) -> list[Claim]:
         """Claim splits from the first queue that has any available."""
-        refusal, order = "", self._order(spec)
+        order = self._order(spec)
+        refusal = ""
         for replica, request in order.requests():
             if self.stopping():
                 break
@@ -125,11 +130,14 @@ class Stepper:
                 log.warning("%s", error)
                 if isinstance(error, Rejected) and replica.name == self.config.host:
                     refusal = str(error)  # other hosts' workers report their own replicas
+
+        # Tell the driver if the local Redis is rejecting our claims, or has stopped doing so.
         self._refused.write(spec.name, refusal)
         return []
 
     def _order(self, spec: JobSpec) -> ClaimOrder:
-        if (key := (spec.name, spec.created)) not in self._orders:
+        key = (spec.name, spec.created)
+        if key not in self._orders:
             order_class = plugins.load("stream claims") if spec.stream else ClaimOrder
             self._orders[key] = order_class(spec, self.config, self.replicas, self.name)
         return self._orders[key]
@@ -146,23 +154,39 @@ class Stepper:
         number. Retracted and compacted splits are always skipped. If the job is repaired manually,
         splits found on a replica are skipped instead of copied.
         """
-        origin, seqs = claims[0].origin, [claim.seq for claim in claims]
-        copies: dict[int, bytes] = {}
-        applied: set[int] = set()
-        retracted: set[int] = set()
+        origin = claims[0].origin
+        seqs = [claim.seq for claim in claims]
         answers = self.replicas.ask_all(
             lambda replica: replica.job(spec.name).settled(origin, seqs)
         )
-        for name, answer in answers.items():
-            dots = list(zip(seqs, answer, strict=True))
-            retracted.update(seq for seq, (_, is_retracted) in dots if is_retracted)
-            new_seqs = [seq for seq, (is_applied, _) in dots if is_applied and seq not in copies]
-            applied.update(new_seqs)
-            if new_seqs and not spec.manual_repair:
-                with suppress(Unavailable):
-                    deltas = self.replicas.by_name[name].job(spec.name).deltas(origin, new_seqs)
-                    copies |= {s: d for s, d in zip(new_seqs, deltas, strict=True) if d is not None}
-        return copies, retracted | (applied - copies.keys())
+
+        copies: dict[int, bytes] = {}
+        applied: set[int] = set()
+        retracted: set[int] = set()
+        for replica_name, states in answers.items():
+            copyable = []
+            for seq, (is_applied, is_retracted) in zip(seqs, states, strict=True):
+                if is_retracted:
+                    retracted.add(seq)
+                if is_applied and seq not in copies:
+                    copyable.append(seq)
+
+            applied.update(copyable)
+            if copyable and not spec.manual_repair:
+                copies |= self._fetch_deltas(replica_name, spec.name, origin, copyable)
+
+        applied_without_copy = applied - copies.keys()
+        return copies, retracted | applied_without_copy
+
+    def _fetch_deltas(
+        self, replica_name: str, job: str, origin: str, seqs: list[int]
+    ) -> dict[int, bytes]:
+        """Return the counts that a replica has for these splits, or {} if it does not respond."""
+        try:
+            deltas = self.replicas.by_name[replica_name].job(job).deltas(origin, seqs)
+        except Unavailable:
+            return {}
+        return {seq: delta for seq, delta in zip(seqs, deltas, strict=True) if delta is not None}
 
     def _drop(self, spec: JobSpec, claims: list[Claim]) -> None:
         if claims:
@@ -174,48 +198,77 @@ class Stepper:
     # Count.
 
     def _count(self, spec: JobSpec, claims: list[Claim], copies: dict[int, bytes]) -> list[Counted]:
-        batch, begun = [], time.monotonic()
+        """Return the counts of the claimed splits, without those that failed or were abandoned."""
+        begun = time.monotonic()
+        batch = []
         for claim in claims:
             if self.stopping():
                 break
-            if claim.deliveries != 1:
-                reason = "taken over" if claim.deliveries else "counting a speculative copy"
-                log.info("%s: %s: %s", spec.name, claim.split.describe(), reason)
-            started, notes, copied = time.thread_time(), RecordNotes(), claim.seq in copies
-            try:
-                delta = copies.get(claim.seq) or self._count_one(spec, claim, notes)
-            except SplitAbandoned as error:
-                log.info("%s: %s: abandoned: %s", spec.name, claim.split.describe(), error)
-                self._note_waste(spec, claim, time.thread_time() - started)
-                continue
-            if isinstance(delta, Failure):
-                self._fail(spec, claim, delta)
-                continue
-            kept = notes if notes.quotes or (spec.by_field and not copied) else None
-            batch.append(Counted(claim, delta, time.thread_time() - started, copied, kept))
-        if sizes := [counted.claim.split.length for counted in batch if not counted.copied]:
-            seconds = time.monotonic() - begun
-            # A task runs in another process.
-            cpu = 0.0 if spec.tasks else sum(counted.seconds for counted in batch)
-            self._work.add(Work(spec.name, time.time(), seconds, cpu, len(sizes), sum(sizes)))
+            counted = self._count_or_copy(spec, claim, copies.get(claim.seq))
+            if counted is not None:
+                batch.append(counted)
+
+        self._log_work(spec, batch, time.monotonic() - begun)
         return batch
+
+    def _count_or_copy(self, spec: JobSpec, claim: Claim, copy: bytes | None) -> Counted | None:
+        """Count a split, unless we have a copy of its counts. Return None if that fails."""
+        if claim.deliveries != 1:
+            reason = "counting a speculative copy" if _is_speculative(claim) else "taken over"
+            log.info("%s: %s: %s", spec.name, claim.split.describe(), reason)
+
+        cpu_before = time.thread_time()
+        notes = RecordNotes()
+        try:
+            delta = copy if copy else self._count_one(spec, claim, notes)
+        except SplitAbandoned as error:
+            log.info("%s: %s: abandoned: %s", spec.name, claim.split.describe(), error)
+            self._note_waste(spec, claim, time.thread_time() - cpu_before)
+            return None
+        if isinstance(delta, Failure):
+            self._fail(spec, claim, delta)
+            return None
+
+        # A job that counts one field needs the notes of every split. Others only keep warnings.
+        is_copy = copy is not None
+        keeps_notes = bool(notes.quotes) or (spec.by_field and not is_copy)
+        cpu_seconds = time.thread_time() - cpu_before
+        return Counted(claim, delta, cpu_seconds, is_copy, notes if keeps_notes else None)
+
+    def _log_work(self, spec: JobSpec, batch: list[Counted], seconds: float) -> None:
+        """Add a batch that took ``seconds`` to the work log. Copied splits do not count as work."""
+        sizes = [counted.claim.split.length for counted in batch if not counted.copied]
+        if not sizes:
+            return
+
+        # A map-reduce task runs in another process, so we do not know its CPU time.
+        cpu_seconds = 0.0 if spec.tasks else sum(counted.seconds for counted in batch)
+        work = Work(
+            spec.name, time.time(), seconds, cpu_seconds, splits=len(sizes), bytes=sum(sizes)
+        )
+        self._work.add(work)
 
     def _count_one(self, spec: JobSpec, claim: Claim, notes: RecordNotes) -> bytes | Failure:
         """Count a split, and add what was noticed about its records to ``notes``."""
         if spec.tasks:
-            task = plugins.load("map-reduce task")(spec, claim, self.replicas, self.config)
-            leased = self._under_lease(spec.name, claim, task)
-            return count_split(spec, claim, self.name, task, lambda: task.counters(leased))
+            return self._run_task(spec, claim)
+
         pieces = open_pieces(claim.split, spec.reading)
-        leased = self._under_lease(spec.name, claim, pieces)
+        leased_pieces = self._under_lease(spec.name, claim, pieces)
         store = self.replicas.by_name[claim.home].job(spec.name)
 
         def count() -> bytes:
-            delta = self._variants[spec.commit].count(store, spec, leased, csv_part(pieces))
+            delta = self._variants[spec.commit].count(store, spec, leased_pieces, csv_part(pieces))
             notes.add(notes_of(pieces))
             return delta
 
         return count_split(spec, claim, self.name, pieces, count)
+
+    def _run_task(self, spec: JobSpec, claim: Claim) -> bytes | Failure:
+        """Run a map or reduce task. Its counters take the place of a split's word counts."""
+        task = plugins.load("map-reduce task")(spec, claim, self.replicas, self.config)
+        leased_task = self._under_lease(spec.name, claim, task)
+        return count_split(spec, claim, self.name, task, lambda: task.counters(leased_task))
 
     def _under_lease(self, job: str, claim: Claim, pieces: Iterable[bytes]) -> Iterator[bytes]:
         """Yield a split's chunks, raising SplitAbandoned if the lease is lost."""
@@ -226,49 +279,72 @@ class Stepper:
             self.crash.at("while-counting")
 
     def _fail(self, spec: JobSpec, claim: Claim, failure: Failure) -> None:
-        if not claim.deliveries and (failure.host_specific or not failure.final):
-            return  # a speculative copy's local or temporary failure is not held against the split
-        others = [r.name for r in self.replicas.available() if r.name != self.config.host]
+        """Give up the lease on a split that could not be counted, and record why in its queue."""
+        would_fail_anywhere = failure.final and not failure.host_specific
+        if _is_speculative(claim) and not would_fail_anywhere:
+            return  # the worker that has the lease may still succeed
+
+        reachable = [replica.name for replica in self.replicas.available()]
+        other_hosts = [name for name in reachable if name != self.config.host]
         self._leases.release(spec.name, [claim])
         try:
-            dead = self._queue(spec, claim).fail(
+            is_dead = self._queue(spec, claim).fail(
                 claim,
                 failure.error,
                 final=failure.final,
                 max_deliveries=self.config.max_deliveries,
                 consumer=self.name,
-                others=others if failure.host_specific else (),
+                others=other_hosts if failure.host_specific else (),
             )
         except Unavailable as error:
             log.warning("%s: cannot record the failure: %s", claim.split.describe(), error)
             return
-        outcome = "giving up" if dead else "will retry if still needed"
-        log.error("%s: split failed, %s: %s", spec.name, outcome, failure.error["error"])
+
+        next_step = "giving up" if is_dead else "will retry if still needed"
+        log.error("%s: split failed, %s: %s", spec.name, next_step, failure.error["error"])
 
     # Commit and release.
 
-    def _commit(self, spec: JobSpec, batch: list[Counted], leased: list[Claim]) -> None:
+    def _commit_and_release(self, spec: JobSpec, batch: list[Counted], leased: list[Claim]) -> None:
         try:
             if batch:
-                self.crash.at("before-commit")
-                quorum = spec.write_quorum or self.config.write_quorum
-                variant = self._variants[spec.commit]
-                notes = {c.claim.seq: c.notes for c in batch if c.notes}
-                claims = [counted.claim for counted in batch]
-                deltas = [compress(c.delta) if spec.compressed else c.delta for c in batch]
-                new = self._committer.commit(spec.name, claims, deltas, notes, quorum, variant)
-                results = list(zip(batch, new, strict=True))
-                if wasted := sum(counted.seconds for counted, was_new in results if not was_new):
-                    self._note_waste(spec, claims[0], wasted)
-                copied = sum(counted.copied and was_new for counted, was_new in results)
-                folder = self.config.jobs / spec.name
-                repair_logs.note_losses(folder, self._worker, copied=copied)
-                repair_logs.note_copied(folder, self._worker, {claims[0].home: copied})
+                are_new = self._commit(spec, batch)
+                self._note_results(spec, batch, are_new)
         except ShutdownRequested:
-            pass
+            pass  # another worker takes over when the leases expire
         finally:
             self._leases.release(spec.name, leased)
         hold_points.at("after-commit")
+
+    def _commit(self, spec: JobSpec, batch: list[Counted]) -> list[bool]:
+        """Commit a batch. For each split, return True unless it had already been committed."""
+        self.crash.at("before-commit")
+        claims = [counted.claim for counted in batch]
+        notes = {counted.claim.seq: counted.notes for counted in batch if counted.notes}
+        deltas = [counted.delta for counted in batch]
+        if spec.compressed:
+            deltas = [compress(delta) for delta in deltas]
+
+        quorum = spec.write_quorum or self.config.write_quorum
+        variant = self._variants[spec.commit]
+        return self._committer.commit(spec.name, claims, deltas, notes, quorum, variant)
+
+    def _note_results(self, spec: JobSpec, batch: list[Counted], are_new: list[bool]) -> None:
+        """Record the CPU time that duplicates wasted, and how many lost splits were copied back."""
+        wasted_seconds = 0.0
+        copied = 0
+        for counted, is_new in zip(batch, are_new, strict=True):
+            if not is_new:
+                wasted_seconds += counted.seconds
+            elif counted.copied:
+                copied += 1
+
+        claim = batch[0].claim  # the whole batch comes from one queue
+        if wasted_seconds:
+            self._note_waste(spec, claim, wasted_seconds)
+        folder = self.config.jobs / spec.name
+        repair_logs.note_losses(folder, self._worker, copied=copied)
+        repair_logs.note_copied(folder, self._worker, {claim.home: copied})
 
     def _note_waste(self, spec: JobSpec, claim: Claim, seconds: float) -> None:
         with suppress(Unavailable):
@@ -276,3 +352,15 @@ class Stepper:
 
     def _queue(self, spec: JobSpec, claim: Claim) -> WorkQueue:
         return self.replicas.by_name[claim.home].queue(spec.name)
+
+
+def _is_speculative(claim: Claim) -> bool:
+    """Return True if a claim is a second attempt at a split that another worker has leased."""
+    return claim.deliveries == 0
+
+
+def _short_name(name: str) -> str:
+    """Turn a worker's full name, such as "h1/worker-0:4711", into "worker-0"."""
+    _host, _, name_and_pid = name.rpartition("/")
+    short_name, _, _pid = name_and_pid.partition(":")
+    return short_name

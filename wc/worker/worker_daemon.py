@@ -45,42 +45,62 @@ class Worker:
         self.stopping = False
         self._config = config
         self.crash = CrashPoints(config.jobs.parent / "crash" / f"worker-{index}.json")
+
         self._replicas = ReplicaSet(config, "worker")
         self._replicas.watch(f"worker-{index}")
         worker_files.write(config.jobs, f"worker-{index}", os.getpid())
-        self._jobs: list[JobSpec] = []
-        self._jobs_expire_at = 0.0  # monotonic seconds
-        self._no_answer = False
         self._stepper = Stepper(
             config, self.name, self._replicas, self.crash, lambda: self.stopping
         )
-        self._last_wake = b"0"
+
+        self._jobs: list[JobSpec] = []
+        self._jobs_expire_at = 0.0  # monotonic seconds
+        self._is_cut_off = False  # no replica responded when we last asked for the jobs
+        self._has_memory_to_release = False
+        self._last_wake = b"0"  # the ID of the latest wake-up message
 
     def run(self, job: str | None = None) -> None:
         """Process splits until asked to stop.
 
         If ``job`` is given, return as soon as that job has no splits left.
         """
-        has_counted = False
         while not self.stopping:
-            jobs = [spec for spec in self._open_jobs() if job in (None, spec.name)]
-            jobs = [spec for spec in jobs if self.accepts_job(spec)]
+            jobs = self._jobs_to_serve(only=job)
             begun = time.monotonic()
-            progress = [self._stepper.step(spec) for spec in jobs]  # one batch per job
-            if any(progress):
-                has_counted = True
+            if self._step_each(jobs):
+                self._has_memory_to_release = True
                 continue
+
             pause = self._poll_pause(time.monotonic() - begun) if jobs else IDLE_SECONDS
             self._stepper.wait()
-            if job is not None and (not jobs or self._settled(jobs[0])):
+            if job is not None and all(self._is_settled(spec) for spec in jobs):
                 break
-            if has_counted and not any(spec.stream for spec in jobs):
-                has_counted = False
-                kernel.release_memory()
-            self._idle(pause)
-            if not any(spec.stream for spec in jobs):  # streams wake workers too often for this
-                self._jobs_expire_at = 0.0
+            self._rest(jobs, pause)
         self._stepper.wait()
+
+    def _jobs_to_serve(self, only: str | None) -> list[JobSpec]:
+        """Return the open jobs that this worker accepts, or only the one with the given name."""
+        jobs = self._open_jobs()
+        if only is not None:
+            jobs = [spec for spec in jobs if spec.name == only]
+        return [spec for spec in jobs if self.accepts_job(spec)]
+
+    def _step_each(self, jobs: list[JobSpec]) -> bool:
+        """Process one batch from every job. Return True if any of them had work to do."""
+        had_work = [self._stepper.step(spec) for spec in jobs]
+        return any(had_work)
+
+    def _rest(self, jobs: list[JobSpec], seconds: float) -> None:
+        """Free unused memory, and wait up to ``seconds`` for more work."""
+        if any(spec.stream for spec in jobs):  # streams wake workers too often for any tidying up
+            self._wait_for_wakeup(seconds)
+            return
+
+        if self._has_memory_to_release:
+            self._has_memory_to_release = False
+            kernel.release_memory()
+        self._wait_for_wakeup(seconds)
+        self._jobs_expire_at = 0.0  # we may have been woken for a new job
 
     def _poll_pause(self, poll_seconds: float) -> float:
         """Return how long to wait after a poll that took ``poll_seconds`` and found no splits."""
@@ -95,8 +115,10 @@ class Worker:
         """
         if not spec.workers or self._place in spec.workers:
             return True
-        hosts = {worker.partition("/")[0] for worker in spec.workers}
-        return any(r.name in hosts and not r.available() for r in self._replicas.all)
+
+        chosen_hosts = {worker.partition("/")[0] for worker in spec.workers}
+        chosen = (replica for replica in self._replicas.all if replica.name in chosen_hosts)
+        return not all(replica.available() for replica in chosen)
 
     def close(self) -> None:
         self._stepper.close()
@@ -106,7 +128,8 @@ class Worker:
         """Return the open jobs, or an empty list if no replica responds."""
         now = time.monotonic()
         if now >= self._jobs_expire_at or not self._jobs:
-            self._jobs, self._jobs_expire_at = self._read_open_jobs(), now + JOBS_SECONDS
+            self._jobs = self._read_open_jobs()
+            self._jobs_expire_at = now + JOBS_SECONDS
         return self._jobs
 
     def _read_open_jobs(self) -> list[JobSpec]:
@@ -117,26 +140,28 @@ class Worker:
             except Unavailable as error:
                 log.warning("%s", error)
                 continue
-            if self._no_answer:
+            if self._is_cut_off:
                 log.info("%s is responding again", replica.name)
-            self._no_answer = False
+            self._is_cut_off = False
             return jobs
-        if not self._no_answer:
+
+        if not self._is_cut_off:
             log.warning("no replica is responding, waiting for one to come back")
-        self._no_answer = True
+        self._is_cut_off = True
         return []
 
-    def _settled(self, spec: JobSpec) -> bool:
+    def _is_settled(self, spec: JobSpec) -> bool:
         for replica in self._replicas.available():
             with suppress(Unavailable):
                 return replica.job(spec.name).status(spec.origins).settled
         return False
 
-    def _idle(self, seconds: float) -> None:
-        own = self._replicas.all[0]
-        if own.available():
+    def _wait_for_wakeup(self, seconds: float) -> None:
+        """Wait up to ``seconds`` for a driver to announce new splits on the local replica."""
+        local_replica = self._replicas.all[0]
+        if local_replica.available():
             try:
-                self._last_wake = own.registry.wait(seconds, self._last_wake)
+                self._last_wake = local_replica.registry.wait(seconds, self._last_wake)
                 return
             except Unavailable as error:
                 log.warning("%s", error)
