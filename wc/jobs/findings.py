@@ -94,10 +94,12 @@ class Findings(msgspec.Struct):
         """Return a message about the ``uncommitted`` directories, if there are any."""
         if not self.uncommitted:
             return []
-        first, more = printable(min(self.uncommitted)), len(self.uncommitted) - 1
-        others = f" and {plural(more, 'similar directory', 'similar directories')}" if more else ""
+
+        directories = printable(min(self.uncommitted))
+        if more := len(self.uncommitted) - 1:
+            directories += f" and {plural(more, 'similar directory', 'similar directories')}"
         return [
-            f"Skipped the working files of Spark or Hadoop in {first}{others}. To count them, name "
+            f"Skipped the working files of Spark or Hadoop in {directories}. To count them, name "
             "the directory in --input."
         ]
 
@@ -112,23 +114,35 @@ class Findings(msgspec.Struct):
     def merge(self, sent: object) -> None:
         """Add a host's findings, which are given as JSON data."""
         other = msgspec.convert(sent, Findings)
+
         self.skipped |= other.skipped
-        self.table = self.table or other.table
         self.utf16 |= other.utf16
         self.unclear |= other.unclear
         self.unchecked |= other.unchecked
-        self.json = self.json or other.json
-        self.has_field |= other.has_field
-        self.keys |= other.keys
-        self.other_table = self.other_table or other.other_table
-        self.json_bytes += other.json_bytes
-        # Older hosts only search the start of each file, and do not report `json_bytes`.
-        self.may_have_field |= other.may_have_field or bool(other.keys and not other.json_bytes)
         self.has_column |= other.has_column
         self.uncommitted |= other.uncommitted
         self.repeated_columns |= other.repeated_columns
         self.lfs_pointers |= other.lfs_pointers
-        self.listed = min(self.listed, other.listed) or self.listed or other.listed
+        self._merge_field_search(other)
+
+        # One example of each is enough, so keep the first.
+        self.table = self.table or other.table
+        self.json = self.json or other.json
+        self.other_table = self.other_table or other.other_table
+
+        listing_times = [listed for listed in (self.listed, other.listed) if listed]
+        self.listed = min(listing_times, default=other.listed)
+
+    def _merge_field_search(self, other: Findings) -> None:
+        """Add the result of a host's search for the chosen field in JSON Lines files."""
+        self.has_field |= other.has_field
+        self.keys |= other.keys
+        self.json_bytes += other.json_bytes
+
+        # Older hosts only search the start of each file, and do not report `json_bytes`.
+        is_older_host = bool(other.keys) and not other.json_bytes
+        if other.may_have_field or is_older_host:
+            self.may_have_field = True
 
 
 @decodable

@@ -160,16 +160,22 @@ class JobFolder:
                 f"A job named {spec.name} was deleted, and its name cannot be reused. "
                 "Choose a different --name."
             )
+
         atomic_file.make_folder(self.path)
         self.path.chmod(0o700)  # inputs may include signed URLs
         with locked(self.path / _LOCK):
             if self.spec() is not None:
                 raise _started_by_another(spec.name)
             (self.path / _PENDING).unlink(missing_ok=True)  # it belongs to the old manifest
+
             (self.path / _LISTED).write_text(str(listed))  # The job can do without it, so no fsync.
             manifest_file.write(self.manifest_path, manifest)
             atomic_file.write(self.path / "peers.json", peers)
-            atomic_file.write(self.path / (_ACTIVE if activate else _PENDING), spec.to_json())
+
+            # The specification goes last, because it marks the job as prepared or active.
+            spec_file = _ACTIVE if activate else _PENDING
+            atomic_file.write(self.path / spec_file, spec.to_json())
+
         if activate:
             wakeup_pipe.notify(self.path.parent)
 
@@ -182,11 +188,16 @@ class JobFolder:
         """
         if not self.path.is_dir():
             raise FileNotFoundError(f"{self.path}: No such job.")
+
         with locked(self.path / _LOCK):
-            spec = self.spec() or JobSpec.from_json((self.path / _PENDING).read_text())
-            if created not in (None, spec.created):
+            spec = self.spec()
+            was_active = spec is not None
+            if spec is None:
+                spec = JobSpec.from_json((self.path / _PENDING).read_text())
+
+            if created is not None and created != spec.created:
                 raise _started_by_another(spec.name)
-            if self.spec() is None:
+            if not was_active:
                 atomic_file.rename(self.path / _PENDING, self.path / _ACTIVE)
         wakeup_pipe.notify(self.path.parent)
 
@@ -199,11 +210,11 @@ class JobFolder:
 
         Raises FileNotFoundError if the revision was never prepared.
         """
-        following = self.path / "manifest.next"
-        if following.exists() and manifest_file.revision(following) == revision:
-            atomic_file.rename(following, self.manifest_path)
+        prepared_path = self.path / "manifest.next"
+        if prepared_path.exists() and manifest_file.revision(prepared_path) == revision:
+            atomic_file.rename(prepared_path, self.manifest_path)
         elif manifest_file.revision(self.manifest_path) != revision:
-            raise FileNotFoundError(f"{following}: Revision {revision} has not been prepared.")
+            raise FileNotFoundError(f"{prepared_path}: Revision {revision} has not been prepared.")
         self.reopen()
 
     def end_stream(self) -> None:
@@ -211,7 +222,8 @@ class JobFolder:
 
         Raises FileNotFoundError if no stream has started on this host.
         """
-        if (spec := self.spec()) is None or spec.stream is None:
+        spec = self.spec()
+        if spec is None or spec.stream is None:
             raise FileNotFoundError(f"{self.path}: No stream has been started on this host.")
         if self.outcome() is None:
             atomic_file.write(self.path / _ENDING, "")
@@ -322,20 +334,22 @@ def folders(jobs: Path) -> Iterator[JobFolder]:
 
 def lost_jobs(jobs: Path, registered: Sequence[JobSpec]) -> list[JobSpec]:
     """Return the jobs that exist on disk but are not registered in Redis, which can lose data."""
-    known = {spec.name for spec in registered} | tombstones.read(jobs).keys()
-    found = []
+    registered_or_deleted = {spec.name for spec in registered} | tombstones.read(jobs).keys()
+    lost = []
     for folder in folders(jobs):
-        if folder.name not in known:
-            with suppress(SpecError):  # the driver also rejects such jobs
-                found += [spec] if (spec := folder.spec()) else []
-    return found
+        if folder.name in registered_or_deleted:
+            continue
+        with suppress(SpecError):  # the driver also rejects such jobs
+            if spec := folder.spec():
+                lost.append(spec)
+    return lost
 
 
 def current_jobs(jobs: Path, registered: Sequence[JobSpec]) -> list[JobSpec]:
     """Return all jobs in Redis or on disk, oldest first, excluding deleted jobs."""
     deleted = tombstones.read(jobs)
     kept = [spec for spec in registered if spec.name not in deleted]
-    return sorted([*kept, *lost_jobs(jobs, registered)], key=lambda spec: spec.created)
+    return sorted(kept + lost_jobs(jobs, registered), key=lambda spec: spec.created)
 
 
 def _started_by_another(job: str) -> SpecError:

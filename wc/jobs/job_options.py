@@ -32,6 +32,8 @@ QUOTING_STYLES = ("standard", "none", "backslash", "spark", "escaped")
 #: The default limit on the number of published words. Writing millions of words to a sorted set
 #: takes longer than counting them.
 DEFAULT_PUBLISHED_WORDS = 100_000
+#: Jobs that count one field with another tokenizer read CSV like this version of tweets-csv.
+BY_FIELD_CSV_RULES = 4
 
 
 class Option(NamedTuple):
@@ -51,6 +53,11 @@ class Option(NamedTuple):
     field: str = ""
     planning: bool = False
     engines: Literal["all", "cluster", "local"] = "all"
+
+    @property
+    def is_extra(self) -> bool:
+        """True if the value is stored with the job, but has no field of its own."""
+        return not self.field and not self.planning
 
 
 class DecodingOptions(TypedDict, total=False):
@@ -204,9 +211,12 @@ class OptionTable(dict[str, Option]):
     def __init__(self, group: type) -> None:
         self.help: dict[str, str] = {}
         for name, annotation in group.__annotations__.items():
-            self[name], self.help[name] = annotation.__metadata__
+            option, help_text = annotation.__metadata__
+            self[name] = option
+            self.help[name] = help_text
+
         self.defaults: dict[str, Any] = {name: option.default for name, option in self.items()}
-        self.extra = {n: one.default for n, one in self.items() if not (one.field or one.planning)}
+        self.extra = {name: option.default for name, option in self.items() if option.is_extra}
 
     def stored_fields(self, values: Mapping[str, Any]) -> dict[str, Any]:
         """Return the arguments for `JobSpec` or `Tasks` that store the values of the options.
@@ -253,4 +263,7 @@ class Reading(NamedTuple):
     @property
     def csv_rules(self) -> int:
         """The version of the rules for finding a CSV file's header and records."""
-        return 4 if self.by_field else int(self.tokenizer.removeprefix("tweets-csv")[1:] or 1)
+        if self.by_field:
+            return BY_FIELD_CSV_RULES
+        version = self.tokenizer.removeprefix("tweets-csv").removeprefix("-")
+        return int(version) if version else 1

@@ -15,7 +15,7 @@ with. They are numbered instead (wc/text/tokenizers.py and wc/jobs/tasks.py).
 from __future__ import annotations
 
 from dataclasses import fields
-from typing import Any
+from typing import Any, TypeVar
 
 from wc.protocol.replies import Completion, FirstCompletion
 
@@ -26,11 +26,13 @@ VERSION_2_FIELDS = ("version", "workspace", "shipped")
 #: The fields of `Tasks` that were added after version 2, and their defaults.
 LATER_TASK_FIELDS = {"encoding": "", "errors": "strict", "extra_options": {}}
 
+Value = TypeVar("Value")
 
-def without_newer_fields(values: dict[str, Any], spec_class: type) -> dict[str, Any]:
+
+def without_newer_fields(values: dict[str, Value], spec_class: type) -> dict[str, Value]:
     """Remove the fields that older versions reject from a specification, where possible."""
-    defaults: dict[str, Any] = {field.name: field.default for field in fields(spec_class)}
-    defaults["extra_options"] = {}
+    defaults = {field.name: field.default for field in fields(spec_class)}
+    defaults["extra_options"] = {}  # this field has a factory instead of a default
     return {
         name: value
         for name, value in values.items()
@@ -38,7 +40,7 @@ def without_newer_fields(values: dict[str, Any], spec_class: type) -> dict[str, 
     }
 
 
-def without_newer_task_fields(values: dict[str, Any]) -> dict[str, Any]:
+def without_newer_task_fields(values: dict[str, Value]) -> dict[str, Value]:
     """Remove the fields that older versions reject from a job's `Tasks`, where possible."""
     omitted = {name for name, default in LATER_TASK_FIELDS.items() if values[name] == default}
     if values["version"] == 1:
@@ -58,5 +60,6 @@ def only_completion(outcome: Completion) -> FirstCompletion:
 def upgrade_manifest_header(header: dict[str, Any]) -> dict[str, Any]:
     """Complete a header from before manifests had revisions, or streams recognized renames."""
     if "stream" in header:
-        return {**header, "stream": {"renamed": [], **header["stream"]}}
+        stream = {"renamed": [], **header["stream"]}
+        return {**header, "stream": stream}
     return {"revision": 0, **header}

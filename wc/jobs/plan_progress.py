@@ -15,19 +15,21 @@ from pathlib import Path
 from faultline_common.files import atomic_file
 
 NAME = ".planning.json"
-#: The minimum interval between writes, and the age at which the file is considered stale.
-WRITE_SECONDS, FRESH_SECONDS = 0.5, 10.0
+#: The minimum interval between writes.
+WRITE_SECONDS = 0.5
+#: The age at which the file is considered stale.
+FRESH_SECONDS = 10.0
 
 
 @contextmanager
 def writing(jobs: Path) -> Iterator[Callable[[int], None]]:
     """Yield a callback that records the number of files scanned, and clean up on exit."""
-    written = time.monotonic()
+    written_at = time.monotonic()
 
     def write(files: int) -> None:
-        nonlocal written
-        if time.monotonic() - written >= WRITE_SECONDS:
-            written = time.monotonic()
+        nonlocal written_at
+        if time.monotonic() - written_at >= WRITE_SECONDS:
+            written_at = time.monotonic()
             with suppress(OSError):  # a full disk must not stop planning
                 atomic_file.write(jobs / NAME, json.dumps({"files": files}), durable=False)
 

@@ -110,8 +110,13 @@ def note_losses(folder: Path, process: str, *, recounted: int = 0, copied: int =
 
 def total_losses(folder: Path) -> dict[str, int]:
     """Return the number of recounted and copied splits across all processes on this host."""
-    recorded = [_read_losses(path) for path in folder.glob(f"{_LOSSES}*") if path.suffix != ".part"]
-    return {kind: sum(numbers[kind] for numbers in recorded) for kind in LOSS_KINDS}
+    losses = dict.fromkeys(LOSS_KINDS, 0)
+    for path in folder.glob(f"{_LOSSES}*"):
+        if path.suffix == ".part":  # a temporary file from `atomic_file.write`
+            continue
+        for kind, splits in _read_losses(path).items():
+            losses[kind] += splits
+    return losses
 
 
 def _read_losses(path: Path) -> dict[str, int]:

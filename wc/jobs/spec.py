@@ -149,7 +149,9 @@ class JobSpec:
         return JOB_OPTIONS.extra | self.extra_options
 
     def to_json(self) -> str:
-        values = msgspec.to_builtins(self) | {"tasks": self.tasks and self.tasks.to_builtins()}
+        values = msgspec.to_builtins(self)
+        if self.tasks:
+            values["tasks"] = self.tasks.to_builtins()
         return json.dumps(old_formats.without_newer_fields(values, JobSpec), sort_keys=True)
 
     @classmethod
@@ -159,20 +161,7 @@ class JobSpec:
 
         Raises SpecError if it is invalid or uses options from a newer version.
         """
-        try:
-            raw = json.loads(text)  # msgspec's parser rejects the lone surrogates in file names
-            unknown = raw.keys() - {field.name for field in fields(cls)}
-            unknown |= raw.get("extra_options", {}).keys() - JOB_OPTIONS.extra.keys()
-            spec = None if unknown else msgspec.convert(raw, cls)
-        except (ValueError, AttributeError, msgspec.ValidationError) as error:
-            if isinstance(error.__cause__, SpecError):
-                raise error.__cause__ from None
-            raise SpecError(f"Invalid job specification: {error}") from None
-        if spec is None:
-            raise SpecError(
-                f"job {raw.get('name')}: The job uses options from a newer version of "
-                f"faultline ({', '.join(sorted(unknown))}). Run `fab provision` with that version."
-            )
+        spec = cls._decode(text)
         if spec.rule not in tokenizers.TOKENIZERS:
             raise SpecError(
                 f"job {spec.name}: Unknown tokenizer {spec.rule!r}. This version of faultline "
@@ -180,3 +169,22 @@ class JobSpec:
                 "Run `fab provision` with the version that started the job."
             )
         return spec
+
+    @classmethod
+    def _decode(cls, text: str | bytes) -> JobSpec:
+        try:
+            values = json.loads(text)  # msgspec's parser rejects the lone surrogates in file names
+            unknown = values.keys() - {field.name for field in fields(cls)}
+            unknown |= values.get("extra_options", {}).keys() - JOB_OPTIONS.extra.keys()
+            if not unknown:
+                return msgspec.convert(values, cls)
+        except (ValueError, AttributeError, msgspec.ValidationError) as error:
+            # msgspec wraps the errors from __post_init__, which are already worded for the user.
+            if isinstance(error.__cause__, SpecError):
+                raise error.__cause__ from None
+            raise SpecError(f"Invalid job specification: {error}") from None
+
+        raise SpecError(
+            f"job {values.get('name')}: The job uses options from a newer version of "
+            f"faultline ({', '.join(sorted(unknown))}). Run `fab provision` with that version."
+        )

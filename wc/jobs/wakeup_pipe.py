@@ -32,11 +32,13 @@ class WakeupPipe:
 
         Returns True if one has arrived since the previous call.
         """
-        notified = bool(select.select([self._pipe], [], [], seconds)[0])
-        if notified:
-            with suppress(BlockingIOError):
-                os.read(self._pipe, 4096)
-        return notified
+        readable, _, _ = select.select([self._pipe], [], [], seconds)
+        if not readable:
+            return False
+
+        with suppress(BlockingIOError):
+            os.read(self._pipe, 4096)  # discard the notifications that have piled up
+        return True
 
     def close(self) -> None:
         os.close(self._pipe)

@@ -23,6 +23,8 @@ from wc.jobs.manifests.splits import Compression, FileSplit, SharedFile, SharedS
 #: Maximum size of a shared split, unless the job's split size is smaller. Larger files never share
 #: a split, because retracting one of them would mean recounting the others.
 SHARED_BYTES = 256 * 1024
+#: How many files an error message lists by name.
+MAX_LISTED = 5
 
 
 class ManifestError(WordCountError):
@@ -57,18 +59,20 @@ class Manifest:
         self.entries = list(entries)
         self._first: list[int] = []  # the sequence number of each entry's first split
         self._retracted: list[int] = []
+        #: The files that are not retracted.
         self.live: list[InputFile] = []
-        """The files that are not retracted."""
-        seq = 1
+
+        first = 1
         for entry in self.entries:
-            self._first.append(seq)
-            following = seq + self._splits_of(entry)
+            self._first.append(first)
+            end = first + self._splits_of(entry)
             if is_retracted(entry):
-                self._retracted += range(seq, following)
+                self._retracted += range(first, end)
             else:
                 self.live += files_of(entry)
-            seq = following
-        self.total = seq - 1
+            first = end
+
+        self.total = first - 1
         self.total_bytes = sum(file.size for file in self.live)
 
     @property
@@ -99,27 +103,32 @@ class Manifest:
 
         Raises ValueError if a path is unknown or already retracted.
         """
-        names = set(retract)
-        if unknown := names - {file.path for file in self.live}:
-            raise ValueError(
-                f"These files are not part of the job: {', '.join(sorted(unknown)[:5])}."
-            )
+        paths = set(retract)
+        if unknown := paths - {file.path for file in self.live}:
+            examples = ", ".join(sorted(unknown)[:MAX_LISTED])
+            raise ValueError(f"These files are not part of the job: {examples}.")
+
         entries: list[Entry] = []
         recounted: list[Entry] = []
         for entry in self.entries:
-            if not _has_live(entry, names):
+            if not _has_live(entry, paths):
                 entries.append(entry)
                 continue
-            entries.append(entry_of([file._replace(retracted=True) for file in files_of(entry)]))
-            if rest := [file for file in files_of(entry) if file.path not in names]:
-                recounted.append(entry_of(rest))
+
+            # A shared split is retracted as a whole, so its other files need a new split.
+            entries.append(_as_retracted(entry))
+            if unaffected := _files_except(entry, paths):
+                recounted.append(entry_of(unaffected))
         return Manifest(self.split_bytes, [*entries, *recounted, *added], revision)
 
     def recounted(self, retract: Iterable[str]) -> list[InputFile]:
         """Return the files that must be recounted because they share a split with these paths."""
-        names = set(retract)
-        revised = (entry for entry in self.entries if _has_live(entry, names))
-        return [file for entry in revised for file in files_of(entry) if file.path not in names]
+        paths = set(retract)
+        files = []
+        for entry in self.entries:
+            if _has_live(entry, paths):
+                files += _files_except(entry, paths)
+        return files
 
     def cut_files(self) -> Iterator[tuple[InputFile, range]]:
         """Yield (file, seqs) for each live file that spans more than one split."""
@@ -131,7 +140,7 @@ class Manifest:
     def _splits_of(self, entry: Entry) -> int:
         if not isinstance(entry, InputFile) or entry.whole or entry.size == 0:
             return 1
-        return -(-entry.size // self.split_bytes)
+        return -(-entry.size // self.split_bytes)  # rounded up
 
     def split(self, seq: int) -> Split:
         """Return the split with the given 1-based sequence number."""
@@ -148,9 +157,12 @@ class Manifest:
         index = bisect_right(self._first, seq) - 1
         entry = self.entries[index]
         if not isinstance(entry, InputFile):
-            return SharedSplit(tuple(SharedFile(f.path, f.size, f.mtime_ns) for f in entry))
+            files = (SharedFile(file.path, file.size, file.mtime_ns) for file in entry)
+            return SharedSplit(tuple(files))
+
         if entry.whole:
-            offset, length = 0, entry.size
+            offset = 0
+            length = entry.size
         else:
             offset = (seq - self._first[index]) * self.split_bytes
             length = min(self.split_bytes, entry.size - offset)
@@ -172,20 +184,27 @@ def group_small_files(
     Large files, remote files, files that must be read whole and files with a byte order mark are
     never grouped. The files in a group do not have to be adjacent in ``files``.
     """
-    limit = min(shared_bytes, split_bytes)
+    if max_files < 2:
+        return list(files)
+
+    max_bytes = min(shared_bytes, split_bytes)
     entries: list[Entry] = []
     group: list[InputFile] = []
-    size = 0
+    group_bytes = 0
     for file in files:
-        alone = file.whole or file.compression != "none" or "://" in file.path
-        if max_files < 2 or alone or file.size > limit:
+        is_plain_and_local = file.compression == "none" and "://" not in file.path
+        if file.whole or not is_plain_and_local or file.size > max_bytes:
             entries.append(file)
             continue
-        if len(group) == max_files or size + file.size > limit:
+
+        is_full = len(group) == max_files or group_bytes + file.size > max_bytes
+        if is_full:
             entries.append(entry_of(group))
-            group, size = [], 0
+            group = []
+            group_bytes = 0
         group.append(file)
-        size += file.size
+        group_bytes += file.size
+
     if group:
         entries.append(entry_of(group))
     return entries
@@ -208,3 +227,11 @@ def is_retracted(entry: Entry) -> bool:
 
 def _has_live(entry: Entry, paths: set[str]) -> bool:
     return not is_retracted(entry) and any(file.path in paths for file in files_of(entry))
+
+
+def _as_retracted(entry: Entry) -> Entry:
+    return entry_of([file._replace(retracted=True) for file in files_of(entry)])
+
+
+def _files_except(entry: Entry, paths: set[str]) -> list[InputFile]:
+    return [file for file in files_of(entry) if file.path not in paths]

@@ -25,89 +25,130 @@ from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.old_formats import upgrade_manifest_header
 
-#: Version 2 adds shared splits and version 3 adds streams. The lowest possible version is written.
-VERSIONS = (1, 2, 3)
+#: The versions of the format. The lowest one that can express a manifest is written.
+PLAIN_VERSION = 1
+SHARED_SPLITS_VERSION = 2
+STREAM_VERSION = 3
+VERSIONS = (PLAIN_VERSION, SHARED_SPLITS_VERSION, STREAM_VERSION)
+
+COMPRESSION_LEVEL = 6
 
 
-def _row(entry: Entry) -> list[Any]:
+def _text(manifest: Manifest) -> bytes:
+    lines = _stream_lines(manifest) if isinstance(manifest, StreamManifest) else _lines(manifest)
+    lines.append(json.dumps({"sealed": manifest.total}))
+    # json.dumps produces pure ASCII
+    return ("\n".join(lines) + "\n").encode()
+
+
+def _lines(manifest: Manifest) -> list[str]:
+    """Return the header and entries of an ordinary job's manifest."""
+    has_shared_splits = not all(isinstance(entry, InputFile) for entry in manifest.entries)
+    header = {
+        "version": SHARED_SPLITS_VERSION if has_shared_splits else PLAIN_VERSION,
+        "split_bytes": manifest.split_bytes,
+        "revision": manifest.revision,
+    }
+    return [json.dumps(header)] + [_entry_line(entry) for entry in manifest.entries]
+
+
+def _stream_lines(manifest: StreamManifest) -> list[str]:
+    """Return the header and inputs of a stream's manifest."""
+    header = {
+        "version": STREAM_VERSION,
+        "revision": manifest.revision,
+        "stream": {
+            "schedule": msgspec.to_builtins(manifest.schedule),
+            "origin": [manifest.index, manifest.of],
+            "arrivals": manifest.arrivals,
+            "renamed": manifest.renamed,
+        },
+    }
+    return [json.dumps(header)] + [file.to_json() for file in manifest.inputs]
+
+
+def _entry_line(entry: Entry) -> str:
     """Convert a manifest entry to a JSON row.
 
     The row is [path, size, mtime, compression, whole] for a single file, or [[[path, size, mtime],
     ...]] for a shared split. Retracted entries have an extra `true` at the end.
     """
-    row = [*entry[:-1]] if isinstance(entry, InputFile) else [[file[:3] for file in entry]]
-    return [*row, True] if is_retracted(entry) else row
+    retracted_mark = [True] if is_retracted(entry) else []
+    if isinstance(entry, InputFile):
+        path, size, mtime_ns, compression, whole, _retracted = entry
+        return json.dumps([path, size, mtime_ns, compression, whole, *retracted_mark])
+
+    files = [(file.path, file.size, file.mtime_ns) for file in entry]
+    return json.dumps([files, *retracted_mark])
 
 
 def _entry(row: list[Any]) -> Entry:
-    if isinstance(row[0], str):
+    """Convert a row that was written by ``_entry_line`` back to an entry."""
+    is_single_file = isinstance(row[0], str)
+    if is_single_file:
         return InputFile(*row)
-    retracted = row[1:] == [True]
-    return tuple(InputFile(p, size, mtime, "none", False, retracted) for p, size, mtime in row[0])
+
+    files, *rest = row
+    retracted = rest == [True]
+    return tuple(
+        InputFile(path, size, mtime_ns, "none", False, retracted) for path, size, mtime_ns in files
+    )
 
 
-def _rows(manifest: Manifest) -> list[Any]:
-    """Convert a manifest to JSON rows, except for the final row that holds the split count."""
-    if isinstance(manifest, StreamManifest):
-        stream = {
-            "schedule": msgspec.to_builtins(manifest.schedule),
-            "origin": [manifest.index, manifest.of],
-            "arrivals": manifest.arrivals,
-            "renamed": manifest.renamed,
-        }
-        inputs = [[*vars(file).values()] for file in manifest.inputs]
-        return [{"version": VERSIONS[2], "revision": manifest.revision, "stream": stream}, *inputs]
-    alone = all(isinstance(entry, InputFile) for entry in manifest.entries)
-    head = {
-        "version": VERSIONS[0] if alone else VERSIONS[1],
-        "split_bytes": manifest.split_bytes,
-        "revision": manifest.revision,
-    }
-    return [head, *map(_row, manifest.entries)]
+def _stream(header: dict[str, Any], inputs: list[FileSplit], total: int) -> StreamManifest:
+    """Rebuild a stream's manifest, which has ``total`` splits."""
+    stream = header["stream"]
+    index, host_count = stream["origin"]
+    schedule = msgspec.convert(stream["schedule"], Schedule)
+    if not stream["arrivals"]:
+        return StreamManifest(schedule, inputs, index, host_count, header["revision"], total)
 
-
-def _text(manifest: Manifest) -> bytes:
-    rows = [*_rows(manifest), {"sealed": manifest.total}]
-    # json.dumps produces pure ASCII
-    return "".join(json.dumps(row) + "\n" for row in rows).encode()
-
-
-def _stream(head: dict[str, Any], rows: list[Any], total: int) -> Manifest:
-    index, of = head["stream"]["origin"]
-    schedule = msgspec.convert(head["stream"]["schedule"], Schedule)
-    inputs = [FileSplit(*row) for row in rows]
-    if not (arrivals := head["stream"]["arrivals"]):
-        return StreamManifest(schedule, inputs, index, of, head["revision"], total)
-    manifest = StreamManifest(schedule, (), index, of, head["revision"])
-    for file, due in zip(inputs, arrivals, strict=True):
+    # The files came from a watched directory, so replay their arrivals and renames.
+    manifest = StreamManifest(schedule, (), index, host_count, header["revision"])
+    for file, due in zip(inputs, stream["arrivals"], strict=True):
         manifest.append(file, due)
-    for seq in head["stream"]["renamed"]:
+    for seq in stream["renamed"]:
         manifest.retract_renamed(seq)
     return manifest
 
 
 def _parse(text: bytes, where: str) -> Manifest:
+    """Parse a manifest, or raise ManifestError. ``where`` names its source in error messages."""
     try:
-        # Parse all lines in one call. This is safe because JSON strings escape their newlines.
-        rows = json.loads(b"[" + text.rstrip(b"\n").replace(b"\n", b",") + b"]")
-        head, seal = upgrade_manifest_header(rows[0]), rows.pop()
-        if head["version"] not in VERSIONS:
-            raise ManifestError(
-                f"{where} uses format version {head['version']}, but this host only supports "
-                f"versions {VERSIONS[0]} to {VERSIONS[-1]}. "
-                "Run `fab provision` with the faultline version that wrote it."
-            )
-        if "stream" in head:
-            manifest = _stream(head, rows[1:], seal["sealed"])
-        else:
-            manifest = Manifest(head["split_bytes"], map(_entry, rows[1:]), head["revision"])
-        if seal != {"sealed": manifest.total}:
-            raise ValueError(
-                f"It lists {plural(manifest.total, 'split')}, but its final record says {seal}."
-            )
+        return _decode(text, where)
     except (ValueError, KeyError, TypeError, IndexError) as error:
         raise _corrupt(where, error) from None
+
+
+def _decode(text: bytes, where: str) -> Manifest:
+    # Parse all lines in one call. This is safe because JSON strings escape their newlines.
+    lines = json.loads(b"[" + text.rstrip(b"\n").replace(b"\n", b",") + b"]")
+    header = upgrade_manifest_header(lines[0])
+    rows = lines[1:-1]
+    seal = lines[-1]
+    _require_supported(header["version"], where)
+
+    manifest: Manifest
+    if "stream" in header:
+        total = seal["sealed"]
+        manifest = _stream(header, [FileSplit(*row) for row in rows], total)
+    else:
+        manifest = Manifest(header["split_bytes"], map(_entry, rows), header["revision"])
+
+    if seal != {"sealed": manifest.total}:
+        raise ValueError(
+            f"It lists {plural(manifest.total, 'split')}, but its final record says {seal}."
+        )
     return manifest
+
+
+def _require_supported(version: int, where: str) -> None:
+    if version not in VERSIONS:
+        raise ManifestError(
+            f"{where} uses format version {version}, but this host only supports "
+            f"versions {VERSIONS[0]} to {VERSIONS[-1]}. "
+            "Run `fab provision` with the faultline version that wrote it."
+        )
 
 
 def _corrupt(where: str, error: Exception) -> ManifestError:
@@ -117,7 +158,7 @@ def _corrupt(where: str, error: Exception) -> ManifestError:
 
 def pack(manifest: Manifest) -> bytes:
     """Serialize and compress a manifest for storage on a replica."""
-    return zlib.compress(_text(manifest), 6)
+    return zlib.compress(_text(manifest), COMPRESSION_LEVEL)
 
 
 def unpack(packed: bytes) -> Manifest:
@@ -153,6 +194,7 @@ def revision(path: Path) -> int:
     """Read just the revision number from a manifest. Raises the same errors as ``read``."""
     with path.open(encoding="utf-8") as lines:
         try:
-            return int(upgrade_manifest_header(json.loads(next(lines)))["revision"])
+            header = upgrade_manifest_header(json.loads(next(lines)))
+            return int(header["revision"])
         except (ValueError, KeyError, TypeError, StopIteration) as error:
             raise _corrupt(str(path), error) from None

@@ -18,6 +18,8 @@ from wc.protocol.decoding import decodable
 
 #: The length of a tick in seconds. Every split has a fixed cost, so a tick's small files share one.
 TICK = 0.02
+#: Differences smaller than this are floating-point errors.
+EPSILON = 1e-9
 
 
 @decodable
@@ -45,26 +47,43 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     def expected(self, seconds: float) -> float:
         """Return the expected number of inputs after ``seconds``, by integrating the rate."""
-        ramp = min(seconds, self.ramp_seconds)
-        if not ramp:
+        seconds_in_ramp = min(seconds, self.ramp_seconds)
+        if not seconds_in_ramp:
             return self.rate * seconds
-        change = (self.ramp_rate - self.rate) / self.ramp_seconds
-        return self.rate * ramp + change * ramp * ramp / 2 + self.ramp_rate * (seconds - ramp)
+
+        slope = (self.ramp_rate - self.rate) / self.ramp_seconds
+        during_ramp = self.rate * seconds_in_ramp + slope * seconds_in_ramp * seconds_in_ramp / 2
+        after_ramp = self.ramp_rate * (seconds - seconds_in_ramp)
+        return during_ramp + after_ramp
 
     def batches(self) -> Iterator[int]:
         """Yield the number of batches due by the end of each tick."""
-        rng = random.Random(self.seed)  # noqa: S311 - not used for security
-        due, arrival = 0, rng.expovariate(1.0)
+        if self.poisson:
+            return self._poisson_batches()
+        # Rounding up makes the first batch due immediately.
+        return (math.ceil(expected - EPSILON) for expected in self._expected_batches())
+
+    def _expected_batches(self) -> Iterator[float]:
+        """Yield the average number of batches due by the end of each tick."""
         end = self.seconds or math.inf
-        for tick in count(1):
-            if (tick - 1) * TICK >= end - 1e-9:
+        for tick in count():
+            if tick * TICK >= end - EPSILON:
                 return
-            expected = self.expected(min(end, tick * TICK)) / self.batch
-            if not self.poisson:
-                due = math.ceil(expected - 1e-9)  # the first batch is due immediately
-            while self.poisson and arrival <= expected:
+            tick_end = min(end, (tick + 1) * TICK)
+            yield self.expected(tick_end) / self.batch
+
+    def _poisson_batches(self) -> Iterator[int]:
+        """Like ``batches``, but with random gaps between the batches.
+
+        The gaps are measured in expected batches rather than seconds, so they follow any ramp.
+        """
+        rng = random.Random(self.seed)  # noqa: S311 - not used for security
+        due = 0
+        next_arrival = rng.expovariate(1.0)
+        for expected in self._expected_batches():
+            while next_arrival <= expected:
                 due += 1
-                arrival += rng.expovariate(1.0)
+                next_arrival += rng.expovariate(1.0)
             yield due
 
     def due(self, index: int, of: int) -> Iterator[tuple[int, int]]:
@@ -73,9 +92,10 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         Batches are assigned to hosts round-robin. ``index`` is the host's position, and ``of`` is
         the number of hosts.
         """
-        before = 0
-        for tick, batches in enumerate(self.batches()):
-            own = max(0, batches - index + of - 1) // of
-            if own > before:
-                yield tick, (own - before) * self.batch
-            before = own
+        sent_batches = 0
+        for tick, all_batches in enumerate(self.batches()):
+            # This host gets the batches numbered index, index + of, index + 2 * of, and so on.
+            due_batches = len(range(index, all_batches, of))
+            if due_batches > sent_batches:
+                yield tick, (due_batches - sent_batches) * self.batch
+            sent_batches = due_batches

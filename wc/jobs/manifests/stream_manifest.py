@@ -20,6 +20,8 @@ from wc.jobs.manifests.splits import FileSplit, SharedFile, SharedSplit, Split
 
 #: Maximum number of files in a shared split. This is usually enough for a whole tick.
 SHARED_FILES = 256
+#: More inputs than any stream can send.
+ENDLESS = 1 << 62
 
 
 class StreamManifest(Manifest):
@@ -40,45 +42,66 @@ class StreamManifest(Manifest):
         total: int | None = None,
     ) -> None:
         super().__init__(1, (), revision)
-        self.schedule, self.inputs, self.index, self.of = schedule, list(inputs), index, of
+        self.schedule = schedule
+        self.inputs = list(inputs)
+        self.index = index
+        self.of = of
+
         #: When watching a directory, each input's arrival time (in seconds from the start of the
         #: schedule) and the latest split for each path.
         self.arrivals: list[float] = []
         self._latest: dict[str, int] = {}
         #: Splits whose files were renamed and are now counted under the new name.
         self.renamed: list[int] = []
+
         #: Each split's due time, in seconds from the start of the schedule.
         self.due = array("d")
         # Cumulative input and byte counts. Element n covers the first n splits.
-        self._inputs, self._bytes = array("Q", [0]), array("Q", [0])
+        self._inputs = array("Q", [0])
+        self._bytes = array("Q", [0])
+
         self._plan()
         self.total = len(self.due) if total is None else min(total, len(self.due))
         self.total_bytes = self._bytes[self.total]
 
     def _plan(self) -> None:
-        begin, limit = 0, 1 << 62 if self.schedule.loop and self.inputs else len(self.inputs)
-        for tick, number in self.schedule.due(self.index, self.of):
-            if begin >= limit:
+        """Create the splits of every tick, until the schedule or the inputs run out."""
+        is_endless = self.schedule.loop and bool(self.inputs)
+        available = ENDLESS if is_endless else len(self.inputs)
+
+        start = 0
+        for tick, due_inputs in self.schedule.due(self.index, self.of):
+            if start >= available:
                 return
-            end = min(begin + number, limit)
-            inputs = [self.inputs[index % len(self.inputs)] for index in range(begin, end)]
-            self._add(inputs, tick * TICK)
-            begin = end
+            end = min(start + due_inputs, available)
+            self._add(self._inputs_between(start, end), tick * TICK)
+            start = end
+
+    def _inputs_between(self, start: int, end: int) -> list[FileSplit]:
+        """Return a slice of the inputs, which start over at the end in a looping stream."""
+        return [self.inputs[position % len(self.inputs)] for position in range(start, end)]
 
     def _add(self, inputs: Iterable[FileSplit], due: float) -> None:
         """Append splits for a group of inputs that are due at the same time."""
-        joins = size = 0  # file count and size of the split being filled
+        # What the last split contains, as long as more files can join it.
+        shared_files = 0
+        shared_bytes = 0
         for file in inputs:
-            alone = file.compression != "none" or file.length < file.size
-            if not alone and 0 < joins < SHARED_FILES and size + file.length <= SHARED_BYTES:
-                joins, size = joins + 1, size + file.length
+            can_share = file.compression == "none" and file.length >= file.size
+            has_room = (
+                0 < shared_files < SHARED_FILES and shared_bytes + file.length <= SHARED_BYTES
+            )
+            if can_share and has_room:  # add it to the last split
                 self._inputs[-1] += 1
                 self._bytes[-1] += file.length
-            else:
-                joins, size = 0 if alone else 1, file.length
+                shared_files += 1
+                shared_bytes += file.length
+            else:  # start a new split
                 self.due.append(due)
                 self._inputs.append(self._inputs[-1] + 1)
                 self._bytes.append(self._bytes[-1] + file.length)
+                shared_files = 1 if can_share else 0
+                shared_bytes = file.length
 
     def append(self, file: FileSplit, due: float) -> None:
         """Add a split for a newly arrived file, and retract any previous version of the file.
@@ -87,10 +110,12 @@ class StreamManifest(Manifest):
         """
         if (earlier := self._latest.get(file.path)) is not None:
             insort(self._retracted, earlier)
+
         self.inputs.append(file)
         self.arrivals.append(due)
         self._add([file], due)
-        self._latest[file.path] = self.total = len(self.due)
+        self.total = len(self.due)
+        self._latest[file.path] = self.total
         self.total_bytes = self._bytes[self.total]
 
     def latest(self, path: str) -> int:
@@ -113,7 +138,8 @@ class StreamManifest(Manifest):
     def truncated(self, total: int) -> StreamManifest:
         """Return a new revision of the manifest that keeps only the first ``total`` splits."""
         revised = copy(self)
-        revised.revision, revised.total = self.revision + 1, total
+        revised.revision = self.revision + 1
+        revised.total = total
         revised.total_bytes = self._bytes[total]
         return revised
 
@@ -146,16 +172,17 @@ class StreamManifest(Manifest):
         return self.schedule.begins + self.due[seq - 1]
 
     def _split(self, seq: int) -> Split:
-        indices = range(self._inputs[seq - 1], self._inputs[seq])
-        first, *others = (self.inputs[index % len(self.inputs)] for index in indices)
-        if not others:
-            return first
-        return SharedSplit(tuple(SharedFile(f.path, f.size, f.mtime_ns) for f in (first, *others)))
+        inputs = self._inputs_between(self._inputs[seq - 1], self._inputs[seq])
+        if len(inputs) == 1:
+            return inputs[0]
+        files = (SharedFile(file.path, file.size, file.mtime_ns) for file in inputs)
+        return SharedSplit(tuple(files))
 
     def counted(self, without: bytes) -> Counter[FileSplit]:
         """Return how often each input occurs, ignoring the splits in the bitmap ``without``."""
-        times: Counter[int] = Counter()  # keyed by input index
+        times_by_index: Counter[int] = Counter()
         for seq in range(1, self.total + 1):
             if not bitmap.contains(without, seq):
-                times.update(i % len(self.inputs) for i in range(*self._inputs[seq - 1 : seq + 1]))
-        return Counter({self.inputs[index]: number for index, number in times.items()})
+                positions = range(self._inputs[seq - 1], self._inputs[seq])
+                times_by_index.update(position % len(self.inputs) for position in positions)
+        return Counter({self.inputs[index]: times for index, times in times_by_index.items()})
