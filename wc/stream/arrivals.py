@@ -30,10 +30,15 @@ from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.stream.left_out import LeftOut
 from wc.stream.watched_folder import LINK_SECONDS, QUIET_SECONDS, PendingFiles, cannot_watch, watch
 
-#: Files in the job directory that log arrivals and the splits of renamed files.
-NAME, RENAMED = "arrivals.jsonl", "renamed.jsonl"
-#: How often to check for arrivals, and how often to check that the watch is still active.
-POLL_SECONDS, RETRY_SECONDS = 0.01, 1.0
+#: A log in the job directory, with a row for each arrival: its time, and the fields of its split.
+NAME = "arrivals.jsonl"
+#: A log of the splits whose files were renamed.
+RENAMED = "renamed.jsonl"
+#: How often to check for arrivals.
+POLL_SECONDS = 0.01
+#: How often to check that the watch is still active.
+RETRY_SECONDS = 1.0
+NS_PER_SECOND = 10**9
 
 
 class Arrivals:
@@ -43,33 +48,31 @@ class Arrivals:
     """
 
     def __init__(self, folder: str, since: float, job: Path, reading: Reading) -> None:
-        self._folder, self._since, self._job = folder, since, job
+        self._folder = folder
+        self._since = since
+        self._job = job
         # Invalid bytes are left for the workers to report.
         self._reading = reading._replace(errors="replace")
         self._left_out = LeftOut(job)
         self.pending = PendingFiles(folder, self._left_out)
+
         self._observer: InotifyObserver | None = None
         self._watched: tuple[int, int] | None = None  # the watched directory's device and inode
-        self._has_record = True
+        self._is_log_intact = True
         self._check_at = 0.0  # monotonic seconds
         self.trouble = ""
         #: The manifest includes every file that arrived before this Unix time.
         self.complete_until = 0.0
 
-    def begin(self, manifest: StreamManifest, known: int = 0) -> None:
+    def begin(self, manifest: StreamManifest, last_settled: int = 0) -> None:
         """Restore the manifest from the log of received files, and start watching the directory.
 
-        ``known`` is the highest split number on any replica. If that split is missing from the log,
-        the directory is not watched, because new files might reuse existing split numbers.
+        ``last_settled`` is the highest split number on any replica. If that split is missing from
+        the log, the directory is not watched, because new files might reuse existing split numbers.
         """
-        for due, *row in json_lines.read(self._job / NAME):
-            manifest.append(FileSplit(*row), due)
-        for (seq,) in json_lines.read(self._job / RENAMED):
-            manifest.retract_renamed(seq)
-        if manifest.total:  # the previous driver may have died before syncing the log
-            json_lines.append(self._job / NAME, [])
-        self._has_record = manifest.total >= known
-        if self._has_record:
+        self._replay_logs(manifest)
+        self._is_log_intact = manifest.total >= last_settled
+        if self._is_log_intact:
             self._keep_watching(manifest)
         else:
             self.trouble = (
@@ -77,18 +80,24 @@ class Arrivals:
                 "was erased when this host lost its disk. Start a new stream."
             )
 
+    def _replay_logs(self, manifest: StreamManifest) -> None:
+        for due, *split_fields in json_lines.read(self._job / NAME):
+            manifest.append(FileSplit(*split_fields), due)
+        for (seq,) in json_lines.read(self._job / RENAMED):
+            manifest.retract_renamed(seq)
+
+        # The previous driver may have died before syncing the log. An empty append syncs it.
+        if manifest.total:
+            json_lines.append(self._job / NAME, [])
+
     def _keep_watching(self, manifest: StreamManifest) -> None:
-        """Start watching the directory, or start again if it has been removed or replaced."""
+        """Check now and then that the directory is being watched, and catch up on missed files."""
         if time.monotonic() < self._check_at:
             return
         self._check_at = time.monotonic() + RETRY_SECONDS
+
         try:
-            info = os.stat(self._folder)
-            is_alive = self._observer and any(e.is_alive() for e in self._observer.emitters)
-            if not is_alive or self._watched != (info.st_dev, info.st_ino):
-                self.end()
-                self._observer = watch(self._folder, self.pending)
-                self._watched, self.pending.has_lost_events = (info.st_dev, info.st_ino), True
+            self._ensure_observer()
             if self.pending.has_lost_events:
                 self.pending.has_lost_events = False
                 self._add_earlier(manifest)
@@ -99,15 +108,34 @@ class Arrivals:
             self.end()
             self.trouble = cannot_watch(self._folder, error)
 
+    def _ensure_observer(self) -> None:
+        """Start watching the directory, or start again if it has been removed or replaced."""
+        info = os.stat(self._folder)
+        identity = (info.st_dev, info.st_ino)
+        if self._is_observer_alive() and identity == self._watched:
+            return
+
+        self.end()
+        self._observer = watch(self._folder, self.pending)
+        self._watched = identity
+        self.pending.has_lost_events = True
+
+    def _is_observer_alive(self) -> bool:
+        if self._observer is None:
+            return False
+        return any(emitter.is_alive() for emitter in self._observer.emitters)
+
     def _add_earlier(self, manifest: StreamManifest) -> None:
         """Scan for files that arrived while the directory was not being watched."""
         with os.scandir(self._folder) as entries:
             for entry in entries:
                 # For a symlink, use the age of the link rather than its target.
-                changed = entry.stat(follow_symlinks=False).st_ctime
-                if changed <= self._since or os.path.isdir(entry):
+                changed_at = entry.stat(follow_symlinks=False).st_ctime
+                if changed_at <= self._since or os.path.isdir(entry):
                     continue
-                if not manifest.latest(entry.path) or _has_changed(entry.path, manifest):
+
+                is_new = not manifest.latest(entry.path)
+                if is_new or _has_changed(entry.path, manifest):
                     self.pending.add_unobserved(entry.path)
                 else:
                     self.pending.remember(entry.path)
@@ -131,42 +159,61 @@ class Arrivals:
 
         Raises OSError if they cannot be recorded, in which case the next call tries again.
         """
-        if not self._has_record:
+        if not self._is_log_intact:
             return False
         self._keep_watching(manifest)
         return self._take(manifest)
 
     def _take(self, manifest: StreamManifest) -> bool:
-        began, earlier = time.time(), self.pending.pop_complete()
+        began = time.time()
+        old_paths = self.pending.pop_complete()
         try:
-            has_arrived = self._record(manifest, earlier)
+            has_arrived = self._record(manifest, old_paths)
         except OSError:
-            self.pending.put_back(earlier)
+            self.pending.put_back(old_paths)
             raise
         self.complete_until = began
         return has_arrived
 
-    def _record(self, manifest: StreamManifest, earlier: dict[str, str]) -> bool:
+    def _record(self, manifest: StreamManifest, old_paths: dict[str, str]) -> bool:
         """Log new files and add them to the manifest. Return True if there were any.
 
-        ``earlier`` maps each file's current path to its old path, or to "" if the file was not
+        ``old_paths`` maps each file's current path to its old path, or to "" if the file was not
         renamed. Raises OSError if the log cannot be written.
         """
-        files = [file for path in earlier if (file := self._inspect(path))]
-        files = [file for file in files if not manifest.contains(file)]
+        files = []
+        for path in old_paths:
+            file = self._inspect(path)
+            if file is not None and not manifest.contains(file):
+                files.append(file)
         if not files:
             return False
-        previous = (manifest.latest(earlier[f.path]) or _uncompressed(f, manifest) for f in files)
-        # Log the rename first. If the driver dies in between, it will rediscover the new name.
-        if renamed := [seq for seq in previous if seq]:
-            json_lines.append(self._job / RENAMED, [[seq] for seq in renamed])
-        for seq in renamed:
-            manifest.retract_renamed(seq)
+
+        # Log the renames first. If the driver dies in between, it will rediscover the new names.
+        self._retract_old_names(manifest, files, old_paths)
+
         due = time.time() - manifest.schedule.begins
         json_lines.append(self._job / NAME, [[due, *vars(file).values()] for file in files])
         for file in files:
             manifest.append(file, due)
         return True
+
+    def _retract_old_names(
+        self, manifest: StreamManifest, files: list[FileSplit], old_paths: dict[str, str]
+    ) -> None:
+        """Retract the splits that hold the same files under their old names, or uncompressed."""
+        seqs = []
+        for file in files:
+            seq = manifest.latest(old_paths[file.path])
+            if not seq:
+                seq = _uncompressed(file, manifest)
+            if seq:
+                seqs.append(seq)
+
+        if seqs:
+            json_lines.append(self._job / RENAMED, [[seq] for seq in seqs])
+        for seq in seqs:
+            manifest.retract_renamed(seq)
 
     def take_last(self, manifest: StreamManifest) -> None:
         """Stop watching the directory and add any remaining files to the manifest.
@@ -174,12 +221,18 @@ class Arrivals:
         Files that are still being written are recorded as skipped.
         """
         self.end()
-        if self._has_record:
+        if self._is_log_intact:
             self._add_changed(manifest)
+
+        # Give the pending files time to become complete.
         for _ in attempts(QUIET_SECONDS + LINK_SECONDS, POLL_SECONDS):
             if not self.pending.ready:
                 break
             self._take(manifest)
+        self._note_left_behind()
+
+    def _note_left_behind(self) -> None:
+        """Record the files that the stream has ended without."""
         remaining = self.pending.unfinished | self.pending.ready.keys()
         for path in filter(os.path.exists, sorted(remaining)):
             self._left_out.note(
@@ -192,14 +245,16 @@ class Arrivals:
 
     def _inspect(self, path: str) -> FileSplit | None:
         """Return a split for the file, or record why it cannot be counted and return None."""
-        file, reason = None, ""
         try:
             file = inspect(path, self._reading)
         except OSError as error:
-            reason = failure_reason(path, error)
+            self._left_out.note(path, failure_reason(path, error))
+            return None
         except InputError as error:
-            reason = str(error)
-        self._left_out.note(path, reason)
+            self._left_out.note(path, str(error))
+            return None
+
+        self._left_out.note(path, "")  # an earlier version may have been skipped
         if file is None:
             return None
         return FileSplit(path, 0, file.size, file.size, file.mtime_ns, file.compression)
@@ -207,11 +262,16 @@ class Arrivals:
 
 def _has_changed(path: str, manifest: StreamManifest) -> bool:
     """Return True if the manifest has an outdated version of the file."""
-    if seq := manifest.latest(path):
-        with suppress(OSError):
-            info, known = os.stat(path), manifest.inputs[seq - 1]
-            return (known.size, known.mtime_ns) != (info.st_size, info.st_mtime_ns)
-    return False
+    seq = manifest.latest(path)
+    if not seq:
+        return False
+    try:
+        info = os.stat(path)
+    except OSError:
+        return False
+
+    recorded = manifest.inputs[seq - 1]
+    return (recorded.size, recorded.mtime_ns) != (info.st_size, info.st_mtime_ns)
 
 
 def _uncompressed(file: FileSplit, manifest: StreamManifest) -> int:
@@ -220,7 +280,15 @@ def _uncompressed(file: FileSplit, manifest: StreamManifest) -> int:
     Returns 0 if there is no such input or the original file still exists. Files are matched by name
     and modification time, since tools such as gzip preserve the timestamp.
     """
-    path = file.path.rpartition(".")[0]
-    seq = manifest.latest(path) if file.compression in DECOMPRESSORS else 0
-    same = seq and manifest.inputs[seq - 1].mtime_ns // 10**9 == file.mtime_ns // 10**9
-    return seq if same and not os.path.exists(path) else 0
+    if file.compression not in DECOMPRESSORS:
+        return 0
+    original_path, _, _extension = file.path.rpartition(".")
+    seq = manifest.latest(original_path)
+    if not seq:
+        return 0
+
+    original = manifest.inputs[seq - 1]
+    has_same_mtime = original.mtime_ns // NS_PER_SECOND == file.mtime_ns // NS_PER_SECOND
+    if has_same_mtime and not os.path.exists(original_path):
+        return seq
+    return 0

@@ -35,9 +35,11 @@ def revisable(folder: JobFolder) -> Manifest:
 
     Raises ValueError if the job is a stream that is still running or does not support revisions.
     """
-    manifest, spec = folder.manifest(), folder.spec()
+    manifest = folder.manifest()
+    spec = folder.spec()
     if spec is None or not isinstance(manifest, StreamManifest):
         return manifest
+
     if reason := fixed_reason(spec):
         raise ValueError(
             f"Stream {spec.name} cannot be changed because {reason}. Start a new stream instead."
@@ -47,6 +49,7 @@ def revisable(folder: JobFolder) -> Manifest:
             f"Stream {spec.name} is still running. Wait for it to finish, or run "
             f"`fab end-stream --job {spec.name}`."
         )
+
     retracted = set(manifest.retracted())
     entries = (_entry(split, seq in retracted) for seq, split in manifest.splits(1, manifest.total))
     return Manifest(spec.split_bytes, entries, manifest.revision)
@@ -57,7 +60,8 @@ def counted_from_ns(folder: JobFolder) -> int:
 
     This Unix timestamp, in nanoseconds, is used to detect input files that were replaced later.
     """
-    if (spec := folder.spec()) and spec.stream:
+    spec = folder.spec()
+    if spec is not None and spec.stream:
         with suppress(FileNotFoundError):
             return (folder.path / "outcome.json").stat().st_mtime_ns
     return folder.manifest_path.stat().st_mtime_ns
@@ -66,19 +70,36 @@ def counted_from_ns(folder: JobFolder) -> int:
 def ignored(folder: JobFolder) -> list[str]:
     """Return the files in a watched directory that are temporary or older than the stream."""
     spec = folder.spec()
-    if not (spec and spec.stream and spec.stream.watch):
+    if spec is None or spec.stream is None or not spec.stream.watch:
         return []
-    with suppress(OSError), os.scandir(spec.stream.watch) as entries:
-        return [
-            entry.path
-            for entry in entries
-            if is_temporary(entry.name)
-            or entry.stat(follow_symlinks=False).st_ctime <= spec.created
-        ]
-    return []
+
+    try:
+        with os.scandir(spec.stream.watch) as entries:
+            return [entry.path for entry in entries if _is_ignored(entry, spec.created)]
+    except OSError:
+        return []
+
+
+def _is_ignored(entry: os.DirEntry[str], stream_created: float) -> bool:
+    if is_temporary(entry.name):
+        return True
+    return entry.stat(follow_symlinks=False).st_ctime <= stream_created
 
 
 def _entry(split: Split, retracted: bool) -> Entry:
+    """Return a manifest entry that stands for exactly one split."""
     if isinstance(split, FileSplit):
-        return InputFile(split.path, split.size, split.mtime_ns, split.compression, True, retracted)
-    return entry_of([InputFile(*file, "none", False, retracted) for file in split.files])
+        return InputFile(
+            split.path,
+            split.size,
+            split.mtime_ns,
+            split.compression,
+            whole=True,
+            retracted=retracted,
+        )
+
+    files = [
+        InputFile(file.path, file.size, file.mtime_ns, "none", whole=False, retracted=retracted)
+        for file in split.files
+    ]
+    return entry_of(files)

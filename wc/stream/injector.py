@@ -15,6 +15,7 @@ import threading
 import time
 from contextlib import suppress
 from math import inf
+from typing import NamedTuple
 
 from faultline_common import host_speed
 from faultline_common.wording import plural
@@ -31,15 +32,42 @@ log = logging.getLogger(__name__)
 
 #: Maximum number of splits to enqueue per call.
 CALL_SPLITS = 200
-#: Retry intervals for when the in-flight limit is reached and when a replica is unreachable.
-ROOM_SECONDS, RETRY_SECONDS = 0.005, 0.1
+#: How long to wait at the in-flight limit before checking for room again.
+ROOM_SECONDS = 0.005
+#: How long to wait before retrying after a replica was unreachable.
+RETRY_SECONDS = 0.1
+#: How long to wait before retrying after any other error.
+ERROR_SECONDS = 1.0
 #: How often an idle injector checks whether Redis has lost splits.
 LOSS_SECONDS = 1.0
 #: The fraction of Redis's memory that may be in use once all in-flight splits are counted, assuming
 #: that counts are no larger than their text. The rest is reserved for compaction.
 FULL = 0.8
-#: How often to measure Redis's memory use, normally and while blocked.
-MEMORY_SECONDS, FULL_SECONDS = 1.0, 0.1
+#: How often to measure Redis's memory use.
+MEMORY_SECONDS = 1.0
+#: How often to measure it while sending is blocked.
+FULL_SECONDS = 0.1
+
+
+class Room(NamedTuple):
+    """How much more input can be sent before a limit is reached."""
+
+    inputs: float
+    bytes: float
+
+    @property
+    def is_exhausted(self) -> bool:
+        return self.inputs <= 0 or self.bytes <= 0
+
+
+UNLIMITED = Room(inf, inf)
+
+
+class InFlight(NamedTuple):
+    """The input that has been sent but not yet processed."""
+
+    inputs: int
+    bytes: int
 
 
 class SplitsLost(Exception):
@@ -61,26 +89,36 @@ class Injector(threading.Thread):
         arrivals: Arrivals | None = None,
     ) -> None:
         super().__init__(name=f"inject-{job.name}-{origin}", daemon=True)
-        self._job, self._origin, self._manifest = job, origin, manifest
-        self._queue, self._arrivals = job.own.queue(job.name), arrivals
+        self._job = job
+        self._origin = origin
+        self._manifest = manifest
+        self._queue = job.own.queue(job.name)
+        self._arrivals = arrivals
+        self._stop_event = threading.Event()
+
         # Never drop adopted splits, because that would drop them for every driver.
         self._sheds = stream.policy == "shed" and origin == job.host
         self._grows = bool(stream.watch) and not manifest.revision
         #: Maximum number of this origin's inputs in flight.
         self.max_inputs = max(1, stream.most_inputs // manifest.of)
-        self._most_bytes = max(1, stream.most_bytes // manifest.of)
-        self._stop_event = threading.Event()
-        # How many bytes of the manifest fit in every Redis server, the monotonic time of that
-        # measurement, and a message about the fullest server.
-        self._memory_until, self._measured_at, self._fullest = 0.0, 0.0, ""
-        # The last split enqueued, and the dots that were already settled when sending started.
-        self._queued, self._settled_before = 0, b""
+        self._max_bytes = max(1, stream.most_bytes // manifest.of)
+
+        self._bytes_that_fit = 0.0  # how much of the manifest every Redis server has room for
+        self._measured_at = 0.0  # the monotonic time of that measurement
+        self._memory_reason = ""  # a message about the fullest server
+
+        self._last_queued = 0  # the last split that was actually added to the queue
+        self._settled_before = b""  # the splits that were already settled when sending started
         #: Why sending is blocked, or "" if it is not.
         self.blocked_reason = ""
         #: Total time spent blocked, in seconds.
         self.waited = 0.0
-        #: The last split sent, the queue length, and the last split either sent or dropped.
-        self.high = self.backlog = self.done = 0
+        #: The last split that was sent, or skipped because it was already settled.
+        self.high = 0
+        #: The last split that was sent, skipped or dropped.
+        self.done = 0
+        #: The length of the queue.
+        self.backlog = 0
         #: Number of dropped inputs.
         self.shed = 0
         #: True once every split has been sent or dropped.
@@ -98,10 +136,10 @@ class Injector(threading.Thread):
             except Unavailable as error:
                 self._wait(RETRY_SECONDS, str(error))
             except OSError as error:
-                self._wait(1.0, f"cannot record new files: {error}")
+                self._wait(ERROR_SECONDS, f"cannot record new files: {error}")
             except Exception:
                 log.exception("%s: failed to send splits from %s", self._job.name, self._origin)
-                self._wait(1.0, "unexpected error, see the driver log")
+                self._wait(ERROR_SECONDS, "unexpected error, see the driver log")
 
     def end(self) -> None:
         """Stop sending and wait for the thread to exit."""
@@ -111,143 +149,196 @@ class Injector(threading.Thread):
 
     def figures(self) -> Sample:
         """Return the injector's metrics for the recorder (wc/driver/recorder.py)."""
-        until = self._manifest.inputs_until
         with suppress(Unavailable):
             self.backlog = self._queue.backlog(self._origin)
+
+        last_due = self._manifest.due_until(time.time())
         return {
-            "due": until(self._manifest.due_until(time.time())),
-            "injected": until(self.done) - self.shed,
+            "due": self._manifest.inputs_until(last_due),
+            "injected": self._manifest.inputs_until(self.done) - self.shed,
             "shed": self.shed,
-            "in_flight": self.in_flight[0],
+            "in_flight": self.in_flight.inputs,
             "waited": round(self.waited, 3),
             "trouble": self.blocked_reason,
         }
 
     @property
-    def in_flight(self) -> tuple[int, int]:
-        """The number of inputs and bytes that have been sent but not yet processed."""
-        first = max(0, self.high - self.backlog)
-        inputs, size = self._manifest.inputs_until, self._manifest.bytes_until
-        return inputs(self.high) - inputs(first), size(self.high) - size(first)
+    def in_flight(self) -> InFlight:
+        manifest = self._manifest
+        processed = self._last_processed()
+        return InFlight(
+            inputs=manifest.inputs_until(self.high) - manifest.inputs_until(processed),
+            bytes=manifest.bytes_until(self.high) - manifest.bytes_until(processed),
+        )
+
+    def _last_processed(self) -> int:
+        """Return the last split that has left the queue, assuming that they leave in order."""
+        return max(0, self.high - self.backlog)
 
     def _inject(self) -> None:
-        """Send splits on schedule, from the position in Redis, which may have rolled back."""
-        status = self._job.store.status([self._origin]).origins[self._origin]
-        settled = self._settled_before = self._job.settled_anywhere(self._origin, self._manifest)
-        self.high = self._queued = status.high
-        if self._sheds:  # under other policies, a retraction means that a file was replaced
-            dropped = self._job.store.dot_sets(self._origin).retracted
-            self.shed = sum(map(self._manifest.inputs_in, bitmap.members(dropped)))
-        self.backlog = self._queue.backlog(self._origin)
-        self.done = self.high
+        """Send splits on schedule, until there are no more or the injector is stopped."""
+        self._load_position()
         while self.done < self._manifest.total or self._has_arrived():
             seq = self.done + 1
-            late = time.time() - self._manifest.due_at(seq)
-            if late < 0:
-                self.blocked_reason = ""
-                if self._stop_event.wait(min(-late, LOSS_SECONDS)):
-                    return
-                if -late > LOSS_SECONDS:
-                    self._require_queued()
-                continue
+            seconds_until_due = self._manifest.due_at(seq) - time.time()
+            if seconds_until_due > 0:
+                self._idle(seconds_until_due)
+            elif not self._stop_event.is_set():
+                self._handle_due_splits(seq)
+
             if self._stop_event.is_set():
                 return
-            inputs, size = self._room()
-            if inputs <= 0 or size <= 0:
-                if self._sheds:
-                    self._shed(self._ready(seq))
-                else:
-                    self._wait(ROOM_SECONDS, self._why_no_room())
-                continue
-            ready = self._ready(seq, inputs, size)
-            self.blocked_reason = ""
-            new = [due for due in ready if not bitmap.contains(settled, due.seq)]
-            if new:
-                self._require_queued()
-                self.backlog = self._queue.inject(self._origin, new)
-                self._job.own.registry.wake(self._job.name)
-                self._queued = new[-1].seq
-            self.high = self.done = ready[-1].seq
         self.finished = not self._stop_event.is_set()
+
+    def _load_position(self) -> None:
+        """Find out how far the stream has got according to Redis, which may have rolled back."""
+        job = self._job
+        status = job.store.status([self._origin]).origins[self._origin]
+        self._settled_before = job.settled_anywhere(self._origin, self._manifest)
+        self.high = status.high
+        self._last_queued = status.high
+
+        if self._sheds:  # under other policies, a retraction means that a file was replaced
+            dropped = bitmap.members(job.store.dot_sets(self._origin).retracted)
+            self.shed = sum(self._manifest.inputs_in(seq) for seq in dropped)
+        self.backlog = self._queue.backlog(self._origin)
+        self.done = self.high
+
+    def _idle(self, seconds_until_due: float) -> None:
+        """Wait for the next split, but interrupt a long wait to check that none have been lost."""
+        self.blocked_reason = ""
+        is_stopped = self._stop_event.wait(min(seconds_until_due, LOSS_SECONDS))
+        if not is_stopped and seconds_until_due > LOSS_SECONDS:
+            self._require_queued()
+
+    def _handle_due_splits(self, first: int) -> None:
+        """Send the splits that are due. If there is no room, drop them or wait for a moment."""
+        room = self._room()
+        if not room.is_exhausted:
+            self._send(self._due_splits(first, room))
+        elif self._sheds:
+            self._shed(self._due_splits(first, UNLIMITED))
+        else:
+            self._wait(ROOM_SECONDS, self._why_no_room())
+
+    def _send(self, splits: list[DueSplit]) -> None:
+        self.blocked_reason = ""
+        if unsettled := self._unsettled(splits):
+            self._require_queued()
+            self.backlog = self._queue.inject(self._origin, unsettled)
+            self._job.own.registry.wake(self._job.name)
+            self._last_queued = unsettled[-1].seq
+
+        self.high = splits[-1].seq
+        self.done = self.high
+
+    def _unsettled(self, splits: list[DueSplit]) -> list[DueSplit]:
+        """Leave out the splits that were counted or dropped before sending started."""
+        return [split for split in splits if not bitmap.contains(self._settled_before, split.seq)]
 
     def _has_arrived(self) -> bool:
         """Wait for the next file in the watched directory. Return False if the stream has ended.
 
         Hosts that are not watching the directory just wait for the stream to end.
         """
-        schedule, checked = self._manifest.schedule, time.monotonic()
+        checked_at = time.monotonic()
         while self._grows and not self._stop_event.is_set():
-            if time.monotonic() - checked >= LOSS_SECONDS:
+            if time.monotonic() - checked_at >= LOSS_SECONDS:
                 self._require_queued()
-                checked = time.monotonic()
+                checked_at = time.monotonic()
+
             if self._arrivals and self._arrivals.take(self._manifest):
                 return True
             self.blocked_reason = self._arrivals.trouble if self._arrivals else ""
-            if schedule.seconds and time.time() > schedule.begins + schedule.seconds:
+
+            if self._is_out_of_time():
                 break
             self._stop_event.wait(POLL_SECONDS)
         return False
+
+    def _is_out_of_time(self) -> bool:
+        schedule = self._manifest.schedule
+        return bool(schedule.seconds) and time.time() > schedule.begins + schedule.seconds
 
     def _require_queued(self) -> None:
         """Raise SplitsLost if Redis restarted with older data.
 
         This needs an explicit check because the client reconnects silently.
         """
-        if self._queue.high(self._origin) < self._queued:
+        if self._queue.high(self._origin) < self._last_queued:
             raise SplitsLost
 
-    def _ready(self, seq: int, inputs: float = inf, size: float = inf) -> list[DueSplit]:
-        """Return a batch of splits that are due, starting at split number ``seq``.
+    def _due_splits(self, first: int, room: Room) -> list[DueSplit]:
+        """Return a batch of splits that are due, starting at split number ``first``.
 
-        Splits are added until the batch reaches CALL_SPLITS splits, ``inputs`` inputs or ``size``
-        bytes. The first split is always included.
+        The batch ends after CALL_SPLITS splits, or when it has used up the ``room``. The first
+        split is always included.
         """
-        now, manifest = time.time(), self._manifest
-        ready: list[DueSplit] = []
-        for number, split in manifest.splits(seq, seq + CALL_SPLITS - 1):
-            if ready and (inputs <= 0 or size <= 0 or manifest.due_at(number) > now):
+        now = time.time()
+        inputs_left, bytes_left = room
+        batch: list[DueSplit] = []
+        for seq, split in self._manifest.splits(first, first + CALL_SPLITS - 1):
+            seconds_late = now - self._manifest.due_at(seq)
+            if batch and seconds_late < 0:
                 break
-            split_inputs = manifest.inputs_in(number)
-            ready.append(DueSplit(number, split, now - manifest.due_at(number), split_inputs))
-            inputs, size = inputs - split_inputs, size - split.length
-        return ready
 
-    def _room(self) -> tuple[int, float]:
-        """Return how much more can be sent before a limit is reached, as (inputs, bytes)."""
+            inputs = self._manifest.inputs_in(seq)
+            batch.append(DueSplit(seq, split, seconds_late, inputs))
+            inputs_left -= inputs
+            bytes_left -= split.length
+            if inputs_left <= 0 or bytes_left <= 0:
+                break
+        return batch
+
+    def _room(self) -> Room:
+        """Return how much more can be sent, asking Redis only if our figures are too old."""
         if time.monotonic() - self._measured_at >= MEMORY_SECONDS:
             self._measure_memory()
-        inputs, size = self._left()
-        if inputs <= 0 or size <= 0:  # the backlog may have shrunk since the last injection
-            self.backlog = self._queue.backlog(self._origin)
-            if time.monotonic() - self._measured_at >= FULL_SECONDS:
-                self._measure_memory()
-            inputs, size = self._left()
-        return inputs, size
+        room = self._estimate_room()
+        if not room.is_exhausted:
+            return room
 
-    def _left(self) -> tuple[int, float]:
-        (inputs, size), until = self.in_flight, self._manifest.bytes_until(self.high)
-        return self.max_inputs - inputs, min(self._most_bytes - size, self._memory_until - until)
+        # The workers may have made room since we last looked.
+        self.backlog = self._queue.backlog(self._origin)
+        if time.monotonic() - self._measured_at >= FULL_SECONDS:
+            self._measure_memory()
+        return self._estimate_room()
+
+    def _estimate_room(self) -> Room:
+        in_flight = self.in_flight
+        room_in_queue = self._max_bytes - in_flight.bytes
+        room_in_memory = self._bytes_that_fit - self._manifest.bytes_until(self.high)
+        return Room(self.max_inputs - in_flight.inputs, min(room_in_queue, room_in_memory))
 
     def _why_no_room(self) -> str:
-        inputs, size = self.in_flight
-        if inputs >= self.max_inputs:
-            return f"{plural(inputs, 'input')} in flight"
-        return f"{plural(size, 'byte')} in flight" if size >= self._most_bytes else self._fullest
+        in_flight = self.in_flight
+        if in_flight.inputs >= self.max_inputs:
+            return f"{plural(in_flight.inputs, 'input')} in flight"
+        if in_flight.bytes >= self._max_bytes:
+            return f"{plural(in_flight.bytes, 'byte')} in flight"
+        return self._memory_reason
 
     def _measure_memory(self) -> None:
-        """Work out how much more data this host can send without exhausting Redis's memory.
+        """Work out how much of the manifest this host can send without exhausting Redis's memory.
 
         Each host gets an equal share of the free memory on the fullest server.
         """
-        settled = self._manifest.bytes_until(max(0, self.high - self.backlog))
-        self._memory_until, self._measured_at = inf, time.monotonic()
-        for name, info in self._job.replicas.ask_all(lambda replica: replica.server()).items():
-            used = info.used_memory
-            maximum = info.maxmemory
-            until = settled + (FULL * maximum - used) / self._manifest.of if maximum else inf
-            if until < self._memory_until:
-                self._memory_until = until
-                self._fullest = f"Redis on {name} is using {used:,} of {maximum:,} bytes"
+        processed_bytes = self._manifest.bytes_until(self._last_processed())
+        host_count = self._manifest.of
+        self._bytes_that_fit = inf
+        self._measured_at = time.monotonic()
+
+        servers = self._job.replicas.ask_all(lambda replica: replica.server())
+        for name, server in servers.items():
+            if not server.maxmemory:  # unlimited
+                continue
+            free_bytes = FULL * server.maxmemory - server.used_memory
+            bytes_that_fit = processed_bytes + free_bytes / host_count
+            if bytes_that_fit < self._bytes_that_fit:
+                self._bytes_that_fit = bytes_that_fit
+                self._memory_reason = (
+                    f"Redis on {name} is using {server.used_memory:,} of {server.maxmemory:,} bytes"
+                )
 
     def _shed(self, splits: list[DueSplit]) -> None:
         """Drop splits by retracting them, skipping any that were already dropped.
@@ -255,15 +346,17 @@ class Injector(threading.Thread):
         The replica that holds the queue must acknowledge the retraction. Otherwise, the retraction
         might not be recorded anywhere, and workers would count the splits when the stream ends.
         """
-        new = [due for due in splits if not bitmap.contains(self._settled_before, due.seq)]
-        marks = [(due.seq, b"") for due in new]
-        answers = self._job.counter.ask_all(lambda store: store.retract(self._origin, marks))
+        dropped = self._unsettled(splits)
+        retractions = [(split.seq, b"") for split in dropped]  # there are no counts to subtract
+        answers = self._job.counter.ask_all(lambda store: store.retract(self._origin, retractions))
         if self._job.host not in answers:
             raise Unavailable(self._job.host, "no response while recording dropped files")
-        self.shed += sum(due.inputs for due in new)
+
+        self.shed += sum(split.inputs for split in dropped)
         self.done = splits[-1].seq
 
     def _wait(self, seconds: float, reason: str) -> None:
-        begun, self.blocked_reason = time.monotonic(), reason
+        self.blocked_reason = reason
+        begun = time.monotonic()
         self._stop_event.wait(host_speed.scaled(seconds))
         self.waited += time.monotonic() - begun

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from faultline_common import host_speed
 from wc.backends.redis.replica import Replica
-from wc.worker.claim_order import ClaimOrder, Request
+from wc.worker.claim_order import ClaimOrder, Homes, Request
 
 #: How often to search beyond the local queue.
 SEARCH_SECONDS = 0.1
@@ -19,23 +19,35 @@ TAKEOVER_SECONDS = 1.0
 class StreamClaimOrder(ClaimOrder):
     """Usually checks only the local queue, because a stream wakes the workers very often."""
 
-    _search_at = _takeover_at = 0.0  # monotonic seconds
+    # When the next search and the next check for expired leases are due, in monotonic seconds.
+    _search_at = 0.0
+    _takeover_at = 0.0
 
     def requests(self) -> Iterator[tuple[Replica, Request]]:
         homes = self._homes()
-        if homes and time.monotonic() < min(self._search_at, self._takeover_at):
+        is_search_due = time.monotonic() >= min(self._search_at, self._takeover_at)
+        if homes and not is_search_due:
             replica, origins = homes[0]
             yield replica, self._new(origins)
-            return
+        else:
+            yield from self._search(homes)
+
+    def _search(self, homes: Homes) -> Iterator[tuple[Replica, Request]]:
+        """Yield requests for new splits and expired leases on each replica, and for stragglers."""
         self._search_at = time.monotonic() + host_speed.scaled(SEARCH_SECONDS)
-        for number, (replica, origins) in enumerate(homes):
-            if number == 1:  # a claim that hangs on a partitioned link would delay local files
+        for position, (replica, origins) in enumerate(homes):
+            is_first_remote = position == 1
+            if is_first_remote:
+                # Find any cut links first. A claim that hangs on one would delay local files.
                 self._replicas.ping()
             yield replica, self._new(origins)
+
+            # The caller only comes back for more if there were no new splits.
             self._takeover_at = time.monotonic() + TAKEOVER_SECONDS
             yield replica, self._expired(origins)
         yield from self._stragglers(homes)
 
     def note_claimed(self, splits: int) -> None:
-        if splits == max(2, self._spec.batch):  # more splits are probably available
+        """Search again at once after a full batch of several splits, as there are probably more."""
+        if splits == max(2, self._spec.batch):
             self._search_at = 0.0

@@ -17,8 +17,10 @@ from wc.stream.injector import Injector
 from wc.stream.windows import Windows
 from wc.stream.worker_scale import WorkerDemand, WorkerScale
 
-#: How often to adjust the number of workers and to close windows.
-SCALE_SECONDS, WINDOW_SECONDS = 1.0, 0.5
+#: How often to adjust the number of workers.
+SCALE_SECONDS = 1.0
+#: How often to close windows.
+WINDOW_SECONDS = 0.5
 #: How often to check for splits that the queue has lost.
 REQUEUE_SECONDS = 2.0
 
@@ -30,40 +32,61 @@ class StreamOutbox(Outbox):
 
     def __init__(self, job: JobContext, origin: str, manifest: Manifest, stream: Stream) -> None:
         super().__init__(job, origin, manifest)
-        spec, config = job.spec, job.config
-        is_own = self.origin == config.host
+        is_local = origin == job.host
         #: True if new files can still be added to the manifest.
         self._grows = bool(stream.watch) and not self.manifest.revision
+
+        # Only the job's first host watches the directory.
         self._arrivals: Arrivals | None = None
-        if self._grows and is_own and self.origin == spec.origins[0]:
-            self._arrivals = Arrivals(stream.watch, spec.created, job.folder.path, spec.reading)
-            last = bitmap.last(self._job.settled_anywhere(self.origin, self.manifest))
-            self._arrivals.begin(self.manifest, last)
-        self.injector = Injector(job, origin, self.manifest, stream, self._arrivals)
         self._windows: Windows | None = None
-        if self._arrivals and stream.window:
-            known = {self.origin: self.manifest}
-            self._windows = Windows(job, stream, known, known)
+        if self._grows and is_local and origin == job.origins[0]:
+            self._start_watching(stream)
         self._closed_at = 0.0
-        self._workers = WorkerScale(config) if stream.policy == "scale" and is_own else None
+        self.injector = Injector(job, origin, self.manifest, stream, self._arrivals)
+
+        config = job.config
+        self._scale = WorkerScale(config) if stream.policy == "scale" and is_local else None
         self._demand = WorkerDemand(config.workers_per_host, config.workers_most)
-        self._running, self._scaled_at = config.workers_per_host, 0.0
-        self._requeued_at, self._earlier_high = time.monotonic(), 0
+        self._worker_count = config.workers_per_host
+        self._scaled_at = 0.0
+
+        self._requeued_at = time.monotonic()
+        self._high_at_last_requeue = 0
+
+    def _start_watching(self, stream: Stream) -> None:
+        """Add the watched directory's files to the manifest, and track their time windows."""
+        job = self._job
+        self._arrivals = Arrivals(stream.watch, job.spec.created, job.folder.path, job.spec.reading)
+        self._arrivals.begin(self.manifest, self._last_settled())
+        if stream.window:
+            self._windows = Windows(job, stream, [self.origin], {self.origin: self.manifest})
+
+    def _last_settled(self) -> int:
+        return bitmap.last(self._job.settled_anywhere(self.origin, self.manifest))
 
     def blocked_reason(self) -> str:
         return self.injector.blocked_reason or super().blocked_reason()
 
     def enqueue(self, high: int) -> bool:
-        if not self.injector.ident:
+        """Start the injector and do the stream's upkeep. Return True once everything is sent."""
+        has_started = self.injector.ident is not None
+        if not has_started:
             self.injector.start()
+
         self._requeue_overdue(high)
         self._close_windows()
-        if self._workers and time.monotonic() - self._scaled_at >= SCALE_SECONDS:
-            self._scaled_at = time.monotonic()
-            limit, (in_flight, _) = self.injector.max_inputs, self.injector.in_flight
-            self._running = self._demand.decide(in_flight, limit, self._running)
-            self._workers.request_workers(self._running)
+        self._scale_workers()
         return self.injector.finished and not self._grows  # a growing manifest is not final yet
+
+    def _scale_workers(self) -> None:
+        if self._scale is None or time.monotonic() - self._scaled_at < SCALE_SECONDS:
+            return
+
+        self._scaled_at = time.monotonic()
+        self._worker_count = self._demand.decide(
+            self.injector.in_flight.inputs, self.injector.max_inputs, self._worker_count
+        )
+        self._scale.request_workers(self._worker_count)
 
     def _requeue_overdue(self, high: int) -> None:
         """Requeue lost splits at regular intervals.
@@ -73,12 +96,16 @@ class StreamOutbox(Outbox):
         in flight.
         """
         if time.monotonic() - self._requeued_at >= REQUEUE_SECONDS:
-            self.requeue(min(self._earlier_high, high, self.manifest.total))
-            self._requeued_at, self._earlier_high = time.monotonic(), high
+            self.requeue(min(self._high_at_last_requeue, high, self.manifest.total))
+            self._requeued_at = time.monotonic()
+            self._high_at_last_requeue = high
 
     def _close_windows(self) -> None:
         """Close the completed time windows, if this host is watching a directory."""
-        if self._arrivals and self._windows and time.monotonic() - self._closed_at > WINDOW_SECONDS:
+        if self._arrivals is None or self._windows is None:
+            return
+
+        if time.monotonic() - self._closed_at > WINDOW_SECONDS:
             self._closed_at = time.monotonic()
             status = self._job.store.status(self._job.origins)
             self._windows.close_until(status, self._arrivals.complete_until)
@@ -100,32 +127,40 @@ class StreamOutbox(Outbox):
 
         Returns None if other hosts may still be sending. The caller must first close any outboxes
         that it runs on behalf of other hosts.
-
-        Another driver may have taken over this host's splits and be further along in the schedule.
-        Truncating the manifest too early would leave counts with no matching input. Each driver
-        therefore records on its replica that it has stopped. Once all drivers have stopped, the
-        manifest is truncated after the last split that any of them sent.
         """
         if self.manifest.revision:  # already truncated
             return self.manifest
+
         self.injector.end()
         if self._arrivals:
             self._arrivals.take_last(self.manifest)
         if self._grows:  # keep every file that arrived, since no other driver can be ahead
             return self.manifest.truncated(self.manifest.total)
+        return self._truncate_once_all_have_stopped()
+
+    def _truncate_once_all_have_stopped(self) -> StreamManifest | None:
+        """Cut the manifest after the last split that was sent, or return None if it is too early.
+
+        Another driver may have taken over this host's splits and be further along in the schedule.
+        Truncating the manifest too early would leave counts with no matching input. Each driver
+        therefore records on its replica that it has stopped, and waits for the others.
+        """
         self._job.store.note_stopped()
-        statuses = self._job.counter.ask_all(lambda store: store.status(self._job.origins))
+        statuses = self._job.statuses()
         if any(status.published for status in statuses.values()):  # already fully counted
             return self.manifest
-        sending = ", ".join(name for name in self._job.origins if not _has_stopped(name, statuses))
-        if sending:
+
+        still_sending = [name for name in self._job.origins if not _has_stopped(name, statuses)]
+        if still_sending:
+            names = ", ".join(still_sending)
             self.injector.blocked_reason = (
-                f"waiting for {sending} to stop sending before the stream can finish"
+                f"waiting for {names} to stop sending before the stream can finish"
             )
             return None
-        sent = [status.origins[self.origin].high for status in statuses.values()]
-        settled = bitmap.last(self._job.settled_anywhere(self.origin, self.manifest))
-        return self.manifest.truncated(max(*sent, settled, self.injector.done))
+
+        last_queued = [status.origins[self.origin].high for status in statuses.values()]
+        last_sent = max(*last_queued, self._last_settled(), self.injector.done)
+        return self.manifest.truncated(last_sent)
 
     def close(self) -> None:
         self.injector.end()
@@ -134,5 +169,10 @@ class StreamOutbox(Outbox):
 
 
 def _has_stopped(origin: str, statuses: dict[str, JobStatus]) -> bool:
-    own = statuses.get(origin)
-    return own is not None and bool(own.stats.get("stopped") or own.origins[origin].revision)
+    """Return True if a host's replica says that its driver has stopped sending."""
+    status = statuses.get(origin)
+    if status is None:
+        return False
+
+    has_final_manifest = status.origins[origin].revision > 0
+    return bool(status.stats.get("stopped")) or has_final_manifest

@@ -31,10 +31,14 @@ class StreamCompaction(MidJobCompaction):
         return False
 
     def _fold(self, status: JobStatus, limits: dict[str, int]) -> int | None:
-        origins = status.origins
-        if all(origins[o].applied - origins[o].through < limit for o, limit in limits.items()):
+        """Compact every origin as soon as one of them has reached its limit."""
+        deltas = {name: origin.applied - origin.through for name, origin in status.origins.items()}
+        if all(deltas[name] < limit for name, limit in limits.items()):
             return None
-        return compact(self._job.counter, self._job.host, self._job.origins, fills_gaps=True) or 0
+
+        job = self._job
+        compacted = compact(job.counter, job.host, job.origins, fills_gaps=True)
+        return 0 if compacted is None else compacted
 
 
 class StreamRun(JobRun):
@@ -53,7 +57,7 @@ class StreamRun(JobRun):
         return super()._outbox(origin, manifest)  # it was revised after it ended (ended.py)
 
     def _turn(self) -> bool:
-        self._is_ending = self._end_stream()
+        self._waits_for_senders = self._end_stream()
         return super()._turn()
 
     def _end_stream(self) -> bool:
@@ -63,21 +67,27 @@ class StreamRun(JobRun):
         """
         if not isinstance(self.outbox, StreamOutbox):
             return False
+
         is_due = self.outbox.has_ended or self.job.folder.is_ending()
-        if is_due or self.outbox.manifest.revision:
+        is_final = self.outbox.manifest.revision > 0
+        if is_due or is_final:
             self._adoption.stop_stream()
         if not is_due:
             return False
-        manifest = self.outbox.finish()
-        if manifest is not None:
-            self.job.folder.replace_manifest(manifest)
-        return manifest is None
+
+        final_manifest = self.outbox.finish()
+        if final_manifest is None:
+            return True
+        self.job.folder.replace_manifest(final_manifest)
+        return False
 
     def _may_finish(self, status: JobStatus, away: set[str]) -> bool:
-        is_leader = self.publisher.leadership.is_leader
-        if self._windows and is_leader() and not self._windows.close(status, away):
-            return False
-        return not self._is_ending
+        """Close the time windows that have ended. The leader cannot finish until all are closed."""
+        if self._windows and self.publisher.leadership.is_leader():
+            are_all_closed = self._windows.close(status, away)
+            if not are_all_closed:
+                return False
+        return not self._waits_for_senders
 
     def _outcome(self, status: JobStatus, away: set[str], dead: dict[str, SplitError]) -> Outcome:
         """Describe the finished stream, including the inputs that it skipped or dropped."""

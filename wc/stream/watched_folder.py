@@ -42,8 +42,10 @@ LIMITS = {
 }
 #: How long to wait for a rename after a file is closed.
 RENAME_SECONDS = 0.05
-#: How long a file must stay unchanged if it was linked into place, or if it arrived unobserved.
-LINK_SECONDS, QUIET_SECONDS = 0.5, 5.0
+#: How long a file must stay unchanged if it was linked into place.
+LINK_SECONDS = 0.5
+#: How long a file must stay unchanged if it arrived unobserved.
+QUIET_SECONDS = 5.0
 
 
 def watch(folder: str, handler: events.FileSystemEventHandler) -> InotifyObserver:
@@ -83,11 +85,15 @@ def require_watchable(folder: str) -> None:
             )
         if not os.path.isdir(path):
             raise InputError(f"{name} is not a directory. To stream a file, use --input instead.")
-        if not os.access(path, os.X_OK | (os.R_OK if str(path) == folder else 0)):
+
+        # We list the directory itself, but only pass through its parents.
+        permissions = os.R_OK | os.X_OK if str(path) == folder else os.X_OK
+        if not os.access(path, permissions):
             raise InputError(
                 f"The worker user ({user}) cannot access {name}. Watch a different directory, or "
                 f"grant access with `setfacl -m u:{user}:rx {shlex.quote(name)}`."
             )
+
     observer = watch(folder, events.FileSystemEventHandler())
     observer.stop()
     observer.join()
@@ -100,7 +106,8 @@ class PendingFiles(events.FileSystemEventHandler):
     """
 
     def __init__(self, folder: str, left_out: Container[str]) -> None:
-        self._folder, self._left_out = folder, left_out
+        self._folder = folder
+        self._left_out = left_out
         #: The monotonic time at which each complete file can be picked up.
         self.ready: dict[str, float] = {}
         #: The files that are still open for writing.
@@ -113,29 +120,33 @@ class PendingFiles(events.FileSystemEventHandler):
         self._lock = threading.RLock()
 
     def on_any_event(self, event: events.FileSystemEvent) -> None:
+        """Handle an event. This is called from the observer's thread."""
         path = os.fsdecode(event.src_path)
         with self._lock:
-            match event:
-                case events.EventsLostEvent():
-                    self.has_lost_events = True
-                case events.FileMovedEvent():
-                    self._move(path, os.fsdecode(event.dest_path))
-                case _ if not self._is_input(path):
-                    pass
-                case events.FileClosedEvent():
-                    self._add(path, RENAME_SECONDS)
-                case events.FileAttribEvent() if path in self._left_out:
-                    self._add(path, RENAME_SECONDS)
-                case events.FileCreatedEvent():
-                    self._add(path, LINK_SECONDS)
-                    self._links.add(path)
-                case events.FileModifiedEvent():
-                    self._await_close(path)
-                # A writer has yet to produce output. If there is content, this may be a reader.
-                case events.FileOpenedEvent() if path in self._links and _is_empty(path):
-                    self._await_close(path)
-                case events.FileDeletedEvent():
-                    self._delete(path)
+            if isinstance(event, events.EventsLostEvent):
+                self.has_lost_events = True
+            elif isinstance(event, events.FileMovedEvent):
+                self._move(path, os.fsdecode(event.dest_path))
+            elif self._is_input(path):
+                self._on_input_event(event, path)
+
+    def _on_input_event(self, event: events.FileSystemEvent, path: str) -> None:
+        """Update our idea of whether a file is complete."""
+        match event:
+            case events.FileClosedEvent():
+                self._add(path, RENAME_SECONDS)
+            case events.FileAttribEvent() if path in self._left_out:  # it may be readable now
+                self._add(path, RENAME_SECONDS)
+            case events.FileCreatedEvent():  # assume that it is a link, until someone writes to it
+                self._add(path, LINK_SECONDS)
+                self._links.add(path)
+            case events.FileModifiedEvent():
+                self._await_close(path)
+            # Only a writer would open a new, empty file. If it has content, this may be a reader.
+            case events.FileOpenedEvent() if path in self._links and _is_empty(path):
+                self._await_close(path)
+            case events.FileDeletedEvent():
+                self._delete(path)
 
     def add_unobserved(self, path: str) -> None:
         """Add a file that changed without an event, and so may still be open for writing."""
@@ -163,7 +174,8 @@ class PendingFiles(events.FileSystemEventHandler):
         """Undo `pop_complete`."""
         with self._lock:
             self.ready = dict.fromkeys(files, 0.0) | self.ready
-            self._renamed = {new: old for new, old in files.items() if old} | self._renamed
+            renames = {path: old_path for path, old_path in files.items() if old_path}
+            self._renamed = renames | self._renamed
 
     def _is_input(self, path: str) -> bool:
         folder, name = os.path.split(path)
@@ -186,21 +198,24 @@ class PendingFiles(events.FileSystemEventHandler):
         self.unfinished.add(path)
 
     def _move(self, path: str, target: str) -> None:
+        """Note that the file at ``path`` was renamed to ``target``, which makes it complete."""
         self._inodes.pop(path, None)
         if not target:  # The file has left the directory.
             return
+
         self._discard(path)
         self.unfinished.discard(path)
         if self._is_input(path):
-            self._renamed[target] = self._renamed.pop(path, path)
+            first_path = self._renamed.pop(path, path)  # it may have been renamed before
+            self._renamed[target] = first_path
         if self._is_input(target):
             self._add(target, 0.0)
 
     def _delete(self, path: str) -> None:
         """Treat a new link followed by the removal of the old name as a rename, as SFTP does it."""
         if inode := self._inodes.pop(path, None):
-            names = (link for link in self._links if self._inodes.get(link) == inode)
-            self._move(path, next(names, ""))
+            other_names = (link for link in self._links if self._inodes.get(link) == inode)
+            self._move(path, target=next(other_names, ""))
 
     def _may_grow(self, path: str) -> bool:
         """Return True if a writer that we cannot observe has changed the file recently."""

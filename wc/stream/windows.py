@@ -15,8 +15,8 @@ from __future__ import annotations
 import json
 import math
 import time
-from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Iterable, Mapping, Set
+from dataclasses import dataclass, field
 
 from wc.counts.tally import new_tally
 from wc.crdt.batching import slices
@@ -37,6 +37,17 @@ BATCH = 500
 MAX_LOOKUPS = 100
 
 
+@dataclass
+class WindowSplits:
+    """The splits that were due in one window, by state. Every number is a count of inputs."""
+
+    #: The applied splits, as {origin: {seq: inputs}}.
+    counted: dict[str, dict[int, int]] = field(default_factory=dict)
+    #: The splits that have failed or are still outstanding, as {split ID: inputs}.
+    uncounted: dict[str, int] = field(default_factory=dict)
+    dropped: int = 0
+
+
 class Windows:
     """Computes and stores the results for each of a stream's time windows.
 
@@ -52,15 +63,21 @@ class Windows:
         origins: Iterable[str],
         manifests: Mapping[str, StreamManifest],
     ) -> None:
-        self._counter, self._store = job.counter, job.store
-        self._seconds, self._begins = stream.window, stream.schedule.begins
-        self._watches, self._sheds = bool(stream.watch), stream.policy == "shed"
-        self._origins, self._manifests = set(origins), dict(manifests)
-        self._length = _length(self._manifests, {})
-        # The first open window, and any later windows that are already closed.
-        self._first_open, self._closed = 0, set[int]()
-        self._is_checked = False  # True once the final recheck of all windows has started
-        self._late: dict[int, int] = {}
+        self._counter = job.counter
+        self._store = job.store
+        self._window_seconds = stream.window
+        self._begins = stream.schedule.begins
+        self._watches = bool(stream.watch)
+        self._sheds = stream.policy == "shed"
+
+        self._origins = set(origins)
+        self._manifests = dict(manifests)
+        self._duration = _duration(self._manifests, {})  # of the whole stream, in seconds
+
+        self._first_open = 0
+        self._closed: set[int] = set()  # the closed windows that come after the first open one
+        self._is_rechecking = False  # True once the final recheck of all windows has started
+        self._late: dict[int, int] = {}  # the number of late inputs in each open window
         self._totals: dict[str, int] = {}  # split counts for origins that have finished sending
 
     def close(self, status: JobStatus, away: Set[str]) -> bool:
@@ -69,14 +86,20 @@ class Windows:
         Returns True once all windows are closed and their results are stored on every reachable
         replica. ``away`` lists the unreachable replicas.
         """
-        if not self._has_all_manifests() or not self._close(status, time.time() - self._begins):
+        if not self._load_manifests():
+            return False
+        if not self._close(status, elapsed=time.time() - self._begins):
             return False
         if not self._share(away):
             return False
-        if not self._is_checked:  # Redis may have lost closed windows
-            self._is_checked, self._first_open, self._closed = True, 0, set()
-            return False
-        return True
+        if self._is_rechecking:
+            return True
+
+        # Redis may have lost windows that we closed earlier, so go through them all once more.
+        self._is_rechecking = True
+        self._first_open = 0
+        self._closed = set()
+        return False
 
     def close_until(self, status: JobStatus, until: float) -> None:
         """Close the time windows that ended before the Unix time ``until``.
@@ -84,69 +107,114 @@ class Windows:
         This is used while a stream is watching a directory. Every file that arrived before
         ``until`` must already be in the manifest.
         """
-        now = until - self._begins
-        self._length = now + self._seconds  # keep the current window open
-        self._close(status, now)
+        elapsed = until - self._begins
+        self._duration = elapsed + self._window_seconds  # keep the current window open
+        self._close(status, elapsed)
 
-    def _has_all_manifests(self) -> bool:
+    def _load_manifests(self) -> bool:
         """Load other hosts' manifests from the replica. Return False if any is still missing."""
         for origin in self._origins - self._manifests.keys():
             copy = self._store.manifest_copy(origin)
-            # For a watched directory, revision 0 is just the initial empty manifest.
-            if copy is None or (self._watches and not copy[0]):
+            if copy is None:
                 return False
-            manifest = manifest_file.unpack(copy[1])
+            revision, packed = copy
+            if self._watches and revision == 0:  # it does not list the files that have arrived
+                return False
+
+            manifest = manifest_file.unpack(packed)
             assert isinstance(manifest, StreamManifest)  # noqa: S101
             self._manifests[origin] = manifest
-            self._length = _length(self._manifests, {})
+            self._duration = _duration(self._manifests, {})
         return True
 
-    def _close(self, status: JobStatus, now: float) -> bool:
+    def _close(self, status: JobStatus, elapsed: float) -> bool:
+        """Close the windows that are finished ``elapsed`` seconds into the stream.
+
+        Returns True if all of the stream's windows are now closed.
+        """
         for name, origin in status.origins.items():
-            if origin.total is not None:  # the stream may have been ended early
+            if origin.total is not None:
                 self._totals[name] = origin.total
         if self._totals.keys() == status.origins.keys():
-            now = self._length = _length(self._manifests, self._totals)
-        end = math.ceil(self._length / self._seconds)
-        until = end if now >= self._length else min(end, max(0, math.floor(now / self._seconds)))
-        over = [n for n in range(self._first_open, until) if n not in self._closed]
-        self._closed |= self._closed_by_others(over)
-        for number in over:
-            if number not in self._closed and self._close_one(number, now):
-                self._closed.add(number)
+            # Every host has finished sending, perhaps early, so the last window has ended.
+            self._duration = _duration(self._manifests, self._totals)
+            elapsed = self._duration
+
+        candidates = range(self._first_open, self._count_ended(elapsed))
+        self._close_each([number for number in candidates if number not in self._closed], elapsed)
+
         while self._first_open in self._closed:
             self._closed.remove(self._first_open)
             self._first_open += 1
-        return self._first_open >= end
+        return self._first_open >= self._count_all()
+
+    def _count_all(self) -> int:
+        return math.ceil(self._duration / self._window_seconds)
+
+    def _count_ended(self, elapsed: float) -> int:
+        """Return how many windows have ended ``elapsed`` seconds into the stream."""
+        if elapsed >= self._duration:  # the last window may be shorter than the others
+            return self._count_all()
+        full_windows = max(0, math.floor(elapsed / self._window_seconds))
+        return min(self._count_all(), full_windows)
+
+    def _close_each(self, numbers: list[int], elapsed: float) -> None:
+        self._closed |= self._closed_by_others(numbers)
+        for number in numbers:
+            if number not in self._closed and self._close_one(number, elapsed):
+                self._closed.add(number)
 
     def _closed_by_others(self, numbers: list[int]) -> set[int]:
         """Return the windows in ``numbers`` that are already closed, possibly by another driver."""
         if len(numbers) > MAX_LOOKUPS:
             return self._store.window_numbers().intersection(numbers)
-        found = zip(numbers, self._store.packed_windows(numbers), strict=True)
-        return {number for number, window in found if window is not None}
+        stored = zip(numbers, self._store.packed_windows(numbers), strict=True)
+        return {number for number, window in stored if window is not None}
 
-    def _close_one(self, number: int, now: float) -> bool:
+    def _close_one(self, number: int, elapsed: float) -> bool:
         """Close a time window if it has no outstanding splits. Return True if it was closed."""
-        counted, missing, unsettled = defaultdict[str, dict[int, int]](dict), 0, {}
-        for origin, inputs in self._splits(number):
-            dots = self._store.settled(origin, list(inputs)) if inputs else []
-            for (seq, size), (applied, retracted) in zip(inputs.items(), dots, strict=True):
-                if retracted:
-                    missing += size if self._sheds else 0  # replaced files are not missing
-                elif applied:
-                    counted[origin][seq] = size
-                else:
-                    unsettled[f"{origin}/{seq}"] = size
-        dead = self._store.dead() if unsettled else {}
-        if late := sum(size for dot, size in unsettled.items() if dot not in dead):
-            if now >= self._end(number) + LATE_SECONDS:
-                self._late.setdefault(number, late)
+        splits = self._look_up_splits(number)
+        failed = self._store.dead() if splits.uncounted else {}
+        outstanding = sum(inputs for dot, inputs in splits.uncounted.items() if dot not in failed)
+        if outstanding:
+            if elapsed >= self._end(number) + LATE_SECONDS:
+                self._late.setdefault(number, outstanding)
             return False
-        missing += sum(unsettled.values())
-        if counted or missing:
-            self._write(number, counted, missing)
+
+        missing = splits.dropped + sum(splits.uncounted.values())
+        if splits.counted or missing:
+            self._write(number, splits.counted, missing)
         return True
+
+    def _look_up_splits(self, number: int) -> WindowSplits:
+        """Ask the local replica what has become of the splits that were due in a window."""
+        splits = WindowSplits()
+        for origin, manifest in self._manifests.items():
+            seqs = self._due_in(number, origin)
+            if not seqs:
+                continue
+
+            states = self._store.settled(origin, seqs)
+            for seq, (is_applied, is_retracted) in zip(seqs, states, strict=True):
+                inputs = manifest.inputs_in(seq)
+                if is_retracted:
+                    if self._sheds:  # otherwise the file was replaced, so nothing is missing
+                        splits.dropped += inputs
+                elif is_applied:
+                    splits.counted.setdefault(origin, {})[seq] = inputs
+                else:
+                    splits.uncounted[f"{origin}/{seq}"] = inputs
+        return splits
+
+    def _due_in(self, number: int, origin: str) -> list[int]:
+        """Return the sequence numbers of an origin's splits that were due in a window."""
+        manifest = self._manifests[origin]
+        # The first window also gets any watched files that arrived just before the start.
+        before = manifest.due_before(number * self._window_seconds) if number else 0
+        last = manifest.due_before((number + 1) * self._window_seconds)
+        if origin in self._totals:
+            last = min(last, self._totals[origin])
+        return list(range(before + 1, last + 1))
 
     def _share(self, away: Set[str]) -> bool:
         """Copy the results for each time window to the replicas that are missing them.
@@ -154,62 +222,69 @@ class Windows:
         Returns True if every replica is now up to date, apart from those listed in ``away``.
         """
         stored = self._counter.ask_all(lambda store: store.window_numbers())
-        for name, numbers in stored.items():
-            store = self._counter.stores[name]
-            for source, others in stored.items():
-                lacks = sorted(others - numbers)
-                numbers.update(others)
-                for batch in slices(lacks, BATCH):
-                    found = self._counter.stores[source].packed_windows(batch)
-                    for number, window in zip(batch, found, strict=True):
-                        if window is not None:
-                            store.keep_window(number, window.decode())
-        return self._counter.stores.keys() - stored.keys() <= away
+        for target, target_windows in stored.items():
+            for source, source_windows in stored.items():
+                self._copy(sorted(source_windows - target_windows), source, target)
+                target_windows.update(source_windows)
+
+        silent_replicas = self._counter.stores.keys() - stored.keys()
+        return silent_replicas <= away
+
+    def _copy(self, numbers: list[int], source: str, target: str) -> None:
+        """Copy the results of some windows from one replica to another."""
+        stores = self._counter.stores
+        for batch in slices(numbers, BATCH):
+            windows = stores[source].packed_windows(batch)
+            for number, window in zip(batch, windows, strict=True):
+                if window is not None:
+                    stores[target].keep_window(number, window.decode())
 
     def _end(self, number: int) -> float:
-        return min(self._length, (number + 1) * self._seconds)
-
-    def _splits(self, number: int) -> Iterator[tuple[str, dict[int, int]]]:
-        """Yield (origin, {seq: number of inputs}) for the splits that were due in a window."""
-        for origin, manifest in self._manifests.items():
-            # Watched files may arrive just before the schedule starts.
-            first = manifest.due_before(number * self._seconds) if number else 0
-            last = manifest.due_before((number + 1) * self._seconds)
-            seqs = range(first + 1, min(last, self._totals.get(origin, last)) + 1)
-            yield origin, {seq: manifest.inputs_in(seq) for seq in seqs}
+        return min(self._duration, (number + 1) * self._window_seconds)
 
     def _write(self, number: int, counted: Mapping[str, Mapping[int, int]], missing: int) -> None:
         """Add up the counts for a time window and store the result.
 
+        ``counted`` has the number of inputs in each applied split, by origin and sequence number.
         ``missing`` is the number of inputs that were not counted.
         """
-        tally, total = new_tally(), 0
-        for origin, inputs in counted.items():
-            for batch in slices(list(inputs), BATCH):
+        tally = new_tally()
+        included = 0
+        for origin, inputs_by_seq in counted.items():
+            for batch in slices(list(inputs_by_seq), BATCH):
                 deltas = self._counter.find_deltas(origin, batch)
                 tally.add(*deltas.values())
-                total += sum(inputs[seq] for seq in deltas)
+                included += sum(inputs_by_seq[seq] for seq in deltas)
                 # Compacted deltas may be unavailable, for example on a replacement host.
-                missing += sum(inputs[seq] for seq in batch if seq not in deltas)
-        words = sorted(tally.first(WORDS).items(), key=lambda row: (-row[1], row[0]))
+                missing += sum(inputs_by_seq[seq] for seq in batch if seq not in deltas)
+
         window = {
-            "from": number * self._seconds,
+            "from": number * self._window_seconds,
             "to": self._end(number),
-            "inputs": total,
+            "inputs": included,
             "late": self._late.pop(number, 0),
             "missing": missing,
-            "words": words,
+            "words": sorted(tally.first(WORDS).items(), key=_most_frequent_first),
         }
         self._counter.ask_all(lambda store: store.keep_window(number, json.dumps(window)))
 
 
-def _length(manifests: Mapping[str, StreamManifest], totals: Mapping[str, int]) -> float:
+def _most_frequent_first(word_and_count: tuple[str, int]) -> tuple[int, str]:
+    word, count = word_and_count
+    return -count, word
+
+
+def _duration(manifests: Mapping[str, StreamManifest], totals: Mapping[str, int]) -> float:
     """Return the stream's duration in seconds, based on the scheduled time of its last split.
 
     ``totals`` holds the final number of splits for each host that has finished sending.
     """
-    last = {m: min(m.total, totals.get(origin, m.total)) for origin, m in manifests.items()}
-    return max((m.due[total - 1] + TICK for m, total in last.items() if total), default=0.0)
+    ends = []
+    for origin, manifest in manifests.items():
+        total = min(manifest.total, totals.get(origin, manifest.total))
+        if total:
+            ends.append(manifest.due[total - 1] + TICK)
+    return max(ends, default=0.0)
 
 
 def open_windows(job: JobContext) -> Windows | None:
@@ -218,14 +293,20 @@ def open_windows(job: JobContext) -> Windows | None:
     Returns None if the job does not use windows, or if its files were updated or retracted after
     the stream finished (wc/stream/ended.py).
     """
-    spec, folder = job.spec, job.folder
-    if spec.stream is None or not spec.stream.window:
+    stream = job.spec.stream
+    if stream is None or not stream.window:
         return None
-    manifests = {origin: folder.planned_manifest(origin) for origin in spec.origins}
-    manifests[job.host] = folder.manifest()
+
+    manifests = {origin: job.folder.planned_manifest(origin) for origin in job.origins}
+    manifests[job.host] = job.folder.manifest()
     if not isinstance(manifests[job.host], StreamManifest):
         return None
-    if spec.stream.watch:  # the file list is not known until the stream ends
-        del manifests[spec.origins[0]]
-    known = {o: m for o, m in manifests.items() if isinstance(m, StreamManifest)}
-    return Windows(job, spec.stream, spec.origins, known)
+
+    if stream.watch:  # the first host's files are not known until the stream ends
+        del manifests[job.origins[0]]
+    available = {
+        origin: manifest
+        for origin, manifest in manifests.items()
+        if isinstance(manifest, StreamManifest)
+    }
+    return Windows(job, stream, job.origins, available)

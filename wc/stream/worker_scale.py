@@ -3,7 +3,8 @@
 ``WorkerDemand`` decides on the number of workers. ``WorkerScale`` requests them from the host's
 scaler (provision/agent/programs/scaler.py). A stream calls both about once a second:
 
-    scale.request_workers(count := demand.decide(in_flight, limit, count))
+    count = demand.decide(in_flight, limit, count)
+    scale.request_workers(count)
 """
 
 from __future__ import annotations
@@ -16,28 +17,35 @@ from wc.host.config import Config
 
 #: The driver writes this to standard output, and supervisord forwards it to the scaler.
 TOKEN = "<!--XSUPERVISOR:BEGIN-->workers {}<!--XSUPERVISOR:END-->"  # noqa: S105 - not a secret
-#: The delay before repeating a request (well within the scaler's expiry time), and the minimum
-#: delay before changing it.
-REPEAT_SECONDS, CHANGE_SECONDS = 5.0, 1.0
-#: How long the workers must be busy before scaling up, or idle before scaling down.
-BUSY_SECONDS, IDLE_SECONDS = 3, 10
+#: The delay before repeating a request, which is well within the scaler's expiry time.
+REPEAT_SECONDS = 5.0
+#: The minimum delay before changing a request.
+CHANGE_SECONDS = 1.0
+#: How long the workers must be busy before scaling up.
+BUSY_SECONDS = 3
+#: How long they must be idle before scaling down.
+IDLE_SECONDS = 10
 
 
 class WorkerScale:
     """Requests workers from the host's scaler. Requests expire after 15 seconds unless renewed."""
 
     def __init__(self, config: Config) -> None:
-        self._possible = config.workers_most > config.workers_per_host
-        self._last: int | None = None
-        self._at = 0.0
+        self._can_scale = config.workers_most > config.workers_per_host
+        self._requested: int | None = None
+        self._requested_at = 0.0
 
     def request_workers(self, count: int) -> None:
         """Request a total of ``count`` workers on this host, including the permanent workers."""
-        now = time.monotonic()
-        pause = REPEAT_SECONDS if count == self._last else CHANGE_SECONDS
-        if not self._possible or (self._last is not None and now - self._at < pause):
+        if not self._can_scale:
             return
-        self._last, self._at = count, now
+        now = time.monotonic()
+        delay = REPEAT_SECONDS if count == self._requested else CHANGE_SECONDS
+        if self._requested is not None and now - self._requested_at < delay:
+            return
+
+        self._requested = count
+        self._requested_at = now
         with suppress(OSError):  # supervisord may have been killed
             # Use a single write, because another stream's thread may be writing too.
             os.write(1, TOKEN.format(count).encode())
@@ -47,9 +55,11 @@ class WorkerDemand:
     """Decides how many workers a stream needs on this host, between ``minimum`` and ``maximum``."""
 
     def __init__(self, minimum: int, maximum: int) -> None:
-        self._minimum, self._maximum = minimum, maximum
+        self._minimum = minimum
+        self._maximum = maximum
         self._count = minimum
-        self._busy = self._idle = 0
+        self._busy_seconds = 0
+        self._idle_seconds = 0
 
     def decide(self, in_flight: int, limit: int, running_now: int) -> int:
         """Return the number of workers to run. Call this once per second.
@@ -58,13 +68,17 @@ class WorkerDemand:
         ``running_now``. It is considered idle when at least two workers have nothing to do, because
         one can then be removed while the other remains as a spare.
         """
-        busy = in_flight > max(limit / 2, running_now)
-        idle = in_flight <= running_now - 2
-        self._busy = self._busy + 1 if busy else 0
-        self._idle = self._idle + 1 if idle else 0
-        if self._busy == BUSY_SECONDS:
-            self._count, self._busy = running_now + 1, 0
-        elif self._idle == IDLE_SECONDS:
-            self._count, self._idle = running_now - 1, 0
+        is_busy = in_flight > max(limit / 2, running_now)
+        is_idle = in_flight <= running_now - 2
+        self._busy_seconds = self._busy_seconds + 1 if is_busy else 0
+        self._idle_seconds = self._idle_seconds + 1 if is_idle else 0
+
+        if self._busy_seconds == BUSY_SECONDS:
+            self._count = running_now + 1
+            self._busy_seconds = 0
+        elif self._idle_seconds == IDLE_SECONDS:
+            self._count = running_now - 1
+            self._idle_seconds = 0
+
         self._count = min(max(self._count, self._minimum), self._maximum)
         return self._count
