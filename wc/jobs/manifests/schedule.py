@@ -92,10 +92,10 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         Batches are assigned to hosts round-robin. ``index`` is the host's position, and ``of`` is
         the number of hosts.
         """
-        sent_batches = 0
-        for tick, all_batches in enumerate(self.batches()):
-            # This host gets the batches numbered index, index + of, index + 2 * of, and so on.
-            due_batches = len(range(index, all_batches, of))
-            if due_batches > sent_batches:
-                yield tick, (due_batches - sent_batches) * self.batch
-            sent_batches = due_batches
+        # This host gets the batches numbered index, index + of, index + 2 * of, and so on.
+        next_batch = index
+        for tick, total_batches in enumerate(self.batches()):
+            if next_batch < total_batches:
+                due_batches = len(range(next_batch, total_batches, of))
+                yield tick, due_batches * self.batch
+                next_batch += due_batches * of
