@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
+from functools import cached_property
 
 from wc.inputs import storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged
@@ -14,7 +15,16 @@ from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
 from wc.text import csv_quoting, csv_titles
 from wc.text.csv_empty_rows import count_empty_rows
-from wc.text.csv_header import COLUMN, COMMENT, OTHER_LINES, SEPARATORS, BadRecord, Header, names_in
+from wc.text.csv_header import (
+    COLUMN,
+    COMMENT,
+    OTHER_LINES,
+    SEPARATORS,
+    BadRecord,
+    Header,
+    Layout,
+    names_in,
+)
 from wc.text.json_field import is_json_lines
 from wc.text.tweets_csv import ColumnReader
 
@@ -31,7 +41,35 @@ UNPACKED_BYTES = 32 << 20
 REGULAR_RECORDS = 3
 
 #: A plausible name for a column: a few words that do not start with a digit.
-_NAME = re.compile(r"[^\W\d][\w.()/%#?:-]*+(?: [\w.()/%#?:-]++){0,3}")
+_NAME = re.compile(
+    r"[^\W\d][\w.()/%#?:-]*+"  # the first word
+    r"(?: [\w.()/%#?:-]++){0,3}"  # up to three more
+)
+#: The start of a JSON array of objects, arrays or strings.
+_JSON_ARRAY = re.compile(r'\s*\[\s*[\[{"]')
+#: A JSON object on a line other than the first.
+_LATER_JSON_LINE = re.compile(
+    r'[\r\n][ \t]*\{ *"'  # the line starts with a brace and a key
+    r"[^\r\n]*(\} *[\r\n]|\Z)"  # and ends with a brace, unless it is cut off
+)
+#: The size of a UTF-32 code unit, which is a multiple of that of every other encoding.
+_CODE_UNIT_BYTES = 4
+
+
+class _Excerpt:
+    """The start of a decompressed CSV file, from reading up to ``limit`` bytes."""
+
+    def __init__(self, content: bytes, limit: int, codec: str, reading: Reading) -> None:
+        self.content = content
+        self.codec = codec
+        self.column = reading.column
+        self.text = _text(content, codec, reading.quoting)
+        self.is_whole_file = len(content) < limit
+
+    @cached_property
+    def header(self) -> Header | None:
+        """The file's header, or None if the excerpt does not have a valid one."""
+        return _header(self.text, self.column, self.is_whole_file)
 
 
 def refusal(
@@ -43,52 +81,98 @@ def refusal(
     is needed and cannot be read.
     """
     codec, _ = codec_of(content, reading.encoding)
-    skips_rows = reading.csv_rules >= 4
-    text, is_whole = _text(content, codec, reading.quoting), len(content) < HEAD_BYTES
-    if reading.by_field and re.match(r'\s*\[\s*[\[{"]', text):  # it might pass for a header
+    excerpt = _Excerpt(content, HEAD_BYTES, codec, reading)
+    if reading.by_field and _JSON_ARRAY.match(excerpt.text):  # it might pass for a header
         return (
             "holds a JSON array. If it is an array of objects, convert it to JSON Lines with "
             "`jq -c '.[]' FILE > FILE.jsonl`."
         )
-    header = _header(text, reading.column, is_whole)
-    if skips_rows and not is_whole and (header is None or kind in DECOMPRESSORS):
+
+    if _needs_longer_excerpt(excerpt, kind, reading):
         with open_content(path) as source:
-            content = source.read(HEADER_BYTES)
-        text, is_whole = _text(content, codec, reading.quoting), len(content) < HEADER_BYTES
-        header = _header(text, reading.column, is_whole)
-    if "{" in text and _has_lines_above_json(_text(content, codec), header):
+            excerpt = _Excerpt(source.read(HEADER_BYTES), HEADER_BYTES, codec, reading)
+    if _has_lines_above_json(excerpt):
         return f"has other lines above its first JSON object. {OTHER_LINES}"
-    end = begin = text.encode(errors="surrogateescape")
-    if not is_whole:
-        end = b"" if kind in DECOMPRESSORS else _end(path, codec)
-    if header and len(content) > HEAD_BYTES and not header.titles:
-        begin, is_whole = begin[:HEAD_BYTES], False  # leave the other records to the workers
-    if reason := _parsing_problem(begin, None if is_whole else end, reading):
-        return reason
-    if findings and header and header.repeats_column:
-        findings.repeated_columns[path] = header.names[header.column]
-    if findings and header and skips_rows:
-        findings.has_column = True
-        if rival := csv_titles.find_rival(text, header, reading.column):
-            findings.unclear[path] = (header.line(text), rival.line(text))
-        if not end and kind in DECOMPRESSORS:
-            end = _packed_end(path, codec, findings)
-        rows = SkippedRows(
-            title_rows=header.titles, empty_rows=count_empty_rows(end, header.layout)
-        )
-        if any(rows.values()):
-            findings.skipped[path] = rows
+
+    end = _end_if_cheap(path, kind, excerpt)
+    if problem := _problem_in_excerpt(excerpt, end, reading):
+        return problem
+
+    if findings:
+        _note_findings(path, kind, excerpt, end, reading, findings)
     return ""
 
 
-def _has_lines_above_json(text: str, header: Header | None) -> bool:
-    """Return True if JSON Lines follows some comments, or titles that do not name the column."""
-    record = re.search(r'[\r\n][ \t]*\{ *"[^\r\n]*(\} *[\r\n]|\Z)', text)
-    if not record or is_json_lines(text):
+def _needs_longer_excerpt(excerpt: _Excerpt, kind: Compression, reading: Reading) -> bool:
+    """Return True if reading further may reveal the header, or the end of a compressed file."""
+    skips_rows = reading.csv_rules >= 4
+    if excerpt.is_whole_file or not skips_rows:
         return False
-    above = [*filter(None, map(str.strip, text[: record.start()].splitlines()))]
-    # A comment or a record that mentions the column can pass for a header.
-    return all(map(COMMENT.match, above)) or (not header and len(above) <= csv_titles.MOST_TITLES)
+    return excerpt.header is None or kind in DECOMPRESSORS
+
+
+def _end_if_cheap(path: str, kind: Compression, excerpt: _Excerpt) -> bytes:
+    """Return the end of a file as UTF-8, or b"" if that would require decompressing it."""
+    if excerpt.is_whole_file:
+        return excerpt.text.encode(errors="surrogateescape")
+    if kind in DECOMPRESSORS:
+        return b""
+    return _end(path, excerpt.codec)
+
+
+def _problem_in_excerpt(excerpt: _Excerpt, end: bytes, reading: Reading) -> str:
+    """Parse the first records of a file whose last bytes are ``end``, and explain any problem."""
+    begin = excerpt.text.encode(errors="surrogateescape")
+    starts_with_header = excerpt.header and not excerpt.header.titles
+    if starts_with_header and len(excerpt.content) > HEAD_BYTES:
+        return _parsing_problem(begin[:HEAD_BYTES], end, reading)  # leave the rest to the workers
+    return _parsing_problem(begin, None if excerpt.is_whole_file else end, reading)
+
+
+def _note_findings(
+    path: str,
+    kind: Compression,
+    excerpt: _Excerpt,
+    end: bytes,
+    reading: Reading,
+    findings: Findings,
+) -> None:
+    """Note anything about a valid file that could surprise the user, such as skipped rows."""
+    header = excerpt.header
+    if not header:
+        return
+    if header.repeats_column:
+        findings.repeated_columns[path] = header.column_name
+    if reading.csv_rules < 4:  # earlier versions never skip rows
+        return
+
+    findings.has_column = True
+    if rival := csv_titles.find_rival(excerpt.text, header, reading.column):
+        findings.unclear[path] = (header.line(excerpt.text), rival.line(excerpt.text))
+
+    if not end and kind in DECOMPRESSORS:
+        end = _packed_end(path, excerpt.codec, findings)
+    empty_rows = count_empty_rows(end, header.layout)
+    if header.titles or empty_rows:
+        findings.skipped[path] = SkippedRows(title_rows=header.titles, empty_rows=empty_rows)
+
+
+def _has_lines_above_json(excerpt: _Excerpt) -> bool:
+    """Return True if JSON Lines follows some comments, or titles that do not name the column."""
+    if "{" not in excerpt.text:
+        return False
+
+    text = _text(excerpt.content, excerpt.codec)  # without masking any quotes
+    first_object = _LATER_JSON_LINE.search(text)
+    if not first_object or is_json_lines(text):
+        return False
+
+    lines_above = text[: first_object.start()].splitlines()
+    lines_above = [line.strip() for line in lines_above if line.strip()]
+    # Comments count even if there seems to be a header, because they may mention the column.
+    if all(COMMENT.match(line) for line in lines_above):
+        return True
+    return not excerpt.header and len(lines_above) <= csv_titles.MOST_TITLES
 
 
 def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
@@ -101,40 +185,43 @@ def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
     ``begin`` is the whole file.
     """
     text = begin.decode(errors="surrogateescape").removeprefix("\ufeff")
-    rules = max(2, reading.csv_rules)
-    reader = ColumnReader(rules, reading.column, quoting=reading.quoting)
+    reader = ColumnReader(max(2, reading.csv_rules), reading.column, quoting=reading.quoting)
     try:
         reader.feed(text.encode(errors="surrogateescape"))
         if end is None:
             reader.finish()
-            text, end = text + "\n", begin
     except BadRecord as error:
-        return f"cannot be read as {'tweets' if reading.is_csv else 'CSV or JSON Lines'}. {error}"
-    if not (header := reader.header):
+        expected = "tweets" if reading.is_csv else "CSV or JSON Lines"
+        return f"cannot be read as {expected}. {error}"
+
+    if not reader.header:
         return ""
-    rest = text[header.size :]
-    record = header.layout.record.match(rest)
-    keeps_return = reading.is_csv and header.column == len(header.names) - 1
-    if header.layout.line_end == "\n" and keeps_return and record and record[1].endswith("\r\n"):
+    if end is None:
+        text += "\n"
+        end = begin
+    return _miscounting_problem(reader.header, text[reader.header.size :], end, reading)
+
+
+def _miscounting_problem(header: Header, records: str, end: bytes, reading: Reading) -> str:
+    """Explain why a file that parses would still give wrong counts, or return "".
+
+    ``records`` is the text that follows the header, and ``end`` is the end of the file.
+    """
+    if reading.is_csv and _value_ends_in_return(header, records):
         return (
             "has mixed line endings, so \\r would be counted as part of some words. "
             "Convert it with `dos2unix`."
         )
-    return _extra_rows(header, reading.column, rest, end) if rules < 4 else ""
+    if reading.csv_rules >= 4:
+        return ""
 
-
-def _extra_rows(header: Header, column: str, rest: str, end: bytes) -> str:
-    """Describe any rows that tokenizers before version 4 would mistake for records."""
-    name = header.names[header.column]
-    if name != column:
-        for line in re.split(r"\r*\n|\r", rest)[:2]:
-            if column in names_in(line):
-                return (
-                    f"has two header rows, one with a {name!r} column and one with a {column!r} "
-                    "column. Delete one of the rows."
-                )
-    last = re.split(rb"[\r\n]+", end.rstrip(b" \r\n"))[-1]
-    if header.layout.separator.encode() in last and not last.strip(b" \t,;|"):
+    # Tokenizers before version 4 mistake a second header, or empty rows, for records.
+    if _has_second_header(header, records, reading.column):
+        return (
+            f"has two header rows, one with a {header.column_name!r} column and one with a "
+            f"{reading.column!r} column. Delete one of the rows."
+        )
+    if _ends_with_empty_row(end, header.layout):
         return (
             "ends with empty rows, which would be counted as the word 'nan'. Delete them and save "
             "the file again."
@@ -142,49 +229,89 @@ def _extra_rows(header: Header, column: str, rest: str, end: bytes) -> str:
     return ""
 
 
+def _value_ends_in_return(header: Header, records: str) -> bool:
+    """Return True if the header ends in LF, but a CRLF follows the first record's value."""
+    is_last_column = header.column == header.width - 1
+    if header.layout.line_end != "\n" or not is_last_column:
+        return False
+
+    first_record = header.layout.record.match(records)
+    return first_record is not None and first_record[1].endswith("\r\n")
+
+
+def _has_second_header(header: Header, records: str, column: str) -> bool:
+    """Return True if the header only resembles ``column``, and a row just below has it exactly."""
+    if header.column_name == column:
+        return False
+
+    next_lines = re.split(r"\r*\n|\r", records)[:2]
+    return any(column in names_in(line) for line in next_lines)
+
+
+def _ends_with_empty_row(end: bytes, layout: Layout) -> bool:
+    last_line = re.split(rb"[\r\n]+", end.rstrip(b" \r\n"))[-1]
+    return layout.separator.encode() in last_line and not last_line.strip(b" \t,;|")
+
+
 def look_for_table(path: str, content: bytes, codec: str, findings: Findings) -> None:
     """Record the file in ``findings`` if it is the first that seems to be JSON or CSV."""
-    is_named = ".csv" in path or ".tsv" in path
-    limit = SEARCHED_FILES * (2 if is_named or "json" in path else 1)
-    if findings.table or findings.json or findings.searched >= limit:
+    if findings.table or findings.json:
+        return
+
+    has_csv_name = ".csv" in path or ".tsv" in path
+    has_telling_name = has_csv_name or "json" in path
+    limit = 2 * SEARCHED_FILES if has_telling_name else SEARCHED_FILES
+    if findings.searched >= limit:
         return
     findings.searched += 1
+
     text = _text(content, codec)
     if is_json_lines(text.lstrip().removeprefix("[")):
         findings.json = path
-    elif _has_text_column(text, is_named):
+    elif _has_text_column(text, has_csv_name):
         findings.table = path
-    elif not findings.other_table and _is_table(text, is_named):
+    elif not findings.other_table and _is_table(text, has_csv_name):
         findings.other_table = path
 
 
-def _has_text_column(text: str, is_named: bool) -> bool:
-    lines = text.lower().splitlines()[: csv_titles.MOST_TITLES + 1 if is_named else 1]
+def _has_text_column(text: str, has_csv_name: bool) -> bool:
+    """Return True if a file is CSV with a `text` column. We need less proof if its name agrees."""
+    searched_lines = csv_titles.MOST_TITLES + 1 if has_csv_name else 1
+    lines = text.lower().splitlines()[:searched_lines]
     if not any(COLUMN in names_in(line) for line in lines):
         return False
-    return _starts_table(text, COLUMN, records=0 if is_named else 1)
+    return _starts_table(text, COLUMN, records=0 if has_csv_name else 1)
 
 
-def _is_table(text: str, is_named: bool) -> bool:
+def _is_table(text: str, has_csv_name: bool) -> bool:
     """Return True if the first line looks like a header, and the file's name or records agree."""
-    first, *others = names_in(re.split("[\r\n]", text, maxsplit=1)[0])
-    # pandas leaves the name of its index column empty.
-    if not others or not all(map(_NAME.fullmatch, [first or "index", *others])):
+    first_line = re.split("[\r\n]", text, maxsplit=1)[0]
+    names = names_in(first_line)
+    if not names[0]:  # pandas leaves the name of its index column empty
+        names[0] = "index"
+
+    if len(names) < 2 or not all(_NAME.fullmatch(name) for name in names):
         return False
-    return _starts_table(text, others[-1], records=0 if is_named else REGULAR_RECORDS)
+    return _starts_table(text, names[-1], records=0 if has_csv_name else REGULAR_RECORDS)
 
 
 def _starts_table(text: str, column: str, records: int) -> bool:
     """Return True if a header has this column and others, and the first ``records`` match it."""
-    if not (header := _header(text, column, is_whole=True)) or len(header.names) < 2:
+    header = _header(text, column, is_whole=True)
+    if not header or header.width < 2:
         return False
-    layout, end = header.layout, header.size
+
+    layout = header.layout
+    if records and layout.padded:  # This could be prose, which has a space after each comma.
+        return False
+
+    position = header.size
     for _ in range(records):
-        record = layout.record.match(text + layout.line_end, end)
-        if not record or len(layout.fields(record[1])) != len(header.names):
+        record = layout.record.match(text + layout.line_end, position)
+        if not record or len(layout.fields(record[1])) != header.width:
             return False
-        end = record.end()
-    return not (records and layout.padded)  # Prose has a space after each comma.
+        position = record.end()
+    return True
 
 
 def _text(content: bytes, codec: str, quoting: str = "standard") -> str:
@@ -204,23 +331,30 @@ def _header(text: str, column: str, is_whole: bool) -> Header | None:
 def _end(path: str, codec: str) -> bytes:
     """Return the end of a file as UTF-8, including all of its trailing empty rows."""
     with storage.open_file(path) as file:
-        size, length = file.seek(0, os.SEEK_END), HEAD_BYTES
+        size = file.seek(0, os.SEEK_END)
+        length = HEAD_BYTES
         while True:
-            start = file.seek(max(0, size - length) // 4 * 4)  # do not divide a code unit
+            start = max(0, size - length)
+            start -= start % _CODE_UNIT_BYTES
+            file.seek(start)
             text = _text(file.read(size - start), codec)
-            if not start or text.strip(f"{SEPARATORS} \r\n"):
+
+            has_content = bool(text.strip(f"{SEPARATORS} \r\n"))
+            if has_content or start == 0:
                 return text.encode()
             length *= 4
 
 
 def _packed_end(path: str, codec: str, findings: Findings) -> bytes:
     """Return a compressed file's text as UTF-8. If it is too large, note that and return b""."""
-    if (limit := UNPACKED_BYTES - findings.unpacked) > 0:
+    budget = UNPACKED_BYTES - findings.unpacked
+    if budget > 0:
         # The workers report any damage, as they do if it is further into the file.
         with suppress(Damaged), open_content(path) as source:
-            content = source.read(limit)
+            content = source.read(budget)
             findings.unpacked += len(content)
-            if len(content) < limit:
+            if len(content) < budget:
                 return _text(content, codec).encode()
+
     findings.unchecked.add(path)
     return b""

@@ -31,8 +31,10 @@ import re
 from collections import deque
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import pairwise
+from operator import attrgetter
+from typing import NamedTuple
 
 from faultline_common.files.redaction import printable
 from wc.inputs import encodings
@@ -46,30 +48,66 @@ from wc.text.split_boundaries import ReadAt
 from wc.text.tweets_csv import Part, read_header
 from wc.text.utf8_stream import decode_stream
 
-#: Pairs of a line's offset and the offset of the quote that is open there, or None.
-Known = deque[tuple[int, int | None]]
+#: The size of the first read of a search, in bytes. Each further read is GROWTH times as large.
+FIRST_READ = 4096
+GROWTH = 4
+#: The size of the largest regular read of a search, in bytes.
+LARGEST_READ = 1 << 20
 
-#: The sizes of the first read and the largest regular read of a search, in bytes.
-FIRST_READ, LARGEST_READ = 4096, 1 << 20
+#: A first line that has a closing brace, followed by a line that does not start an object.
+_JSON_TITLE = re.compile(r"(?>[^\r\n]*})[^\r\n]*+[\s\ufeff]*+[^{]")
+#: A line of JSON Lines, including the blank lines around it.
+_JSON_RECORD = re.compile(rb"\s*+[^\n]*+\n(?:\s*\n)?")
+
+
+class QuoteState(NamedTuple):
+    """The offset of a line, and the offset of the quote that is open there, if any."""
+
+    line_start: int
+    open_quote: int | None
+
+
+class _LineCount(NamedTuple):
+    """The number of lines before an offset."""
+
+    offset: int = 0
+    lines: int = 0
+
+
+class _OddQuote(NamedTuple):
+    """The line of a split's first odd quote, and the --quoting that it suggests."""
+
+    split_start: int
+    line: int
+    quoting: str
+
+
+class _Span(NamedTuple):
+    """The byte range of a split's records. ``is_last`` is True if only empty rows follow them."""
+
+    start: int
+    end: int
+    is_last: bool = False
 
 
 @dataclass
-class _Findings:
+class _FileFacts:
     """What earlier splits found out about a file, so that later ones need not search it again."""
 
     is_examined: bool = False
     header: Header | None = None  # JSON Lines has none
     codec: str = ""
-    first: int = 0  # the offset of the first record
-    end: int = 0  # only empty rows follow this offset
-    quotes: Known = field(default_factory=lambda: deque(maxlen=32))
-    newlines: tuple[int, int] = (0, 0)  # an offset, and the number of newlines before it
-    odd_quote: tuple[int, tuple[int, str]] | None = None  # a split's start, and its first odd quote
+    records_start: int = 0
+    records_end: int = 0  # only empty rows follow this offset
+    quote_states: deque[QuoteState] = field(default_factory=lambda: deque(maxlen=32))
+    line_count: _LineCount = field(default_factory=_LineCount)
+    odd_quote: _OddQuote | None = None
 
 
 @lru_cache(64)
-def _findings(*_key: object) -> _Findings:
-    return _Findings()
+def _facts_for(*_key: object) -> _FileFacts:
+    """Return the same record whenever the key is the same."""
+    return _FileFacts()
 
 
 def holds_json(begin: str, reading: Reading) -> bool:
@@ -81,8 +119,7 @@ def holds_json(begin: str, reading: Reading) -> bool:
     content = begin.strip("\ufeff \t\r\n")
     if reading.by_field:
         return is_json_lines(begin) or not content
-    is_title = re.match(r"(?>[^\r\n]*})[^\r\n]*+[\s\ufeff]*+[^{]", content)
-    return is_json_lines(begin) and not is_title
+    return is_json_lines(begin) and not _JSON_TITLE.match(content)
 
 
 class RecordReader(SplitReader):
@@ -95,17 +132,21 @@ class RecordReader(SplitReader):
         BadEncoding for an invalid header.
         """
         split = self._split
-        version = split.size, split.mtime_ns, inode_changed_ns(split)
-        self._found = _findings(split.path, version, split.compression, self._reading)
+        version = (split.size, split.mtime_ns, inode_changed_ns(split))
+        self._facts = _facts_for(split.path, version, split.compression, self._reading)
+
         try:
             with reading_at(split, read_ahead=False) as read_at:
-                if not self._found.is_examined:
+                if not self._facts.is_examined:
                     self._examine(read_at)
-                self.start, self._stop, last = self._locate(read_at)
+                self.start, self._stop, is_last = self._locate(read_at)
         except OSError:
-            _findings.cache_clear()  # they may describe a different version of the file
+            _facts_for.cache_clear()  # they may describe a different version of the file
             raise
-        return self._found.header and Part(self._found.header, last)
+
+        if self._facts.header is None:
+            return None
+        return Part(self._facts.header, is_last)
 
     def explain(self, error: BadRecord) -> str:
         """Describe an error by its position in the file, rather than in these records."""
@@ -122,84 +163,129 @@ class RecordReader(SplitReader):
         That means reading the file up to here. Only a file's first odd quote is reported, so one
         that is known from an earlier split is returned instead.
         """
-        known = self._found.odd_quote
-        if not known or known[0] >= self.start:
-            known = self._found.odd_quote = self.start, (self._lines_before() + line, quoting)
-        return known[1]
+        quote = self._facts.odd_quote
+        if quote is None or quote.split_start >= self.start:
+            quote = _OddQuote(self.start, self._lines_before() + line, quoting)
+            self._facts.odd_quote = quote
+        return quote.line, quote.quoting
 
     def _lines_before(self) -> int:
-        newline = self._found.header.layout.newline if self._found.header else "\n"
-        offset, lines = self._found.newlines if self._found.newlines[0] <= self.start else (0, 0)
+        """Count the lines in the file before these records."""
+        facts = self._facts
+        newline = facts.header.layout.newline if facts.header else "\n"
+
+        # Continue from the previous count, unless that went too far.
+        offset, lines = facts.line_count
+        if offset > self.start:
+            offset = 0
+            lines = 0
+
         with reading_at(self._split) as read_at:
-            codec = self._found.codec or "latin-1"
-            texts = codecs.iterdecode(_blocks(read_at, offset, self.start), codec, "replace")
+            blocks = _blocks(read_at, offset, self.start)
+            texts = codecs.iterdecode(blocks, facts.codec or "latin-1", "replace")
             lines += sum(text.count(newline) for text in texts)
-        self._found.newlines = self.start, lines
+
+        facts.line_count = _LineCount(self.start, lines)
         return lines
 
     def _read(self) -> Generator[bytes, None, None]:
         with reading_at(self._split) as read_at:
-            yield from self._as_utf8(self._until(read_at, [self._stop]), self._found.codec)
+            yield from self._as_utf8(self._until(read_at, [self._stop]), self._facts.codec)
 
     def _examine(self, read_at: ReadAt) -> None:
         """Note the file's format and header, and where its records start and end."""
-        found, reading, size = self._found, self._reading, self._split.size
-        codec, mark = self._codec(read_at)
+        codec, mark_bytes = self._codec(read_at)
         head = read_at(0, encodings.HEAD_BYTES).decode(codec or "utf-8", "replace")
-        if holds_json(head, reading):
-            found.codec, found.is_examined = codec, True
-            return
-        pieces = _blocks(read_at, mark, size)
+        if not holds_json(head, self._reading):
+            self._examine_csv(read_at, codec, mark_bytes)
+
+        self._facts.codec = codec
+        self._facts.is_examined = True
+
+    def _examine_csv(self, read_at: ReadAt, codec: str, mark_bytes: int) -> None:
+        """Note a CSV file's header, and where its records start and end."""
+        reading = self._reading
+        size = self._split.size
+
+        pieces = _blocks(read_at, mark_bytes, size)
         if codec:
-            pieces = map(str.encode, codecs.iterdecode(pieces, codec, "replace"))
+            pieces = (text.encode() for text in codecs.iterdecode(pieces, codec, "replace"))
         pieces = csv_quoting.masked(pieces, reading.quoting)
-        header, length = read_header(pieces, reading.csv_rules, reading.column)
-        if self._split.compression != "records":
-            # Only files in UTF-8 or a single-byte encoding are divided into splits.
-            found.first = min(size, header.size if codec else mark + length)
-            found.end = _end_of_content(read_at, size, header.layout.filler)
-            # The tokenizer never sees the header, so check its encoding here.
-            begin = encodings.to_utf8(self.path, [read_at(0, found.first)], codec, reading.errors)
-            list(decode_stream(begin, reading.errors))
-        found.header, found.codec, found.is_examined = header, codec, True
+        header, header_bytes = read_header(pieces, reading.csv_rules, reading.column)
 
-    def _locate(self, read_at: ReadAt) -> tuple[int, int, bool]:
-        """Return where the records start and end, and whether only empty rows follow them."""
-        split, found = self._split, self._found
+        if not self._is_batch:
+            # Apart from UTF-8, only encodings with one byte per character are divided into splits.
+            header_end = header.size if codec else mark_bytes + header_bytes
+            self._facts.records_start = min(size, header_end)
+            self._facts.records_end = _end_of_content(read_at, size, header.layout.filler)
+            self._check_header_encoding(read_at(0, self._facts.records_start), codec)
+        self._facts.header = header
+
+    def _check_header_encoding(self, header: bytes, codec: str) -> None:
+        """Decode the header to raise any encoding error, because the tokenizer never sees it."""
+        errors = self._reading.errors
+        list(decode_stream(encodings.to_utf8(self.path, [header], codec, errors), errors))
+
+    @property
+    def _is_batch(self) -> bool:
+        """Whether the split is one of a stream's batches, which consist of whole records."""
+        return self._split.compression == "records"
+
+    def _locate(self, read_at: ReadAt) -> _Span:
+        """Return the byte range of the records that start in the split."""
+        split = self._split
+        facts = self._facts
         end = split.offset + split.length
-        if split.compression == "records":
-            return split.offset, end, False
-        if not found.header:
-            codec = found.codec or "utf-8"
-            return *encodings.line_range(read_at, split.size, split.offset, end, codec), False
+        if self._is_batch:
+            return _Span(split.offset, end)
 
-        quoting, layout = self._reading.quoting, found.header.layout
+        if not facts.header:  # In JSON Lines, every line starts a record.
+            codec = facts.codec or "utf-8"
+            start, end = encodings.line_range(read_at, split.size, split.offset, end, codec)
+            return _Span(start, end)
 
-        def masked_at(offset: int, length: int) -> bytes:
-            # The search only examines quotes on lines that it reads from their start, but it can
-            # begin just before an escaped line break.
-            odd = 0
-            if quoting == "escaped":
-                odd = (offset - _end_of_content(read_at, offset, b"\\")) % 2
-            return csv_quoting.mask(read_at(offset - odd, length + odd), quoting)[odd:]
-
-        has_quotes = quoting not in ("none", "escaped")
-        boundaries = Boundaries(masked_at, found.first, layout, found.quotes, has_quotes)
-        start = boundaries.find(split.offset, end)
+        quoting = self._reading.quoting
+        boundaries = Boundaries(
+            partial(_read_masked, read_at, quoting),
+            facts.records_start,
+            facts.header.layout,
+            facts.quote_states,
+            has_quotes=quoting not in ("none", "escaped"),
+        )
+        start = boundaries.find(split.offset, limit=end)
         if start < end:
             # If the last record is cut off at this limit, the tokenizer rejects it as too long.
-            end = boundaries.find(end, min(split.size, end + LONGEST_RECORD))
-        return start, end, end >= found.end
+            end = boundaries.find(end, limit=min(split.size, end + LONGEST_RECORD))
+        return _Span(start, end, is_last=end >= facts.records_end)
+
+
+def _read_masked(read_at: ReadAt, quoting: str, offset: int, length: int) -> bytes:
+    """Read part of a file for a boundary search, hiding the special characters that are text.
+
+    The search only examines quotes on lines that it reads from their start, so an escaped quote is
+    never cut in half. An escaped line break can be, and then we need the backslash before it.
+    """
+    if quoting == "escaped" and _follows_escape(read_at, offset):
+        return csv_quoting.mask(read_at(offset - 1, length + 1), quoting)[1:]
+    return csv_quoting.mask(read_at(offset, length), quoting)
+
+
+def _follows_escape(read_at: ReadAt, offset: int) -> bool:
+    backslashes = offset - _end_of_content(read_at, offset, filler=b"\\")
+    return backslashes % 2 == 1
 
 
 @dataclass(frozen=True)
 class Boundaries:
-    """The record boundaries of a file whose header ends at byte ``first``."""
+    """The record boundaries of a CSV file. The module's docstring explains the search.
+
+    ``quote_states`` holds the results of earlier searches in the same file, and receives new ones.
+    """
 
     read_at: ReadAt
-    first: int
+    records_start: int
     layout: Layout
-    known: Known
+    quote_states: deque[QuoteState]
     has_quotes: bool = True
 
     def find(self, offset: int, limit: int) -> int:
@@ -207,68 +293,123 @@ class Boundaries:
 
         Returns ``limit`` if there is none before it. ``limit`` must not exceed the file's size.
         """
-        if offset <= self.first or offset >= limit:
-            return min(max(offset, self.first), limit)
-        line = self._next_line(offset, limit)
-        if line == limit or not (self.has_quotes and self._is_quoted(line)):
-            return line
-        record, length = re.compile(self.layout.record.pattern.encode()), FIRST_READ
-        while not (rest := record.match(b'"' + self.read_at(line, min(length, limit - line)))):
-            if length >= min(limit - line, LONGEST_RECORD):
-                return limit
-            length *= 4
-        return line + rest.end() - 1
+        if offset >= limit:
+            return limit
+        if offset <= self.records_start:
+            return min(self.records_start, limit)
+
+        line_start = self._next_line(offset, limit)
+        if line_start == limit:
+            return limit
+        if self.has_quotes and self._is_quoted(line_start):
+            return self._end_of_open_record(line_start, limit)
+        return line_start
 
     def _next_line(self, offset: int, limit: int) -> int:
-        start = offset - 1
-        for block in _blocks(self.read_at, start, limit):
-            if after := block.find(self.layout.newline.encode()) + 1:
-                return start + after
-            start += len(block)
+        """Return the start of the first line at or after ``offset``, or else ``limit``."""
+        block_start = offset - 1  # a line starts at the offset if the byte before it is a newline
+        for block in _blocks(self.read_at, block_start, limit):
+            newline = block.find(self.layout.newline.encode())
+            if newline >= 0:
+                return block_start + newline + 1
+            block_start += len(block)
         return limit
 
-    def _is_quoted(self, line: int) -> bool:
+    def _end_of_open_record(self, start: int, limit: int) -> int:
+        """Return the end of the record that has a quoted field open at ``start``, or ``limit``."""
+        available = limit - start
+        length = FIRST_READ
+        while True:
+            # With an opening quote in front, the rest of the record is a record in its own right.
+            data = b'"' + self.read_at(start, min(length, available))
+            if record := self.layout.record_in_bytes.match(data):
+                return start + record.end() - len(b'"')
+
+            if length >= min(available, LONGEST_RECORD):
+                return limit
+            length *= GROWTH
+
+    def _is_quoted(self, line_start: int) -> bool:
         """Return True if the line at this offset starts inside a quoted field."""
-        flips = self._flips_before(line)
-        opened = next(flips, None)
-        if sum(1 for _ in flips) % 2:
-            opened = None
-        self.known.append((line, opened))
-        return opened is not None
+        flips = self._flips_before(line_start)
+        nearest_flip = next(flips, None)
+        earlier_flips = sum(1 for _ in flips)
 
-    def _flips_before(self, line: int) -> Iterator[int]:
-        """Yield the offsets of the flips since no field was known to be open, nearest first."""
-        earlier = (entry for entry in self.known if entry[0] <= line)
-        base, opened = max(earlier, key=lambda entry: entry[0], default=(self.first, None))
-        # This matches an odd run in reversed text. Group 1 matches if the run is a flip.
-        separator = (" *+" if self.layout.padded else "") + re.escape(self.layout.separator)
-        odd_run = rf'"(?<!"")(?:"")*+(?!")({separator}|{self.layout.newline}|\Z)?'.encode()
-        end, last, length = line, line, FIRST_READ
-        while end > base and last - end <= LONGEST_RECORD:
-            if not (lines := self._lines_before(end, base, length)):
+        # The nearest flip opens a field, unless the earlier flips have left one for it to close.
+        open_quote = nearest_flip if earlier_flips % 2 == 0 else None
+        self.quote_states.append(QuoteState(line_start, open_quote))
+        return open_quote is not None
+
+    def _flips_before(self, line_start: int) -> Iterator[int]:
+        """Yield the offsets of the quotes that open or close a field, going back from a line.
+
+        The search ends at the first point where no field can be open. That is an odd run of quotes
+        that is not at the start of a field, or a gap that is longer than any record.
+        """
+        known_start, open_quote = self._nearest_known_state(line_start)
+        last_flip = line_start
+        end = line_start
+        length = FIRST_READ
+
+        while end > known_start and last_flip - end <= LONGEST_RECORD:
+            lines = self._lines_before(end, known_start, length)
+            if not lines:
                 return
-            for run in re.finditer(odd_run, lines[::-1]) if b'"' in lines else ():
+
+            for run in self._odd_runs_backwards(lines):
                 offset = end - run.start()
-                if run[1] is None or last - offset > LONGEST_RECORD:
+                if run["field_start"] is None or last_flip - offset > LONGEST_RECORD:
                     return
-                yield (last := offset)
-            end, length = end - len(lines), min(4 * length, LARGEST_READ)
-        if opened is not None and last - opened <= LONGEST_RECORD:
-            yield opened
+                last_flip = offset
+                yield offset
 
-    def _lines_before(self, end: int, base: int, length: int) -> bytes:
-        """Read about ``length`` bytes of whole lines from the end of the range ``base`` to ``end``.
+            end -= len(lines)
+            length = _next_read_size(length)
 
-        Returns b"" if the last line is longer than a record can be.
+        # An earlier search has already summed up the rest of the file.
+        if open_quote is not None and last_flip - open_quote <= LONGEST_RECORD:
+            yield open_quote
+
+    def _nearest_known_state(self, line_start: int) -> QuoteState:
+        """Return the last state up to this line, from an earlier search or the first record."""
+        earlier = (state for state in self.quote_states if state.line_start <= line_start)
+        first_record = QuoteState(self.records_start, open_quote=None)
+        return max(earlier, key=attrgetter("line_start"), default=first_record)
+
+    def _odd_runs_backwards(self, lines: bytes) -> Iterator[re.Match[bytes]]:
+        """Match each run of an odd number of quotes in the reverse of some whole lines.
+
+        The group "field_start" matches if the run comes directly after a separator or line break.
+        """
+        if b'"' not in lines:
+            return iter(())
+
+        odd_run = '"(?<!"")(?:"")*+(?!")'  # the first quote of a run, and then only pairs
+        padding = " *+" if self.layout.padded else ""
+        field_start = rf"{padding}{re.escape(self.layout.separator)}|{self.layout.newline}|\Z"
+        return re.finditer(f"{odd_run}(?P<field_start>{field_start})?".encode(), lines[::-1])
+
+    def _lines_before(self, end: int, earliest: int, length: int) -> bytes:
+        """Read about ``length`` bytes of whole lines that end at ``end``.
+
+        A line must start at ``earliest``, and no line before it is returned. Returns b"" if the
+        last line is longer than a record can be.
         """
         while True:
-            start = max(base - 1, end - min(length, LONGEST_RECORD + 1))
+            # Read one byte more than the lines, to see the newline that comes before them.
+            start = max(earliest - 1, end - min(length, LONGEST_RECORD + 1))
             block = self.read_at(start, end - start)
-            if after := block.find(self.layout.newline.encode(), 0, -1) + 1:
-                return block[after:]
+
+            first_newline = block.find(self.layout.newline.encode(), 0, len(block) - 1)
+            if first_newline >= 0:
+                return block[first_newline + 1 :]
             if length > LONGEST_RECORD:
                 return b""
-            length *= 4
+            length *= GROWTH
+
+
+def _next_read_size(length: int) -> int:
+    return min(GROWTH * length, LARGEST_READ)
 
 
 def _blocks(read_at: ReadAt, start: int, end: int) -> Iterator[bytes]:
@@ -276,17 +417,20 @@ def _blocks(read_at: ReadAt, start: int, end: int) -> Iterator[bytes]:
     length = FIRST_READ
     while start < end:
         yield read_at(start, min(length, end - start))
-        start, length = start + length, min(4 * length, LARGEST_READ)
+        start += length
+        length = _next_read_size(length)
 
 
 def _end_of_content(read_at: ReadAt, size: int, filler: bytes) -> int:
     """Return the length of a file's first ``size`` bytes without any ``filler`` at their end."""
-    end, length = size, FIRST_READ
-    while end:
+    end = size
+    length = FIRST_READ
+    while end > 0:
         start = max(0, end - length)
         if content := read_at(start, end - start).rstrip(filler):
             return start + len(content)
-        end, length = start, min(4 * length, LARGEST_READ)
+        end = start
+        length = _next_read_size(length)
     return 0
 
 
@@ -302,58 +446,80 @@ def record_batches(path: str, records: int, reading: Reading) -> list[tuple[int,
         raise BadRecord(
             f"{printable(path)}: Cannot stream tweets from a URL. Copy the file to the hosts first."
         )
+
     with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-        codec, mark = encodings.codec_of(data[: encodings.MARK_BYTES], reading.encoding)
+        codec, mark_bytes = encodings.codec_of(data[: encodings.MARK_BYTES], reading.encoding)
         try:
             if codec:
-                cuts = [mark + cut for cut in _encoded_cuts(data[mark:], codec, records, reading)]
+                cuts_after_mark = _encoded_cuts(data[mark_bytes:], codec, records, reading)
+                cuts = [mark_bytes + cut for cut in cuts_after_mark]
             else:
-                cuts = list(_cuts(data, records, reading))
+                cuts = _cuts(data, records, reading)
         except BadRecord as error:
             raise BadRecord(f"{printable(path)}: {error}") from None
     return [(start, end - start) for start, end in pairwise(cuts)]
 
 
-def _cuts(data: bytes | mmap.mmap, records: int, reading: Reading) -> Iterator[int]:
-    """Yield the offsets at which the header and each batch end in UTF-8 data."""
+def _cuts(data: bytes | mmap.mmap, records: int, reading: Reading) -> list[int]:
+    """Return the offsets at which the header and each batch of ``records`` end in UTF-8 data."""
+    size = len(data)
+    if holds_json(data[: encodings.HEAD_BYTES].decode(errors="replace"), reading):
+        return _batch_ends(data, _JSON_RECORD, records, start=0, end=size)
+
+    if reading.quoting != "standard":
+        data = csv_quoting.mask(data[:], reading.quoting)
 
     def read_at(offset: int, length: int) -> bytes:
         return data[offset : offset + length]
 
-    size, rules = len(data), reading.csv_rules
-    if holds_json(data[: encodings.HEAD_BYTES].decode(errors="replace"), reading):
-        # A record includes the blank lines around it.
-        position, end, next_record = 0, size, re.compile(rb"\s*+[^\n]*+\n(?:\s*\n)?")
-    else:
-        if reading.quoting != "standard":
-            data = csv_quoting.mask(data[:], reading.quoting)
-        header, position = read_header(_blocks(read_at, 0, size), rules, reading.column)
-        end = _end_of_content(read_at, size, header.layout.filler) if rules >= 4 else size
-        next_record = re.compile(header.layout.record.pattern.encode())
-    yield position
+    header, start = read_header(_blocks(read_at, 0, size), reading.csv_rules, reading.column)
+    skips_empty_rows = reading.csv_rules >= 4
+    end = _end_of_content(read_at, size, header.layout.filler) if skips_empty_rows else size
+    return _batch_ends(data, header.layout.record_in_bytes, records, start, end)
+
+
+def _batch_ends(
+    data: bytes | mmap.mmap, next_record: re.Pattern[bytes], records: int, start: int, end: int
+) -> list[int]:
+    """Return ``start``, and then the offset after every ``records`` records, up to ``end``."""
+    cuts = [start]
+    position = start
     while position < end:
         for _ in range(records):
             record = next_record.match(data, position)
-            position = record.end() if record else size  # the last record may have no newline
+            position = record.end() if record else len(data)  # the last may have no newline
             if position >= end:
                 break
-        yield position
+        cuts.append(position)
+    return cuts
 
 
 def _encoded_cuts(data: bytes, codec: str, records: int, reading: Reading) -> Iterator[int]:
-    """Like ``_cuts``, for other encodings. The offsets are converted back by counting lines."""
-    utf8, position = data.decode(codec, "replace").encode(), 0
-    for start, end in pairwise([0, *_cuts(utf8, records, reading)]):
-        batch, previous = utf8[start:end], position
-        if end == len(utf8):
-            position = len(data)
-        elif batch:  # JSON Lines has no header
-            newline = batch[-1:].decode().encode(codec)
-            for _ in range(batch.count(batch[-1])):
-                position = encodings.line_end(data, newline, position)
-        if data[previous:position].decode(codec, "replace").encode() != batch:
+    """Like ``_cuts``, for other encodings. We cut a UTF-8 copy, and convert the offsets back."""
+    utf8 = data.decode(codec, "replace").encode()
+    start = 0
+    for utf8_start, utf8_end in pairwise([0, *_cuts(utf8, records, reading)]):
+        batch = utf8[utf8_start:utf8_end]
+        end = len(data) if utf8_end == len(utf8) else _skip_same_lines(data, start, codec, batch)
+
+        # In an encoding with shift states, a batch may depend on the bytes before it.
+        if data[start:end].decode(codec, "replace").encode() != batch:
             raise BadRecord(
                 f"Cannot stream this file, because its records cannot be decoded from {codec} "
                 "separately. Save it as UTF-8."
             )
-        yield position
+        yield end
+        start = end
+
+
+def _skip_same_lines(data: bytes, start: int, codec: str, utf8_lines: bytes) -> int:
+    """Return the offset in ``data`` that is as many lines after ``start`` as ``utf8_lines`` has."""
+    if not utf8_lines:  # JSON Lines has no header
+        return start
+
+    newline = utf8_lines[-1:]
+    encoded_newline = newline.decode().encode(codec)
+    position = start
+    for _ in range(utf8_lines.count(newline)):
+        position = encodings.line_end(data, encoded_newline, position)
+    return position

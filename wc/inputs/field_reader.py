@@ -26,7 +26,7 @@ from wc.text.csv_records import Consumed
 from wc.text.tweets_csv import ColumnReader, Part
 from wc.text.utf8_stream import valid_stream
 
-_ONE_COLUMN = Part(Header(Layout(",", "\n"), ["text"], 0, 0), last=False)
+_ONE_COLUMN = Part(Header(Layout(",", "\n"), names=["text"], column=0, size=0), last=False)
 
 
 class FieldReader(Iterator[bytes]):
@@ -37,26 +37,28 @@ class FieldReader(Iterator[bytes]):
     """
 
     def __init__(self, split: Split, reading: Reading) -> None:
-        self._reading, self._notes = reading, RecordNotes()
-        self._extracted: list[bytes] = []
-        self._splits = (
-            [split]
-            if isinstance(split, FileSplit)
-            else [FileSplit(path, 0, size, size, ns, "none") for path, size, ns in split.files]
-        )
+        self._reading = reading
+        self._notes = RecordNotes()
+        self._extracted: list[bytes] = []  # text from the kernel that has not been yielded yet
+        self._is_converted = False  # whether tweets-csv receives rewritten records
+
+        self._splits = _file_splits(split)
         self._open(self._splits[0])
-        self._pieces = (chunk for chunk in self._source) if reading.is_csv else self._fields()
-        self._is_converted = False
+        self._pieces = _closable(self._source) if reading.is_csv else self._fields()
 
     def part(self) -> Part | None:
         """Return what the tweets-csv tokenizer must know about the chunks, or None for others."""
         if not self._reading.is_csv:
             return None
-        chunks, part = self._begin()
-        if part and self._reading.quoting == "standard":
-            self._pieces = (chunk for chunk in chunks)
-            return part
-        self._pieces, self._is_converted = self._text(chunks, part), True
+
+        chunks, csv_part = self._begin()
+        if csv_part and self._reading.quoting == "standard":
+            self._pieces = _closable(chunks)
+            return csv_part
+
+        # The tokenizer cannot parse this format, so rewrite the values as CSV with one column.
+        self._pieces = self._text(chunks, csv_part)
+        self._is_converted = True
         return _ONE_COLUMN
 
     def notes(self) -> RecordNotes:
@@ -80,86 +82,135 @@ class FieldReader(Iterator[bytes]):
         self._source.close()
 
     def _open(self, split: FileSplit) -> None:
-        kind = SplitReader if split.length == split.size else RecordReader
-        self.path, self._source = split.path, kind(split, self._reading)
+        is_whole_file = split.length == split.size
+        reader_class = SplitReader if is_whole_file else RecordReader
+        self._source = reader_class(split, self._reading)
+        self.path = split.path
         self._quotes: list[tuple[int, str]] = []
 
     def _begin(self) -> tuple[Iterator[bytes], Part | None]:
         """Return the current file's chunks, and their description unless they are JSON Lines."""
         source = self._source
         if isinstance(source, RecordReader):
-            part = source.part()
-            return source, part and part._replace(quotes=self._quotes)
-        head = b""
-        while len(head) < HEAD_BYTES and (piece := next(source, None)) is not None:
-            head += piece
-        is_json = holds_json(head[:HEAD_BYTES].decode(errors="replace"), self._reading)
-        return chain([head], source), None if is_json else Part(None, True, self._quotes)
+            csv_part = source.part()
+            if csv_part is None:
+                return source, None
+            return source, csv_part._replace(quotes=self._quotes)
+
+        # For a whole file, look at its first bytes to recognize the format.
+        head = _read_at_least(source, HEAD_BYTES)
+        chunks = chain([head], source)
+        if holds_json(head[:HEAD_BYTES].decode(errors="replace"), self._reading):
+            return chunks, None
+        return chunks, Part(header=None, last=True, quotes=self._quotes)
 
     def _fields(self) -> Generator[bytes, None, None]:
+        """Yield the text of the field in each of the split's files."""
         for split in self._splits:
             self._open(split)
             try:
-                yield from self._text(*self._begin())
+                chunks, csv_part = self._begin()
+                yield from self._text(chunks, csv_part)
             except BadRecord as error:  # in the header
                 raise BadInput(f"{printable(self.path)}: {error}") from None
             self._note_quote()
 
-    def _text(self, chunks: Iterator[bytes], part: Part | None) -> Generator[bytes, None, None]:
-        valid = valid_stream(chunks, self._reading.errors, kernel.valid_length)
+    def _text(self, chunks: Iterator[bytes], csv_part: Part | None) -> Generator[bytes, None, None]:
+        """Yield the field's values in one file, which is JSON Lines if ``csv_part`` is None."""
+        valid_chunks = valid_stream(chunks, self._reading.errors, kernel.valid_length)
         try:
-            yield from self._from_csv(valid, part) if part else self._from_json(valid)
+            if csv_part is None:
+                yield from self._from_json(valid_chunks)
+            else:
+                yield from self._from_csv(valid_chunks, csv_part)
         except BadRecord as error:
             raise BadInput(f"{printable(self.path)}: {self._explain(error)}") from None
 
     def _from_json(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
-        fast = None if self._reading.is_csv else self._extract
-        for values in json_field.read_field(chunks, self._reading.column, fast):
+        """Yield the field's values, as records for tweets-csv or as lines for other tokenizers."""
+        for_tweets = self._reading.is_csv
+        fast_path = None if for_tweets else self._extract
+        for values in json_field.read_field(chunks, self._reading.column, fast_path):
             encoded = [(value or "").encode() for value in values]
             self._notes.add(RecordNotes(records=len(values), missing=values.count(None)))
-            yield self._as_lines(encoded) if fast else _as_records(encoded)
+            yield _as_records(encoded) if for_tweets else self._as_lines(encoded)
 
     def _from_csv(self, chunks: Iterator[bytes], part: Part) -> Iterator[bytes]:
+        """Yield the column's values, as records for tweets-csv or as lines for other tokenizers."""
         reading = self._reading
-        fast = None if reading.is_csv else self._extract
-        column = ColumnReader(
+        reader = ColumnReader(
             reading.csv_rules,
             reading.column,
             part,
-            fast,
+            fast=None if reading.is_csv else self._extract,
             verbatim=reading.by_field,
             quoting=reading.quoting,
         )
-        for values in column.read(csv_quoting.masked(chunks, reading.quoting)):
+
+        # The reader only knows standard CSV, so other kinds of quoting are hidden from it.
+        for values in reader.read(csv_quoting.masked(chunks, reading.quoting)):
             if reading.is_csv:
-                text, _ = csv_quoting.without_nulls(_as_records(values))
-                yield csv_quoting.unmask(text, b'""')
+                records, _ = csv_quoting.without_nulls(_as_records(values))
+                yield csv_quoting.unmask(records, quote=b'""')
             else:
-                text, nulls = csv_quoting.without_nulls(self._as_lines(values))
+                lines, nulls = csv_quoting.without_nulls(self._as_lines(values))
                 self._notes.add(RecordNotes(records=len(values), missing=values.count(b"") + nulls))
-                yield csv_quoting.unmask(text)
+                yield csv_quoting.unmask(lines)
 
     def _extract(self, data: bytes, field: Header | str) -> Consumed:
         """Let the kernel read as many records as it can, and keep their text for `_as_lines`."""
         text, missing, consumed = kernel.extract(data, field)
         self._extracted.append(text)
-        self._notes.add(RecordNotes(records=consumed[1], missing=missing))
+        self._notes.add(RecordNotes(records=consumed.records, missing=missing))
         return consumed
 
     def _as_lines(self, values: list[bytes]) -> bytes:
         """Return the text that the kernel has extracted, followed by the values that it left."""
-        texts, self._extracted = self._extracted, []
-        return b"".join([*texts, b"\n".join(values), b"\n"] if values else texts)
+        texts = self._extracted
+        self._extracted = []
+        if values:
+            texts += [b"\n".join(values), b"\n"]
+        return b"".join(texts)
 
     def _explain(self, error: BadRecord) -> str:
         return self._source.explain(error) if isinstance(self._source, RecordReader) else str(error)
 
     def _note_quote(self) -> None:
-        if self._quotes:
-            quote, source = self._quotes.pop(), self._source
-            found = source.locate_quote(*quote) if isinstance(source, RecordReader) else quote
-            self._notes.quotes[printable(self.path)] = found
+        """Add the current file's first odd quote to the notes, if it has one."""
+        if not self._quotes:
+            return
+
+        line, quoting = self._quotes.pop()
+        if isinstance(self._source, RecordReader):  # its lines count from the start of the split
+            line, quoting = self._source.locate_quote(line, quoting)
+        self._notes.quotes[printable(self.path)] = (line, quoting)
+
+
+def _file_splits(split: Split) -> list[FileSplit]:
+    """Return a split for each file in ``split``."""
+    if isinstance(split, FileSplit):
+        return [split]
+    return [
+        FileSplit(path, offset=0, length=size, size=size, mtime_ns=mtime_ns, compression="none")
+        for path, size, mtime_ns in split.files
+    ]
+
+
+def _closable(chunks: Iterator[bytes]) -> Generator[bytes, None, None]:
+    """Wrap an iterator in a generator, which has a `close` method."""
+    return (chunk for chunk in chunks)
+
+
+def _read_at_least(chunks: Iterator[bytes], size: int) -> bytes:
+    """Take chunks until they add up to ``size`` bytes or run out, and join them."""
+    data = b""
+    for chunk in chunks:
+        data += chunk
+        if len(data) >= size:
+            break
+    return data
 
 
 def _as_records(values: list[bytes]) -> bytes:
+    """Format each value as a quoted CSV record."""
     return b"".join(b'"%b"\n' % value.replace(b'"', b'""') for value in values)

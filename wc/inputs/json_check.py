@@ -14,8 +14,10 @@ from wc.text import json_field
 from wc.text.csv_header import BadRecord
 from wc.text.csv_records import Consumed
 
-#: How many bytes of a job's input to search for the field, and how many to read at a time.
-SEARCHED_BYTES, READ_BYTES = 64 << 20, 1 << 16
+#: How many bytes of a job's input to search for the field.
+SEARCHED_BYTES = 64 << 20
+#: How many bytes to read at a time.
+READ_BYTES = 1 << 16
 #: Until the field has been seen, the other fields are listed for this many files.
 LISTED_FILES = 5
 
@@ -26,49 +28,86 @@ def refusal(path: str, content: bytes, reading: Reading, findings: Findings | No
     ``content`` is the start of the decompressed file. Raises OSError or Damaged if more of the file
     is needed and cannot be read.
     """
-    codec = codec_of(content, reading.encoding)[0] or "utf-8"
+    codec, _ = codec_of(content, reading.encoding)
+    codec = codec or "utf-8"
     text = content.decode(codec, "replace")
+    is_whole = len(content) < HEAD_BYTES
+
     try:
-        if len(content) >= HEAD_BYTES:
-            text, _, begun = text.rpartition("\n")
-            json_field.require_one_record("" if text else begun, 1)
-        chunks = list(json_field.read_field([text.encode()], reading.column))
-        if findings and not findings.has_field:
-            if any(value is not None for values in chunks for value in values):
-                findings.has_field = True
-            elif len(content) < HEAD_BYTES:
-                _search(path, [text.encode()], reading.column, findings)
-            elif findings.json_bytes > SEARCHED_BYTES:
-                findings.may_have_field = True
-            else:
-                with open_content(path) as source:
-                    pieces = iter(partial(source.read, READ_BYTES), b"")
-                    texts = codecs.iterdecode(pieces, codec, "replace")
-                    _search(path, map(str.encode, texts), reading.column, findings)
+        lines = (text if is_whole else _complete_lines(text)).encode()
+        has_value = _has_value(lines, reading.column)
+        if not findings or findings.has_field:
+            return ""
+
+        if has_value:
+            findings.has_field = True
+        elif is_whole:
+            _search(path, [lines], reading.column, findings)
+        else:
+            _search_file(path, codec, reading.column, findings)
     except BadRecord as error:
         return f"cannot be read as JSON Lines. {error}"
     return ""
 
 
+def _complete_lines(text: str) -> str:
+    """Drop the line that is cut off. If it is the first, check that it starts only one object."""
+    lines, _, cut_off_line = text.rpartition("\n")
+    if not lines:
+        json_field.require_one_record(cut_off_line, number=1)
+    return lines
+
+
+def _has_value(lines: bytes, name: str) -> bool:
+    """Return True if the field has a value on any line. Raises BadRecord if any is malformed."""
+    values = list(chain.from_iterable(json_field.read_field([lines], name)))
+    return any(value is not None for value in values)
+
+
+def _search_file(path: str, codec: str, name: str, findings: Findings) -> None:
+    """Search a file for the field from its start, unless the job has searched enough already."""
+    if findings.json_bytes > SEARCHED_BYTES:
+        findings.may_have_field = True
+        return
+
+    with open_content(path) as source:
+        pieces = iter(partial(source.read, READ_BYTES), b"")
+        texts = codecs.iterdecode(pieces, codec, "replace")
+        _search(path, (text.encode() for text in texts), name, findings)
+
+
 def _search(path: str, pieces: Iterable[bytes], name: str, findings: Findings) -> None:
     """Read a file until a record has the field, or the job has used up its SEARCHED_BYTES."""
-    lines = b""
+    latest_lines = b""
 
-    def remember(data: bytes, _: str) -> Consumed:
-        nonlocal lines
-        lines = data.rpartition(b"\n")[0]
-        findings.json_bytes += len(lines)
+    def observe(data: bytes, _name: str) -> Consumed:
+        """Act as a fast path that consumes nothing, in order to see the lines being read."""
+        nonlocal latest_lines
+        latest_lines, _, _ = data.rpartition(b"\n")
+        findings.json_bytes += len(latest_lines)
         return Consumed()
 
-    for values in json_field.read_field(chain(pieces, [b"\n"]), name, remember):
-        is_found = values.count(None) < len(values)
-        if values and not (is_found or path in findings.keys or len(findings.keys) >= LISTED_FILES):
-            fields = chain.from_iterable(map(json_field.fields_of, lines.decode().split("\n")))
-            findings.keys[path] = list(dict.fromkeys(fields))
-            is_found = name in findings.keys[path]  # It may be null, like an empty column.
-        if is_found:
+    for values in json_field.read_field(chain(pieces, [b"\n"]), name, fast=observe):
+        has_field = values.count(None) < len(values)
+        if values and not has_field and _should_list_fields(path, findings):
+            findings.keys[path] = _field_names(latest_lines)
+            has_field = name in findings.keys[path]  # It may be null, like an empty column.
+
+        if has_field:
             findings.has_field = True
             return
         if findings.json_bytes > SEARCHED_BYTES:
             findings.may_have_field = True
             return
+
+
+def _should_list_fields(path: str, findings: Findings) -> bool:
+    return path not in findings.keys and len(findings.keys) < LISTED_FILES
+
+
+def _field_names(lines: bytes) -> list[str]:
+    """Return the distinct names of the fields on some valid lines, in order of appearance."""
+    names: list[str] = []
+    for line in lines.decode().split("\n"):
+        names += json_field.fields_of(line)
+    return list(dict.fromkeys(names))

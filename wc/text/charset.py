@@ -5,13 +5,14 @@ from __future__ import annotations
 import codecs
 from functools import cache
 from importlib import import_module
+from typing import NamedTuple
 
 #: The encodings to guess from. Earlier entries win ties.
 WIDE = ("utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be")
 NARROW = (
-    *("cp1252", "cp1250", "cp1251", "koi8-r", "cp932", "euc_jp"),
-    *("gb18030", "big5", "cp949", "cp1253", "cp1255"),
-)
+    "cp1252", "cp1250", "cp1251", "koi8-r", "cp932", "euc_jp",
+    "gb18030", "big5", "cp949", "cp1253", "cp1255",
+)  # fmt: skip
 #: Without a byte order mark, UTF-16 and UTF-32 are little-endian, as on Windows.
 _ALIASES = {"utf-8": "", "utf-8-sig": "", "utf-16": "utf-16-le", "utf-32": "utf-32-le"}
 #: Python lists these as text encodings, but they are not meant for files.
@@ -39,36 +40,49 @@ def codec_name(encoding: str) -> str:
 @cache
 def extends_ascii(codec: str) -> bool:
     """Return True if an encoding has one byte per character and agrees with ASCII, like cp1252."""
-    decoder = codecs.getincrementaldecoder(codec)
-    characters = [decoder("replace").decode(bytes([byte])) for byte in range(256)]
-    return characters[:128] == [*map(chr, range(128))] and not any(
-        map(str.isascii, characters[128:])
-    )
+    new_decoder = codecs.getincrementaldecoder(codec)
+    characters = [new_decoder("replace").decode(bytes([byte])) for byte in range(256)]
+    if characters[:128] != [chr(code) for code in range(128)]:
+        return False
+
+    # The first byte of a longer character decodes to "", which also counts as ASCII.
+    return not any(character.isascii() for character in characters[128:])
 
 
 def looks_like_utf8(content: bytes) -> bool:
     """Return True if ``content`` has non-ASCII characters and nearly all are valid UTF-8."""
     text, _ = codecs.utf_8_decode(content, "replace", False)
+    non_ascii = len(text) - len(text.encode("ascii", "ignore"))
     invalid = text.count("\ufffd") - content.count("\ufffd".encode())
-    return len(text) - len(text.encode("ascii", "ignore")) > 10 * invalid
+    return non_ascii > 10 * invalid
+
+
+class _Guess(NamedTuple):
+    """A possible encoding, with charset_normalizer's scores. Better guesses sort first."""
+
+    chaos: float
+    incoherence: float
+    rank: int
+    name: str
 
 
 def likely_encoding(content: bytes) -> str:
     """Return the name of the most likely encoding, or an empty string if none fits."""
     # Almost any data decodes as UTF-16, so require the zero bytes from its spaces and newlines.
-    names = WIDE if 0 in content else NARROW
-    order = [name.replace("-", "_") for name in names]
+    names = WIDE if b"\0" in content else NARROW
+    spellings = [name.replace("-", "_") for name in names]  # as charset_normalizer writes them
+
     try:  # import lazily, because this import takes longer than planning a small job
-        matches = import_module("charset_normalizer").from_bytes(content, cp_isolation=order)
+        matches = import_module("charset_normalizer").from_bytes(content, cp_isolation=spellings)
     except ImportError:  # it is optional on Dask and Spark workers
         return ""
-    likely = [
-        (round(match.chaos, 1), -match.coherence, order.index(name))
-        for match in matches
-        for name in match.could_be_from_charset
-        if name in order
-    ]
-    return names[min(likely)[2]] if likely else ""
+
+    guesses = []
+    for match in matches:
+        for rank, spelling in enumerate(spellings):
+            if spelling in match.could_be_from_charset:
+                guesses.append(_Guess(round(match.chaos, 1), -match.coherence, rank, names[rank]))
+    return min(guesses).name if guesses else ""
 
 
 def is_wide(content: bytes) -> bool:
@@ -79,10 +93,14 @@ def is_wide(content: bytes) -> bool:
     """
     if 0 not in content:
         return False
-    even, odd = (_controls(content[first::2]) for first in (0, 1))
-    return max(even, odd) > 0.9 and min(even, odd) < 0.6
+
+    in_even_bytes = _control_fraction(content[0::2])
+    in_odd_bytes = _control_fraction(content[1::2])
+    in_low_bytes, in_high_bytes = sorted([in_even_bytes, in_odd_bytes])  # in either byte order
+    return in_high_bytes > 0.9 and in_low_bytes < 0.6
 
 
-def _controls(data: bytes) -> float:
+def _control_fraction(data: bytes) -> float:
     """Return the fraction of bytes that are control characters (below 0x20)."""
-    return 1 - len(data.translate(None, bytes(range(32)))) / max(1, len(data))
+    other_bytes = data.translate(None, delete=bytes(range(0x20)))
+    return 1 - len(other_bytes) / max(1, len(data))

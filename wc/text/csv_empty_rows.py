@@ -20,20 +20,26 @@ class EmptyRows:
 
     def feed(self, piece: bytes) -> Iterator[bytes]:
         """Consume a chunk of records, and yield the bytes that are now known to be needed."""
-        end = len(piece.rstrip(self._filler))
-        if end or self._in_row:
+        content_end = len(piece.rstrip(self._filler))
+        needed = 0
+        if content_end or self._in_row:
+            # The rows that were held back are not at the end of the file after all.
             yield from map(zlib.decompress, self._held)
             self._held = []
-            newline = piece.find(self._newline, end)
+
+            # The last row with content is needed up to its line ending.
+            newline = piece.find(self._newline, content_end)
             self._in_row = newline < 0
-            end = len(piece) if self._in_row else newline + 1
-            yield piece[:end]
-        if end < len(piece):
-            self._held.append(zlib.compress(piece[end:], 1))
+            needed = len(piece) if self._in_row else newline + 1
+            yield piece[:needed]
+
+        if needed < len(piece):
+            self._held.append(zlib.compress(piece[needed:], level=1))
 
 
 def count_empty_rows(end: bytes, layout: Layout) -> int:
     """Count the rows that are skipped in ``end``, the last bytes of a file, except blank lines."""
-    kept = sum(map(len, EmptyRows(layout).feed(end)))
-    lines = end[kept:].split(layout.newline.encode())
-    return sum(layout.separator.encode() in line for line in lines)
+    needed = sum(len(piece) for piece in EmptyRows(layout).feed(end))
+    skipped_lines = end[needed:].split(layout.newline.encode())
+    separator = layout.separator.encode()
+    return sum(1 for line in skipped_lines if separator in line)

@@ -20,15 +20,25 @@ from wc.text.csv_quoting import unmask_text
 
 COLUMN = "text"
 SEPARATORS = ",;\t|"
-#: Maps each line ending to a pattern for it and a pattern for an unquoted field. The "" entry
-#: accepts any ending except a final \r, which could be the first half of a CRLF. Some programs
-#: write CRLF as \r\r\n.
-_LINE_ENDS = {
-    "\n": (r"\n", r"[^{0}\n]*+"),
-    "\r\n": (r"\r*+\n", r"[^{0}\r\n]*+(?>(?:\r++(?=[^\r\n])[^{0}\r\n]*+)*)"),
-    "\r": (r"\r", r"[^{0}\r]*+"),
-    "": (r"(?:\r*+\n|\r++(?=[^\n]))", r"[^{0}\r\n]*+"),
+#: Stands for any line ending, while a file's own is not known yet.
+ANY_LINE_END = ""
+#: The pattern for each line ending. Some programs write CRLF as \r\r\n.
+LINE_END_PATTERNS = {
+    "\n": r"\n",
+    "\r\n": r"\r*+\n",
+    "\r": r"\r",
+    # This does not match a final \r, which could be the first half of a CRLF.
+    ANY_LINE_END: r"(?:\r*+\n|\r++(?=[^\n]))",
 }
+#: For each line ending, the pattern for unquoted text. {0} stands for the separator.
+_UNQUOTED_PATTERNS = {
+    "\n": r"[^{0}\n]*+",
+    "\r\n": r"[^{0}\r\n]*+(?>(?:\r++(?=[^\r\n])[^{0}\r\n]*+)*)",  # a \r is text unless \n follows
+    "\r": r"[^{0}\r]*+",
+    ANY_LINE_END: r"[^{0}\r\n]*+",
+}
+#: The pattern for the text between a field's quotes, in which any quote is doubled.
+QUOTED_TEXT = r'[^"]*+(?:""[^"]*+)*+'
 
 #: The start of a comment, and the remedy for JSON Lines that has comments or titles.
 COMMENT = re.compile(r"#|//|/\*|--")
@@ -47,7 +57,8 @@ class BadRecord(ValueError):
 
     def __init__(self, message: str, line: int = 0, problem: str = "") -> None:
         super().__init__(message)
-        self.line, self.problem = line, problem
+        self.line = line
+        self.problem = problem
 
 
 class Layout:
@@ -59,33 +70,40 @@ class Layout:
     """
 
     def __init__(self, separator: str, line_end: str, padded: bool = False) -> None:
-        self.separator, self.line_end, self.padded = separator, line_end, padded
+        self.separator = separator
+        self.line_end = line_end
+        self.padded = padded
         self.newline = line_end[-1:]
         """The last character of every line ending."""
-        self.dialect = separator, self.newline, line_end == "\r\n", padded
+        self.dialect = (separator, self.newline, line_end == "\r\n", padded)
         """The layout in the form that the C parser takes."""
         self.filler = f"{separator} \t\r\n".encode()
         """The bytes that empty rows consist of."""
-        end, bare = _LINE_ENDS[line_end]
-        bare = bare.format(separator)
-        blank = "".join({" ", "\t", "\n" if line_end == "\r" else " "} - {separator})
-        self._end = end
-        self._blank_lines = rf"(?>(?:[{blank}]*+{end})*)"
-        self._next = re.escape(separator) + (" *+" if padded else "")
-        # Capture a field's quoted text and any unquoted text that follows. Either may be empty.
-        self._parts = rf'(?:"([^"]*+(?:""[^"]*+)*+)"|(?!"))({bare})'
-        self._field = rf'(?:"[^"]*+(?:""[^"]*+)*+"|(?!")){bare}'
-        self._next_field = re.compile(f"{self._parts}(?:{self._next}|{end})")
+        self.gap = re.escape(separator) + (" *+" if padded else "")
+        """The pattern for what comes between two fields."""
+
+        self._end = LINE_END_PATTERNS[line_end]
+        self._blank_lines = _blank_lines_pattern(separator, line_end)
+        self._field = _field_pattern(separator, line_end)
+        self._captured_field = _field_pattern(separator, line_end, capture=True)
+
+        self._next_field = re.compile(f"{self._captured_field}(?:{self.gap}|{self._end})")
         self.blank = re.compile(self._blank_lines.encode())
+        """Matches any number of blank lines."""
         self.record = re.compile(
-            f"{self._blank_lines}({self._field}(?:{self._next}{self._field})*{end})"
+            f"{self._blank_lines}({self._field}(?:{self.gap}{self._field})*{self._end})"
         )
-        """Matches a record or header, including its line ending and any preceding blank lines."""
+        """Skips blank lines, and captures a record or header, including its line ending."""
+
+    @property
+    def record_in_bytes(self) -> re.Pattern[bytes]:
+        """Like ``record``, for data that has not been decoded."""
+        return re.compile(self.record.pattern.encode())
 
     def fields(self, record: str) -> list[str]:
         """Split a record into fields. The record must include its line ending."""
         parts = self._next_field.findall(record)
-        return [within.replace('""', '"') + behind for within, behind in parts]
+        return [quoted.replace('""', '"') + unquoted for quoted, unquoted in parts]
 
     def records(self, column: int, width: int) -> re.Pattern[bytes]:
         """Return a regular expression that matches the next record, skipping blank lines.
@@ -94,11 +112,38 @@ class Layout:
         captures the quoted part and group 2 captures the unquoted part. If no record matches, group
         3 captures the rest of the text.
         """
-        field, sign = self._field, self._next
-        rest = f"(?:{sign}{field}){{0,{width - column - 1}}}"
-        whole = f"(?:{field}{sign}){{{column}}}{self._parts}{rest}"
-        short = f"{field}(?:{sign}{field}){{0,{column - 1}}}" if column else "(?!)"
-        return re.compile(rf"{self._blank_lines}(?:{whole}|{short}){self._end}|([\s\S]+)".encode())
+        fields_before = _repeated(self._field + self.gap, column, column)
+        fields_after = _repeated(self.gap + self._field, 0, width - column - 1)
+        record = fields_before + self._captured_field + fields_after
+
+        if column > 0:  # A record may also end before the column.
+            short_record = self._field + _repeated(self.gap + self._field, 0, column - 1)
+            record = f"{record}|{short_record}"
+
+        remaining_text = r"([\s\S]+)"
+        return re.compile(f"{self._blank_lines}(?:{record}){self._end}|{remaining_text}".encode())
+
+
+def _repeated(pattern: str, minimum: int, maximum: int) -> str:
+    return f"(?:{pattern}){{{minimum},{maximum}}}"
+
+
+def _field_pattern(separator: str, line_end: str, *, capture: bool = False) -> str:
+    """Return the pattern for a field, which is an optional quoted part and then unquoted text.
+
+    With ``capture``, each of the two parts is a group. Either may be empty.
+    """
+    unquoted = _UNQUOTED_PATTERNS[line_end].format(separator)
+    if capture:
+        return f'(?:"({QUOTED_TEXT})"|(?!"))({unquoted})'
+    return f'(?:"{QUOTED_TEXT}"|(?!")){unquoted}'
+
+
+def _blank_lines_pattern(separator: str, line_end: str) -> str:
+    """Return the pattern for any number of lines that have nothing but whitespace."""
+    whitespace = " \t\n" if line_end == "\r" else " \t"
+    whitespace = whitespace.replace(separator, "")  # in TSV, a tab makes the line a record
+    return f"(?>(?:[{whitespace}]*+{LINE_END_PATTERNS[line_end]})*)"
 
 
 class Header(NamedTuple):
@@ -116,6 +161,16 @@ class Header(NamedTuple):
     titles: int = 0
 
     @property
+    def column_name(self) -> str:
+        """The chosen column's name, as it is written in the file."""
+        return self.names[self.column]
+
+    @property
+    def width(self) -> int:
+        """The number of columns."""
+        return len(self.names)
+
+    @property
     def repeats_column(self) -> bool:
         """Whether another column has the chosen column's name, ignoring surrounding spaces."""
         names = [name.strip() for name in self.names]
@@ -127,6 +182,7 @@ class Header(NamedTuple):
 
 
 layout_for = cache(Layout)
+#: A line such as `sep=;`, which tells Excel the separator.
 _SEPARATOR_LINE = re.compile(r'"?sep=([,;\t|])"?(?:\r*+\n|\r)')
 
 
@@ -136,12 +192,12 @@ def find_header(text: str, column: str = COLUMN) -> Header | None:
     Raises BadRecord if the column is missing or ambiguous.
     """
     start, separators = separator_hint(text)
-    found = readings(text, start, separators, column)
-    if found is None:
+    headers = readings(text, start, separators, column)
+    if headers is None:
         return None
-    if not found:
+    if not headers:
         raise BadRecord(no_column(text, start, column))
-    return only_reading(text, found, column)
+    return only_reading(text, headers, column)
 
 
 def find_plain_header(text: str, column: str = COLUMN) -> Header | None:
@@ -160,62 +216,86 @@ def find_plain_header(text: str, column: str = COLUMN) -> Header | None:
 
 def separator_hint(text: str) -> tuple[int, str]:
     """Return the length of a file's `sep=` line, if any, and the separators that it may use."""
-    hint = _SEPARATOR_LINE.match(text)
-    return (hint.end(), hint[1]) if hint else (0, SEPARATORS)
+    if hint := _SEPARATOR_LINE.match(text):
+        return hint.end(), hint[1]
+    return 0, SEPARATORS
 
 
 def readings(text: str, start: int, separators: str, column: str) -> list[Header] | None:
     """Return a header for each cell of the row at ``start`` that could be the requested column.
 
-    Returns None if the row is incomplete.
+    Each separator is tried in turn. An exact match wins. Otherwise, we take the first separator
+    that gives any cells with a similar name. Returns None if the row is incomplete.
     """
     similar: list[Header] = []
-    wanted = column.strip().lower()
     for separator in separators:
-        found = _read_line(text, start, separator)
-        if found is None:
+        row = _read_line(text, start, separator)
+        if row is None:
             return None
-        if column in found.names:
-            return [found._replace(column=found.names.index(column))]
-        indexes = [n for n, name in enumerate(found.names) if name.strip().lower() == wanted]
-        similar = similar or [found._replace(column=index) for index in indexes]
+        if column in row.names:
+            return [row._replace(column=row.names.index(column))]
+        if not similar:
+            similar = _similar_columns(row, column)
     return similar
 
 
-def only_reading(text: str, found: list[Header], column: str) -> Header:
-    """Return the only header in ``found``. Raises BadRecord if there are several."""
-    if len(found) > 1:
-        names = " and ".join(repr(header.names[header.column]) for header in found)
+def _similar_columns(row: Header, column: str) -> list[Header]:
+    """Return a header for each cell that matches ``column``, ignoring case and outer spaces."""
+    wanted = column.strip().lower()
+    return [
+        row._replace(column=index)
+        for index, name in enumerate(row.names)
+        if name.strip().lower() == wanted
+    ]
+
+
+def only_reading(text: str, headers: list[Header], column: str) -> Header:
+    """Return the only one of the ``headers``. Raises BadRecord if there are several."""
+    first, *others = headers
+    if not others:
+        return first
+
+    names = " and ".join(repr(header.column_name) for header in headers)
+    if any(header.repeats_column for header in headers):
+        remedy = "Give the columns different names, and choose one with --column."
+    else:
         remedy = "Pass the exact name to --column."
-        if any(header.repeats_column for header in found):
-            remedy = "Give the columns different names, and choose one with --column."
-        raise BadRecord(
-            f"Line {found[0].line(text)} has several columns that could be {column!r}: {names}. "
-            f"{remedy}"
-        )
-    return found[0]
+    raise BadRecord(
+        f"Line {first.line(text)} has several columns that could be {column!r}: {names}. {remedy}"
+    )
 
 
 def _read_line(text: str, start: int, separator: str, padded: bool = False) -> Header | None:
-    """Parse the first line as a CSV header. Return None if the line is incomplete."""
-    any_end = layout_for(separator, "", padded)
-    line = any_end.record.match(text, start)
-    if line is None:
+    """Parse the line at ``start`` as a CSV header. Return None if the line is incomplete."""
+    layout = layout_for(separator, ANY_LINE_END, padded)
+    match = layout.record.match(text, start)
+    if match is None:
         return None
-    content = line[1].rstrip("\r\n")
-    names = [*map(unmask_text, any_end.fields(content + "\n"))]
-    if not padded and names[1:] and all(name.startswith(" ") for name in names[1:]):
+
+    line = match[1]
+    names = [unmask_text(name) for name in layout.fields(line.rstrip("\r\n") + "\n")]
+    if not padded and _looks_padded(names):
+        # Parse it again, because a quote after the padding opens a quoted field.
         return _read_line(text, start, separator, padded=True)
-    end = line[1][len(content) :]
-    line_end = "\r" if "\n" not in end else end[-2:]
-    return Header(layout_for(separator, line_end, padded), names, 0, line.end())
+
+    layout = layout_for(separator, _line_end_of(line), padded)
+    return Header(layout, names, column=0, size=match.end())
+
+
+def _looks_padded(names: list[str]) -> bool:
+    """Return True if every separator in a row is followed by a space."""
+    return len(names) > 1 and all(name.startswith(" ") for name in names[1:])
+
+
+def _line_end_of(line: str) -> str:
+    if line.endswith("\r\n"):
+        return "\r\n"
+    return line[-1]
 
 
 def no_column(text: str, start: int, column: str, note: str = "") -> str:
     """Explain that the first row lacks the column. ``note`` is added unless the file is JSON."""
-    blank = " " if separator_hint(text)[1] == "\t" else " \t"
-    lines = enumerate(_lines(text), 1)
-    number, line = next((n, line) for n, line in lines if n > (start > 0) and line.strip(blank))
+    number, line = _first_row(text, has_separator_line=start > 0)
     if line.lstrip().startswith(("{", "[")):
         return (
             f"Line {number} looks like JSON, but is not a valid JSON object. If the file is an "
@@ -227,12 +307,24 @@ def no_column(text: str, start: int, column: str, note: str = "") -> str:
     )
 
 
+def _first_row(text: str, has_separator_line: bool) -> tuple[int, str]:
+    """Return the number and text of the first line that is neither blank nor a `sep=` line."""
+    _, separators = separator_hint(text)
+    whitespace = " " if separators == "\t" else " \t"
+
+    numbered_lines = list(enumerate(_lines(text), start=1))
+    if has_separator_line:
+        del numbered_lines[0]
+    return next((number, line) for number, line in numbered_lines if line.strip(whitespace))
+
+
 def shown(line: str) -> str:
     """Quote a line for an error message, as it is written in the file."""
     return repr(unmask_text(line, as_written=True))[:200]
 
 
 def _lines(text: str) -> list[str]:
+    r"""Split text at LF, CR or CRLF. The lookbehind keeps a long run of \r from being rescanned."""
     return re.split(r"(?<!\r)\r*+\n|\r", text)
 
 

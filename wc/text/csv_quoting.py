@@ -17,38 +17,78 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-#: The masks for a backslash that only escapes punctuation, for one that can also escape a letter,
-#: and for one that is ordinary text outside quotes.
-_ESCAPE, _LETTER_ESCAPE, QUOTED_ESCAPE = b"\xfd", b"\xfc", b"\xfb"
-_QUOTE, _BACKSLASH = b"\xff", b"\xfe"
-#: The characters that can follow _LETTER_ESCAPE, and what they stand for.
-_MEANINGS = dict(zip(b"0abfnrtv\xf8\xf9\xfa", b"\0\a\b\f\n\r\t\v,;|", strict=True))
-_UNESCAPED = {_LETTER_ESCAPE + bytes([code]): bytes([text]) for code, text in _MEANINGS.items()}
+#: The masks for a quote and a backslash that are text.
+_QUOTE = b"\xff"
+_BACKSLASH = b"\xfe"
+#: The mask for a backslash that escapes a quote or another backslash.
+_ESCAPE = b"\xfd"
+#: The mask for a backslash that escapes any other character, as in \t.
+_LETTER_ESCAPE = b"\xfc"
+#: The mask for a backslash that is an escape in a quoted field, but text in any other.
+QUOTED_ESCAPE = b"\xfb"
+
+#: The text that each masked escape stands for.
+_UNESCAPED = {
+    _LETTER_ESCAPE + b"0": b"\0",
+    _LETTER_ESCAPE + b"a": b"\a",
+    _LETTER_ESCAPE + b"b": b"\b",
+    _LETTER_ESCAPE + b"f": b"\f",
+    _LETTER_ESCAPE + b"n": b"\n",
+    _LETTER_ESCAPE + b"r": b"\r",
+    _LETTER_ESCAPE + b"t": b"\t",
+    _LETTER_ESCAPE + b"v": b"\v",
+    _LETTER_ESCAPE + b"\xf8": b",",
+    _LETTER_ESCAPE + b"\xf9": b";",
+    _LETTER_ESCAPE + b"\xfa": b"|",
+}
+#: The mask for a backslash and the separator or line break that follows it.
 _MASKED = {b"\\" + text: escape for escape, text in _UNESCAPED.items()}
-_NULL = re.compile(rb'\xfcN(?<![^\n"]..)(?=[\n"])')
+#: Turns masked separators and escapes back into the characters in the file.
+_AS_WRITTEN = bytes.maketrans(b"\xf8\xf9\xfa\xfb\xfc\xfd", b",;|\\\\\\")
+_NULL = re.compile(
+    rb"\xfcN"  # a masked \N
+    rb'(?<![^\n"]..)'  # at the start of a value
+    rb'(?=[\n"])'  # and at its end
+)
 
 
 def mask(data: bytes, quoting: str) -> bytes:
     """Hide the special characters that are text. ``data`` must not start inside an escape."""
-    if quoting in ("none", "escaped"):
-        data = data.replace(b'"', _QUOTE)
-    if quoting in ("standard", "none") or b"\\" not in data:
+    if quoting == "standard":
         return data
-    data = data.replace(b"\\\\", (QUOTED_ESCAPE if quoting == "spark" else _ESCAPE) + _BACKSLASH)
-    if quoting != "escaped":
-        return data.replace(b'\\"', _ESCAPE + _QUOTE)
+    if quoting == "none":
+        return data.replace(b'"', _QUOTE)
+    if quoting == "escaped":
+        return _mask_all_escapes(data.replace(b'"', _QUOTE))
+
+    # Only the styles "backslash" and "spark" are left.
+    if b"\\" not in data:
+        return data
+    escape = QUOTED_ESCAPE if quoting == "spark" else _ESCAPE
+    data = data.replace(b"\\\\", escape + _BACKSLASH)
+    return data.replace(b'\\"', _ESCAPE + _QUOTE)
+
+
+def _mask_all_escapes(data: bytes) -> bytes:
+    """Mask the backslashes in data in which any character can be escaped."""
+    if b"\\" not in data:
+        return data
+
+    data = data.replace(b"\\\\", _ESCAPE + _BACKSLASH)
     data = re.sub(rb"\\[,;|\t\r\n]", lambda escape: _MASKED[escape[0]], data)
+    # A backslash in the last byte stays, because we cannot see yet what it escapes.
     return data[:-1].replace(b"\\", _LETTER_ESCAPE) + data[-1:]
 
 
 def masked(pieces: Iterable[bytes], quoting: str) -> Iterator[bytes]:
     """Apply `mask` to a stream, whose chunks may end anywhere."""
-    begun = b""
+    held_back = b""
     for piece in pieces:
-        data = mask(begun + piece, quoting)
-        begun = b"\\" if quoting != "standard" and data.endswith(b"\\") else b""
-        yield data.removesuffix(begun)
-    yield begun
+        data = mask(held_back + piece, quoting)
+        ends_in_escape = quoting != "standard" and data.endswith(b"\\")
+        held_back = b"\\" if ends_in_escape else b""
+        yield data.removesuffix(held_back)
+    yield held_back
 
 
 def without_nulls(lines: bytes) -> tuple[bytes, int]:
@@ -73,5 +113,5 @@ def unmask_text(text: str, *, as_written: bool = False) -> str:
         return text
     data = text.encode(errors="surrogateescape")
     if as_written:
-        data = data.translate(bytes.maketrans(b"\xf8\xf9\xfa\xfb\xfc\xfd", b",;|\\\\\\"))
+        data = data.translate(_AS_WRITTEN)
     return unmask(data).decode(errors="surrogateescape")

@@ -1,12 +1,11 @@
 """Read one column from the records below a CSV header. The rules are in wc/text/tweets_csv.py."""
 
-import re
 from collections.abc import Callable
 from typing import NamedTuple
 
 from wc.text.csv_header import BadRecord, Header
 from wc.text.csv_quoting import QUOTED_ESCAPE
-from wc.text.odd_quotes import escaped_characters, find_escape, find_odd_quote, needs_quotes
+from wc.text.odd_quotes import Oddity, escaped_characters, find_escape, find_odd_quote, needs_quotes
 from wc.text.word_limit import LONGEST_WORD
 
 #: The values that pandas reads as missing by default. This must match the C kernel.
@@ -68,12 +67,18 @@ class Records:
         quotes: list[tuple[int, str]] | None = None,
         verbatim: bool = False,
     ) -> None:
-        self.header, self._fast, self._quotes, self._verbatim = header, fast, quotes, verbatim
-        self._line, self._number = line, 2  # of the next record; the header is record 1
-        layout = header.layout
-        self._newline = layout.newline.encode()
-        self._values = layout.records(header.column, len(header.names))
-        self._record = re.compile(layout.record.pattern.encode())
+        self.header = header
+        self._fast = fast
+        self._quotes = quotes
+        self._verbatim = verbatim
+
+        # The position of the next record. The header is record 1.
+        self._line = line
+        self._number = 2
+
+        self._newline = header.layout.newline.encode()
+        self._valid_record = header.layout.records(header.column, header.width)
+        self._any_record = header.layout.record_in_bytes
 
     def read(self, data: bytes) -> tuple[list[bytes], bytes]:
         """Return the values of the complete records in ``data``, and the incomplete remainder.
@@ -81,78 +86,113 @@ class Records:
         Values that the fast path has taken are left out. Raises BadRecord if a record has too
         many fields or a word is too long.
         """
-        escaped = escaped_characters(data) if self._quotes == [] else b""
-        if escaped and (escape := find_escape(data, self.header, escaped)):
-            self._note(data, *escape)
-        depends_on_quotes = QUOTED_ESCAPE in data
-        if self._fast and not depends_on_quotes:
-            size, records, lines, suspects = self._fast(data, self.header)
-            # The fast path stops at all other odd quotes.
-            if self._quotes == [] and (
-                (suspects and not needs_quotes(data, self.header))
-                or b'"' in escaped
-                or (b"\\" in escaped and b'\\"' in data)
-            ):
-                self._check_quotes(data[:size])
-            self._number += records
-            self._line += lines
-            data = data[size:]
-        found = self._values.findall(data)
-        end = len(data) - len(found.pop()[2] if found and found[-1][2] else b"")
-        if depends_on_quotes:
-            found = [
-                (within, behind if within else behind.replace(QUOTED_ESCAPE, b"\\"), rest)
-                for within, behind, rest in found
-            ]
-        values = [within.replace(b'""', b'"') + behind for within, behind, _ in found]
+        escaped = self._check_escapes(data)
+        if self._fast and QUOTED_ESCAPE not in data:  # only Python handles Spark's escapes
+            consumed = self._fast(data, self.header)
+            data = self._skip_consumed(data, consumed, escaped)
+
+        values, end = self._parse(data)
         if end > LONGEST_WORD and not self._verbatim:
             self._check_words(data, values)
         self._check_quotes(data[:end])
+
         rest = self._advance(data, end, len(values))
-        if record := self._record.match(rest):
+        if record := self._any_record.match(rest):  # It is complete, and yet it was not parsed.
             raise self.error(self._too_many_fields(record[1]))
-        if self._verbatim:
-            return values, rest
-        return [b"nan" if value in MISSING else value for value in values], rest
+
+        if not self._verbatim:
+            values = [b"nan" if value in MISSING else value for value in values]
+        return values, rest
 
     def error(self, problem: str) -> BadRecord:
         """Build the error for a problem with the next record."""
         return bad_record(self._number, self._line, problem)
 
+    def _skip_consumed(self, data: bytes, consumed: Consumed, escaped: bytes) -> bytes:
+        """Move past the records that the fast path has read, and return the rest of the data."""
+        if self._wants_odd_quote and self._may_hide_odd_quote(data, consumed, escaped):
+            self._check_quotes(data[: consumed.size])
+
+        self._number += consumed.records
+        self._line += consumed.lines
+        return data[consumed.size :]
+
+    def _may_hide_odd_quote(self, data: bytes, consumed: Consumed, escaped: bytes) -> bool:
+        r"""Return True if the fast path may have passed over merged rows or a \".
+
+        It stops at every other kind of odd quote. ``escaped`` has the bytes that follow an escape.
+        """
+        if consumed.suspects and not needs_quotes(data, self.header):
+            return True
+        if b'"' in escaped:
+            return True
+        return b"\\" in escaped and b'\\"' in data
+
+    def _parse(self, data: bytes) -> tuple[list[bytes], int]:
+        """Return the values of the valid records at the start of ``data``, and where they end."""
+        rows = self._valid_record.findall(data)
+        end = len(data)
+        if rows:
+            # The last match holds any text that is not a valid record.
+            _, _, unparsed = rows[-1]
+            if unparsed:
+                rows.pop()
+                end -= len(unparsed)
+
+        if QUOTED_ESCAPE in data:
+            return [_spark_value(quoted, unquoted) for quoted, unquoted, _ in rows], end
+        return [quoted.replace(b'""', b'"') + unquoted for quoted, unquoted, _ in rows], end
+
     def _too_many_fields(self, record: bytes) -> str:
-        layout, width = self.header.layout, len(self.header.names)
-        fields = layout.fields(record.decode(errors="replace"))
+        """Describe a record that is wider than the header, and suggest the likely remedies."""
+        width = self.header.width
+        fields = self.header.layout.fields(record.decode(errors="replace"))
         advice = [f"has {len(fields)} fields, but the header has {width}."]
-        may_be_quoting = b'"' in record
         if width == 1:
             advice.append("For a TSV file with one column, add `sep=` and a tab as its first line.")
-        if self._number == 2 and len(fields) == width + 1:
-            sign = layout.separator.replace("\t", r"\t")
-            advice.append(
-                "If every row starts with a row name or an index, as in files from R, add a name "
-                f"for that column to the header with `sed -i '1s/^/row{sign}/' FILE`."
-            )
-            if not fields[-1].strip():
-                advice.append(
-                    "If every row ends with a separator instead, add one to the header with "
-                    rf"`sed -i '1s/\r*$/{sign}&/' FILE`."
-                )
-            may_be_quoting = bool(find_odd_quote(record, self.header._replace(names=fields)))
-        return " ".join([*advice, OTHER_QUOTING] if may_be_quoting or b"\\" in record else advice)
+
+        is_first_record = self._number == 2
+        if is_first_record and len(fields) == width + 1:
+            advice += _advice_on_short_header(self.header.layout.separator, fields)
+            # The header is probably at fault, so only blame quotes that look wrong in any case.
+            has_odd_quote = bool(find_odd_quote(record, self.header._replace(names=fields)))
+        else:
+            has_odd_quote = b'"' in record
+
+        if has_odd_quote or b"\\" in record:
+            advice.append(OTHER_QUOTING)
+        return " ".join(advice)
+
+    @property
+    def _wants_odd_quote(self) -> bool:
+        """Whether the caller asked for the first odd quote, and none has been found yet."""
+        return self._quotes == []
+
+    def _check_escapes(self, data: bytes) -> bytes:
+        """Note the first escape from a database, and return the bytes that follow any escape."""
+        if not self._wants_odd_quote:
+            return b""
+
+        escaped = escaped_characters(data)
+        if escaped and (oddity := find_escape(data, self.header, escaped)):
+            self._note(data, oddity)
+        return escaped
 
     def _check_quotes(self, records: bytes) -> None:
-        if self._quotes == [] and (odd := find_odd_quote(records, self.header)):
-            self._note(records, *odd)
+        if self._wants_odd_quote and (oddity := find_odd_quote(records, self.header)):
+            self._note(records, oddity)
 
-    def _note(self, records: bytes, offset: int, quoting: str) -> None:
+    def _note(self, records: bytes, oddity: Oddity) -> None:
         if self._quotes is not None:
-            self._quotes.append((self._line + records.count(self._newline, 0, offset), quoting))
+            line = self._line + records.count(self._newline, 0, oddity.offset)
+            self._quotes.append((line, oddity.quoting))
 
     def _check_words(self, data: bytes, values: list[bytes]) -> None:
-        pairs = zip(values, self._values.finditer(data), strict=False)
-        for index, (value, record) in enumerate(pairs):
-            if len(value) > LONGEST_WORD and max(map(len, value.split(b" "))) > LONGEST_WORD:
-                self._advance(data, record.start(), index)
+        """Raise BadRecord for the first of the records in ``data`` that has an overlong word."""
+        records = self._valid_record.finditer(data)
+        for index, (value, record) in enumerate(zip(values, records, strict=False)):
+            if len(value) > LONGEST_WORD and _longest_word(value) > LONGEST_WORD:
+                self._advance(data, record.start(), index)  # so that the error has its position
                 raise self.error(f"contains a word longer than {LONGEST_WORD >> 20} MiB.")
 
     def _advance(self, data: bytes, end: int, records: int) -> bytes:
@@ -162,6 +202,32 @@ class Records:
         self._number += records
         self._line += data.count(self._newline, 0, end)
         return data[end:]
+
+
+def _spark_value(quoted: bytes, unquoted: bytes) -> bytes:
+    """Join the two parts of a field. Spark only escapes backslashes in a field with quotes."""
+    if quoted:
+        return quoted.replace(b'""', b'"') + unquoted
+    return unquoted.replace(QUOTED_ESCAPE, b"\\")
+
+
+def _longest_word(value: bytes) -> int:
+    return max(map(len, value.split(b" ")))
+
+
+def _advice_on_short_header(separator: str, fields: list[str]) -> list[str]:
+    """Suggest how to fix a header that has one field less than the first record, ``fields``."""
+    sign = separator.replace("\t", r"\t")
+    advice = [
+        "If every row starts with a row name or an index, as in files from R, add a name "
+        f"for that column to the header with `sed -i '1s/^/row{sign}/' FILE`."
+    ]
+    if not fields[-1].strip():
+        advice.append(
+            "If every row ends with a separator instead, add one to the header with "
+            rf"`sed -i '1s/\r*$/{sign}&/' FILE`."
+        )
+    return advice
 
 
 class Buffer:
@@ -182,8 +248,9 @@ class Buffer:
 
     def keep(self, rest: bytes) -> None:
         """Replace the contents with the bytes that could not be parsed yet."""
-        self._pieces, self._size = [rest], len(rest)
-        self._enough = min(2 * len(rest), self._limit)
+        self._pieces = [rest]
+        self._size = len(rest)
+        self._due_size = min(2 * len(rest), self._limit)
 
     def add(self, piece: bytes) -> bytes:
         """Append as much of ``piece`` as fits, and return the remainder."""
@@ -193,7 +260,7 @@ class Buffer:
         return piece[room:]
 
     def is_due(self) -> bool:
-        return self._size >= self._enough
+        return self._size >= self._due_size
 
     def is_full(self) -> bool:
         return self._size == self._limit

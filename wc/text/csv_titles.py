@@ -8,11 +8,18 @@ evidently a record, the file is rejected or, when the first row is at least as l
 import re
 import shlex
 from collections.abc import Iterator
-from itertools import islice
 from typing import NamedTuple
 
 from wc.text import csv_header
-from wc.text.csv_header import COLUMN, SEPARATORS, BadRecord, Header
+from wc.text.csv_header import (
+    ANY_LINE_END,
+    COLUMN,
+    LINE_END_PATTERNS,
+    QUOTED_TEXT,
+    SEPARATORS,
+    BadRecord,
+    Header,
+)
 from wc.text.csv_records import MISSING
 
 #: The maximum number of rows above the header, not counting blank lines.
@@ -20,12 +27,18 @@ MOST_TITLES = 20
 #: Rows after the first are examined only if they end within this many characters.
 SEARCHED = 1 << 16
 
-_END = r"(?:\r*+\n|\r++(?=[^\n]))"
-_FIELD = rf'(?:"[^"]*+(?:""[^"]*+)*+"|(?!"))[^{SEPARATORS}\r\n]*+'
-#: Matches the next non-blank row when the dialect is not known yet.
-_ROW = re.compile(rf"(?>(?:[ \t]*+{_END})*)({_FIELD}(?:[{SEPARATORS}] *+{_FIELD})*{_END})")
-#: A number, date or time, and a value in a column of categories, such as `image`.
-_NUMBER, _LABEL = re.compile(r"[-+]?[0-9][-+0-9.,:/ TZ]*"), re.compile(r"[-\w/]{0,30}", re.ASCII)
+#: How many rows to examine: the titles, the header and the row below it.
+_EXAMINED_ROWS = MOST_TITLES + 2
+
+_END = LINE_END_PATTERNS[ANY_LINE_END]
+_BLANK_LINES = rf"(?>(?:[ \t]*+{_END})*)"
+_FIELD = rf'(?:"{QUOTED_TEXT}"|(?!"))[^{SEPARATORS}\r\n]*+'
+#: Captures the next non-blank row when the dialect is not known yet.
+_ROW = re.compile(rf"{_BLANK_LINES}({_FIELD}(?:[{SEPARATORS}] *+{_FIELD})*{_END})")
+#: A number, date or time.
+_NUMBER = re.compile(r"[-+]?[0-9][-+0-9.,:/ TZ]*")
+#: A value in a column of categories, such as `image`.
+_LABEL = re.compile(r"[-\w/]{0,30}", re.ASCII)
 
 
 class _Likeness(NamedTuple):
@@ -44,90 +57,155 @@ def find_header(text: str, column: str = COLUMN, final: bool = False) -> Header 
     ``final`` means that ``text`` is the whole file. Raises BadRecord if the column is missing, or
     if it is unclear which row or column is meant.
     """
-    text += "\n" if final else ""
+    if final:
+        text += "\n"
+
+    # Usually, the first row names the column and looks like a header in every way.
     start, separators = csv_header.separator_hint(text)
-    first = csv_header.readings(text, start, separators, column)
-    if first is None:
+    readings = csv_header.readings(text, start, separators, column)
+    if readings is None:
         return None
-    header = csv_header.only_reading(text, first, column) if first else None
+    header = csv_header.only_reading(text, readings, column) if readings else None
     if header and all(_likeness(header, column)):
         return header
-    rows = list(islice(_rows(text, start), MOST_TITLES + 2))
-    if len(rows) < MOST_TITLES + 2 and len(text) < SEARCHED and not final:
+
+    # Otherwise, compare the first few rows, once we have all of them.
+    rows = _first_rows(text)
+    has_enough_text = final or len(rows) == _EXAMINED_ROWS or len(text) >= SEARCHED
+    if not has_enough_text:
         return None
+
     if header is None:
-        index, found = next(_candidates(text, rows, column), (0, []))
-        if not found:
-            limit = f" The header can have up to {MOST_TITLES} title rows above it."
-            raise BadRecord(csv_header.no_column(text, start, column, limit))
-        header = csv_header.only_reading(text, found, column)._replace(titles=index)
-        _check_titles(text, header, rows, column)
-    for rival in _rivals(text, header, rows, column):
-        if _likeness(rival, column) > _likeness(header, column):
-            upper, name = header.line(text), header.names[header.column]
-            remedy = "give the column a unique name and pass that name to --column"
-            if name != column and all(_likeness(header, name)):
-                remedy = f"use --column {shlex.quote(name)}"
-            raise BadRecord(
-                f"Lines {upper} and {rival.line(text)} both look like a header with a column named "
-                f"{column!r}. If line {upper} is a title, delete it. Otherwise, {remedy}."
-            )
+        header = _header_below_titles(text, rows, column)
+    _reject_better_rival(text, header, rows, column)
     return header
 
 
 def find_rival(text: str, header: Header, column: str) -> Header | None:
     """Return a later row that could be the real header, in which case ``header`` is a title."""
-    rows = list(islice(_rows(text, csv_header.separator_hint(text)[0]), MOST_TITLES + 2))
-    return next(_rivals(text, header, rows, column), None)
+    return next(_rivals(text, header, _first_rows(text), column), None)
+
+
+def _header_below_titles(text: str, rows: list[re.Match[str]], column: str) -> Header:
+    """Return the first row that names the column. Raises BadRecord if it is missing or doubtful."""
+    candidate = next(_candidates(text, rows, column), None)
+    if candidate is None:
+        start, _ = csv_header.separator_hint(text)
+        note = f" The header can have up to {MOST_TITLES} title rows above it."
+        raise BadRecord(csv_header.no_column(text, start, column, note))
+
+    index, readings = candidate
+    header = csv_header.only_reading(text, readings, column)._replace(titles=index)
+    _check_titles(text, header, rows, column)
+    return header
+
+
+def _reject_better_rival(text: str, header: Header, rows: list[re.Match[str]], column: str) -> None:
+    """Raise BadRecord if a later row looks more like the header than ``header`` does."""
+    for rival in _rivals(text, header, rows, column):
+        if _likeness(rival, column) <= _likeness(header, column):
+            continue
+
+        name = header.column_name
+        if name != column and all(_likeness(header, name)):
+            remedy = f"use --column {shlex.quote(name)}"  # the exact name would settle it
+        else:
+            remedy = "give the column a unique name and pass that name to --column"
+
+        line = header.line(text)
+        raise BadRecord(
+            f"Lines {line} and {rival.line(text)} both look like a header with a column named "
+            f"{column!r}. If line {line} is a title, delete it. Otherwise, {remedy}."
+        )
 
 
 def _candidates(
     text: str, rows: list[re.Match[str]], column: str, first: int = 0
 ) -> Iterator[tuple[int, list[Header]]]:
-    """Yield the index and the readings of each row that names the column, from row ``first`` on."""
+    """Yield the index of each row that names the column, and the ways to read it as a header.
+
+    The search starts with the row at index ``first``.
+    """
     _, separators = csv_header.separator_hint(text)
-    for index, row in islice(enumerate(rows), first, MOST_TITLES + 1):
-        if column.isalnum() and column.casefold() not in row[1].replace('"', "").casefold():
-            continue  # Parsing every row would make checking small files four times as slow.
-        # Include the next character, which distinguishes CR from CRLF.
-        end = row.end() + row[1].endswith("\r")
-        if found := csv_header.readings(text[:end], row.start(1), separators, column):
-            yield index, found
+    for index, row in enumerate(rows[first : MOST_TITLES + 1], start=first):
+        line = row[1]
+        # Skip most rows unparsed, which makes checking small files four times as fast.
+        if column.isalnum() and column.casefold() not in line.replace('"', "").casefold():
+            continue
+
+        end = row.end()
+        if line.endswith("\r"):
+            end += 1  # include the next character, which distinguishes CR from CRLF
+        if readings := csv_header.readings(text[:end], row.start(1), separators, column):
+            yield index, readings
 
 
 def _rivals(text: str, header: Header, rows: list[re.Match[str]], column: str) -> Iterator[Header]:
     """Yield the rows below the header that name the column too, and are not evidently records."""
-    first = header.titles + 1
-    for index, found in _candidates(text, rows, column, first):
-        if not _is_record(header, _cells(header, rows[first:]), index - first):
-            yield found[0]
+    first_below = header.titles + 1
+    for index, readings in _candidates(text, rows, column, first_below):
+        table = _cells(header, rows[first_below:])
+        if not _is_record(header, table, index - first_below):
+            yield readings[0]
 
 
 def _is_record(header: Header, table: list[list[str]], index: int) -> bool:
     """Return True if a row of the ``table`` below the header evidently holds values, not names."""
     row = table[index]
-    if _width(header.names) < 2 or not header.column < len(row) <= len(header.names):
+    fits_header = header.column < len(row) <= header.width
+    if _width(header.names) < 2 or not fits_header:
         return False
 
-    def values(rows: list[list[str]], place: int) -> list[str]:
-        return [value for cells in rows if cells[place:] and (value := _value(cells[place]))]
+    cells = _filled_cells(row)
+    rows_below = table[index + 1 :]
+    other_rows = table[:index] + rows_below
 
-    cells = [(place, cell) for place, cell in enumerate(map(_value, row)) if cell]
-    others = table[:index] + table[index + 1 :]
-    for place, cell in cells:
-        below = values(table[index + 1 :], place)
-        if below and all(map(_NUMBER.fullmatch, below)) and not _NUMBER.fullmatch(cell):
-            return False  # a name above a column of numbers
-    if any(_NUMBER.fullmatch(cell) or cell in values(others, place) for place, cell in cells):
-        return True
+    # A name above a column of numbers is the mark of a header.
+    if any(_heads_numbers(cell, _values(rows_below, column)) for column, cell in cells.items()):
+        return False
 
-    def has_prose(place: int) -> bool:
-        return not all(map(_LABEL.fullmatch, values(table, place)))
+    # A number, or a value that occurs again in its column, is the mark of a record.
+    for column, cell in cells.items():
+        if _NUMBER.fullmatch(cell) or cell in _values(other_rows, column):
+            return True
 
-    # The header points to the column with the prose, whereas this row points to a category.
-    name = header.names[header.column].strip().lower()
-    named = [place for place, cell in cells if cell.lower() == name]
-    return has_prose(header.column) and not any(map(has_prose, named))
+    return _uses_name_as_category(header, table, cells)
+
+
+def _uses_name_as_category(header: Header, table: list[list[str]], cells: dict[int, str]) -> bool:
+    """Return True if a row has the column's name only as a category, like "text" beside "image".
+
+    That is the case if the header's column holds prose, but no column in which this row has the
+    name does. ``cells`` has the row's values by column.
+    """
+    name = header.column_name.strip().lower()
+    columns_with_name = [column for column, cell in cells.items() if cell.lower() == name]
+
+    if not _has_prose(table, header.column):
+        return False
+    return not any(_has_prose(table, column) for column in columns_with_name)
+
+
+def _heads_numbers(cell: str, values_below: list[str]) -> bool:
+    if not values_below or _NUMBER.fullmatch(cell):
+        return False
+    return all(_NUMBER.fullmatch(value) for value in values_below)
+
+
+def _has_prose(table: list[list[str]], column: int) -> bool:
+    return not all(_LABEL.fullmatch(value) for value in _values(table, column))
+
+
+def _filled_cells(row: list[str]) -> dict[int, str]:
+    """Return a row's values by column, without the missing ones."""
+    values = map(_value, row)
+    return {column: value for column, value in enumerate(values) if value}
+
+
+def _values(rows: list[list[str]], column: int) -> list[str]:
+    """Return the values in one column of some rows, without the missing ones."""
+    values = [_value(row[column]) for row in rows if column < len(row)]
+    return [value for value in values if value]
 
 
 def _value(cell: str) -> str:
@@ -135,14 +213,19 @@ def _value(cell: str) -> str:
 
 
 def _cells(header: Header, rows: list[re.Match[str]]) -> list[list[str]]:
+    """Split each row into cells, using the header's layout."""
     layout = header.layout
     return [layout.fields(row[1].rstrip("\r\n") + layout.line_end) for row in rows]
 
 
-def _rows(text: str, start: int) -> Iterator[re.Match[str]]:
-    while row := _ROW.match(text, start, SEARCHED):
-        yield row
-        start = row.end()
+def _first_rows(text: str) -> list[re.Match[str]]:
+    """Return the non-blank rows among which the header must be, and one more."""
+    position, _ = csv_header.separator_hint(text)
+    rows: list[re.Match[str]] = []
+    while len(rows) < _EXAMINED_ROWS and (row := _ROW.match(text, position, SEARCHED)):
+        rows.append(row)
+        position = row.end()
+    return rows
 
 
 def _likeness(header: Header, column: str) -> _Likeness:
@@ -152,21 +235,26 @@ def _likeness(header: Header, column: str) -> _Likeness:
         unpadded=not header.layout.padded,
         no_numbers=not any(re.match("[0-9]", name) for name in names),
         last_column_named=bool(names[-1]),
-        exact_name=header.names[header.column] == column,
+        exact_name=header.column_name == column,
     )
 
 
 def _check_titles(text: str, header: Header, rows: list[re.Match[str]], column: str) -> None:
     """Raise BadRecord unless the header is wider than the rows above and matches the row below."""
-    if any(row[1].startswith("```") for row in rows[: header.titles]):  # its end would be a record
+    lines = [row[1] for row in rows]
+    if any(title.startswith("```") for title in lines[: header.titles]):
+        # We could skip this title, but the closing ``` would be counted as a record.
         raise BadRecord("The table is in a Markdown code block. Delete the lines around the table.")
-    cells = _cells(header, rows)
-    above, below = cells[: header.titles], cells[header.titles + 1 :]
-    if any(_width(title) >= _width(header.names) for title in above) or (
-        below and len(below[0]) != len(header.names)
-    ):
+
+    table = _cells(header, rows)
+    titles = table[: header.titles]
+    records = table[header.titles + 1 :]
+    titles_are_narrower = all(_width(title) < _width(header.names) for title in titles)
+    first_record_fits = not records or len(records[0]) == header.width
+
+    if not (titles_are_narrower and first_record_fits):
         raise BadRecord(
-            f"The first row ({csv_header.shown(rows[0][1].rstrip())}) has no column named "
+            f"The first row ({csv_header.shown(lines[0].rstrip())}) has no column named "
             f"{column!r}. Line {header.line(text)} contains that name, but could be a title or a "
             "record. If it is the header, delete the lines above it. Otherwise, choose a column "
             "with --column."

@@ -25,7 +25,7 @@ from functools import cache
 from io import BytesIO
 from itertools import filterfalse
 from operator import attrgetter
-from typing import Any
+from typing import Any, NoReturn
 
 import msgspec
 
@@ -37,7 +37,11 @@ LONGEST_LINE = 64 << 20
 #: The characters that are ignored at the start of a line.
 BLANK = "\ufeff \t\r\n\v\f"
 
+#: The start of an object: a brace, followed by its first key or its end.
 _START = re.compile(r'\ufeff?\s*+\{\s*+["}]', re.ASCII)
+_NEXT_OBJECT = re.compile(r"\s*\{")
+#: The end of a line after which a pretty-printed object would continue.
+_OPEN_END = re.compile(r"[{\[,]\s*$")
 _SURROGATE = re.compile(r"[\ud800-\udfff]")
 _CONVERT = "`jq -c . FILE > FILE.jsonl`"
 _JSON = json.JSONDecoder(
@@ -58,58 +62,83 @@ def read_field(
     ``fast`` may take any number of valid lines from the start of each chunk, and their values are
     left out. Raises BadRecord for the first malformed line.
     """
-    begun: list[bytes] = []
-    size, number = 0, 1
+    pending: list[bytes] = []  # the chunks of the current line
+    line_bytes = 0
+    line_number = 1
     for piece in pieces:
-        if (size := size + (piece.find(b"\n") + 1 or len(piece))) > LONGEST_LINE:
-            require_one_record(b"".join(begun).decode(errors="replace"), number)
-            raise _bad_line(number, f"is longer than {LONGEST_LINE >> 20} MiB.")
-        begun.append(piece)
-        if end := piece.rfind(b"\n") + 1:
-            data, size = b"".join(begun), len(piece) - end
-            start, _, taken, _ = fast(data, name) if fast else (0, 0, 0, 0)
-            lines = BytesIO(data[start:]).readlines()  # faster than `split`
-            begun = [lines.pop()] if size else []
-            yield _read_all(lines, name, number + taken)
-            number += taken + len(lines)
-    if size:
-        yield _read_all([b"".join(begun)], name, number)
+        newline = piece.find(b"\n")
+        line_bytes += len(piece) if newline < 0 else newline + 1
+        if line_bytes > LONGEST_LINE:
+            _reject_long_line(b"".join(pending), line_number)
+
+        pending.append(piece)
+        if newline < 0:
+            continue
+
+        data = b"".join(pending)
+        consumed = fast(data, name) if fast else Consumed()
+        line_number += consumed.lines
+
+        lines = BytesIO(data[consumed.size :]).readlines()  # faster than `split`
+        unfinished = b"" if data.endswith(b"\n") else lines.pop()
+        yield _read_all(lines, name, line_number)
+
+        line_number += len(lines)
+        pending = [unfinished] if unfinished else []
+        line_bytes = len(unfinished)
+
+    if line_bytes:  # the last line has no newline
+        yield _read_all([b"".join(pending)], name, line_number)
+
+
+def _reject_long_line(start_of_line: bytes, number: int) -> NoReturn:
+    # If the line is long because it has several objects, that is the more useful message.
+    require_one_record(start_of_line.decode(errors="replace"), number)
+    raise _bad_line(number, f"is longer than {LONGEST_LINE >> 20} MiB.")
 
 
 def fields_of(line: str) -> Iterator[str]:
     """Yield the name of every value on a valid line, as --column takes it."""
-    pending = deque(_JSON.decode(line.lstrip(BLANK) or "{}").items())
+    record = _JSON.decode(line.lstrip(BLANK) or "{}")
+    pending = deque(record.items())
     while pending:
         name, value = pending.popleft()
         if isinstance(value, dict):
-            pending += ((f"{name}.{key}", inner) for key, inner in value.items())
+            pending.extend((f"{name}.{key}", inner) for key, inner in value.items())
         elif isinstance(value, list) and value:
-            pending += ((name, item) for item in value)
+            pending.extend((name, element) for element in value)
         else:
             yield name
 
 
 def require_one_record(line: str, number: int) -> None:
     """Raise BadRecord if a second object starts on a line, which may be incomplete."""
+    line = line.lstrip(BLANK)
     try:
-        _, end = _JSON.raw_decode(line := line.lstrip(BLANK))
+        _, end_of_first = _JSON.raw_decode(line)
     except (ValueError, RecursionError):
         return
-    if gap := re.compile(r"\s*\{").match(line, end):
+
+    second_object = _NEXT_OBJECT.match(line, end_of_first)
+    if not second_object:
+        return
+
+    if "\r" in second_object.group():
+        problem = "ends with a carriage return (CR) instead of a newline"
+    else:
         problem = "is followed by another object on the same line"
-        if "\r" in gap[0]:
-            problem = "ends with a carriage return (CR) instead of a newline"
-        raise _bad_line(number, f"{problem}. Put each object on its own line with {_CONVERT}.")
+    raise _bad_line(number, f"{problem}. Put each object on its own line with {_CONVERT}.")
 
 
-def _read_all(lines: list[bytes], name: str, first: int) -> list[str | None]:
-    value = _nested_value if "." in name else attrgetter("value")
+def _read_all(lines: list[bytes], name: str, first_number: int) -> list[str | None]:
+    """Return the field's value on each non-blank line, using msgspec if it accepts all of them."""
+    get_value = _nested_value if "." in name else attrgetter("value")
     try:
         # `decode_lines` would accept several objects on a line, and objects that span lines.
         records = map(_decoder(name).decode, filterfalse(bytes.isspace, lines))
-        return list(map(value, records))
+        return list(map(get_value, records))
     except (ValueError, RecursionError):
-        return list(_read_each(lines, name, first))
+        return list(_read_each(lines, name, first_number))
 
 
 @cache
@@ -119,44 +148,67 @@ def _decoder(name: str) -> msgspec.json.Decoder[Any]:
 
 
 def _record_type(name: str) -> Any:
-    outer, dot, inner = name.partition(".")
-    nested = [("nested", _record_type(inner) | None, None)] if dot else []
-    # Only null is accepted for the keys that end at later dots, so the json module reads the rest.
-    longer = {f"longer{len(key)}": key for key, _ in _divisions(name)[1:]}
-    fields = [("value", str | None, None), *nested, *((field, None, None) for field in longer)]
-    keys = {"value": name, "nested": outer, **longer}
+    """Build a msgspec struct that decodes only the keys in which the field could be.
+
+    For "a.b.c", the attribute `value` has the key "a.b.c". The attribute `nested` has the key "a",
+    and holds a struct of the same kind for "b.c".
+    """
+    fields: list[tuple[str, Any, None]] = [("value", str | None, None)]
+    keys = {"value": name}
+
+    if "." in name:
+        (outer, inner), *later_divisions = _divisions(name)
+        fields.append(("nested", _record_type(inner) | None, None))
+        keys["nested"] = outer
+
+        # A key such as "a.b" must be null. If it is not, the json module reads the line instead.
+        for longer_key, _ in later_divisions:
+            attribute = f"longer{len(longer_key)}"
+            fields.append((attribute, None, None))
+            keys[attribute] = longer_key
+
     return msgspec.defstruct("Record", fields, rename=keys, gc=False)
 
 
-def _nested_value(record: Any) -> Any:
+def _nested_value(record: Any) -> str | None:
     while record.value is None and (nested := getattr(record, "nested", None)):
         record = nested
-    return record.value
+    value: str | None = record.value
+    return value
 
 
-def _read_each(lines: list[bytes], name: str, first: int) -> Iterator[str | None]:
-    for number, line in enumerate(lines, first):
-        whole = line.decode().rstrip("\r\n")
-        if not (text := whole.lstrip(BLANK)):
+def _read_each(lines: list[bytes], name: str, first_number: int) -> Iterator[str | None]:
+    """Yield the field's value on each non-blank line, using the json module."""
+    for number, encoded in enumerate(lines, first_number):
+        line = encoded.decode().rstrip("\r\n")
+        content = line.lstrip(BLANK)
+        if not content:
             continue
+
         try:
-            if not isinstance(record := _JSON.decode(text), dict):
+            record = _JSON.decode(content)
+            if not isinstance(record, dict):
                 raise _bad_line(number, "is not a JSON object. Fix or delete the line.")
             value = _find(record, name)
             yield None if value is None else _SURROGATE.sub("\ufffd", _text(value, name, number))
         except json.JSONDecodeError as error:
-            require_one_record(text, number)
-            column = len(whole) - len(text) + error.colno
-            reason = f"{error.msg.removesuffix(' at')} at column {column}"
-            raise _bad_line(number, f"is not valid JSON ({reason}). {_remedy(text)}") from None
+            require_one_record(content, number)
+            raise _bad_line(number, _explain_syntax_error(line, error)) from None
         except RecursionError:
             raise _bad_line(number, "is nested too deeply. Fix or delete the line.") from None
+
+
+def _explain_syntax_error(line: str, error: json.JSONDecodeError) -> str:
+    content = line.lstrip(BLANK)
+    indentation = len(line) - len(content)  # the decoder did not see this part
+    reason = f"{error.msg.removesuffix(' at')} at column {indentation + error.colno}"
+    return f"is not valid JSON ({reason}). {_remedy(content)}"
 
 
 def _remedy(line: str) -> str:
     if COMMENT.match(line):
         return OTHER_LINES
-    if re.search(r"[{\[,]\s*$", line):
+    if _OPEN_END.search(line):
         return f"If the file's objects span several lines, convert it with {_CONVERT}."
     return "Fix the line, or delete it if you do not need its text."
 
@@ -164,32 +216,43 @@ def _remedy(line: str) -> str:
 @cache
 def _divisions(name: str) -> list[tuple[str, str]]:
     """Return the parts of a name before and after each of its dots."""
-    return [(name[:at], name[at + 1 :]) for at, sign in enumerate(name) if sign == "."]
+    dots = [index for index, character in enumerate(name) if character == "."]
+    return [(name[:dot], name[dot + 1 :]) for dot in dots]
 
 
-def _find(record: object, name: str) -> object:
-    if isinstance(record, list):
-        return [value for item in record if (value := _find(item, name)) is not None] or None
-    if not isinstance(record, dict):
+def _find(node: object, name: str) -> object:
+    """Look up a dotted name in decoded JSON, and return its value or None.
+
+    For a list, the result is a list of the values in its elements.
+    """
+    if isinstance(node, list):
+        values = [value for element in node if (value := _find(element, name)) is not None]
+        return values if values else None
+    if not isinstance(node, dict):
         return None
-    value = record.get(name)
+
+    # A key with the exact name takes precedence. Then try dividing the name at each of its dots.
+    value = node.get(name)
     for outer, inner in _divisions(name):
         if value is None:
-            value = _find(record.get(outer), inner)
+            value = _find(node.get(outer), inner)
     return value
 
 
 def _text(value: object, name: str, number: int) -> str:
+    """Convert the value of the field ``name`` on line ``number`` to the text that is counted."""
+    if isinstance(value, str):
+        return value
     if isinstance(value, list):
-        return " ".join(_text(item, name, number) for item in value if item is not None)
+        return " ".join(_text(element, name, number) for element in value if element is not None)
     if isinstance(value, dict):
         raise _bad_line(
             number,
-            f"has an object in {name!r}, with the keys {[*value]!r:.200}. Choose a field that "
+            f"has an object in {name!r}, with the keys {list(value)!r:.200}. Choose a field that "
             f"holds text with --column, in the form {name}.KEY. That skips the values that are "
             "not objects, so if the file has both kinds, flatten it with `jq` instead.",
         )
-    return value if isinstance(value, str) else json.dumps(value)
+    return json.dumps(value)
 
 
 def _bad_line(number: int, problem: str) -> BadRecord:

@@ -17,23 +17,39 @@ Quotes that could well be intentional are not reported either:
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from functools import cache
 from typing import NamedTuple
 
 from wc.text.csv_header import Header, Layout
 
+#: The characters that databases put after a backslash when they export a table.
+_DATABASE_ESCAPES = b"0abfnrtvN'|\\\t\r\n"
+#: A pattern that matches nothing.
+_NEVER = "(?!)"
+
+
+class Oddity(NamedTuple):
+    """The offset of a stray quote or an escape, and the --quoting that probably suits the file."""
+
+    offset: int
+    quoting: str
+
 
 def escaped_characters(data: bytes) -> bytes:
     """Return each distinct byte that a backslash would escape."""
     # Backslashes are rare, and searching for a single byte is 20 times as fast as for two.
-    found, at = set(), -2
-    while (at := data.find(b"\\", at + 2, -1)) >= 0:
-        found.add(data[at + 1])
-    return bytes(found)
+    escaped = set()
+    last = len(data) - 1
+    position = 0
+    while (backslash := data.find(b"\\", position, last)) >= 0:
+        escaped.add(data[backslash + 1])
+        position = backslash + 2
+    return bytes(escaped)
 
 
-def find_escape(records: bytes, header: Header, escaped: bytes) -> tuple[int, str] | None:
-    r"""Find the first of the escapes that databases write, and return it like `find_odd_quote`.
+def find_escape(records: bytes, header: Header, escaped: bytes) -> Oddity | None:
+    r"""Find the first of the escapes that databases write.
 
     Escapes are ignored if a database would not have written the other backslashes, as in C:\Users.
     CSV with commas often holds source code, so there, the only sign is a field that is just \N.
@@ -41,43 +57,67 @@ def find_escape(records: bytes, header: Header, escaped: bytes) -> tuple[int, st
     ``escaped`` is the result of `escaped_characters`, and must not be empty.
     """
     separator = header.layout.separator.encode()
-    is_tsv = separator in b"\t|" or len(header.names) == 1
-    if is_tsv and not escaped.strip(b"0abfnrtvN'|\\\t\r\n"):
-        return records.index(b"\\"), "escaped"
+    may_be_tsv = separator in (b"\t", b"|") or header.width == 1
+    if may_be_tsv and set(escaped) <= set(_DATABASE_ESCAPES):
+        return Oddity(records.index(b"\\"), "escaped")
     if b"N" not in escaped:
         return None
-    null = re.search(rb"\\N(?<![^%b\r\n]..)[%b\r\n]" % (separator, separator), records)
-    return null and (null.start(), "escaped")
+
+    field_ends = separator + rb"\r\n"
+    starts_field = rb"(?<![^%b]..)" % field_ends  # checked after the \N, which is faster to find
+    ends_field = rb"[%b]" % field_ends
+    if null := re.search(rb"\\N" + starts_field + ends_field, records):
+        return Oddity(null.start(), "escaped")
+    return None
 
 
-def find_odd_quote(records: bytes, header: Header) -> tuple[int, str] | None:
+def find_odd_quote(records: bytes, header: Header) -> Oddity | None:
     r"""Find the first sign in some complete records that their quotes do not follow the standard.
 
-    Returns its offset and the --quoting that probably suits the file. The signs are text after a
-    closing quote, \" in an unquoted field, and fields or rows that two stray quotes have merged.
+    The signs are text after a closing quote, \" in an unquoted field, and fields or rows that two
+    stray quotes have merged.
     """
     if b'"' not in records:
         return None
-    layout, width = header.layout, len(header.names)
-    patterns, end = _patterns(layout, width), 0
-    is_quoted = cache(lambda: needs_quotes(records, header))
-    while record := patterns.suspect.match(records, end):
-        (start, end), text = record.span(1), record[1]
-        if (odd := patterns.odd_field.match(text)) and odd[1]:
-            return start + odd.start(1), _remedy(odd[1])
-        fields = len(layout.fields(text.decode("latin-1")))
-        if len(patterns.boundary.findall(text)) >= fields and (
-            fields < width or (_looks_like_rows(text, layout, width) and not is_quoted())
-        ):
-            return start, _remedy(text)
+
+    patterns = _patterns(header.layout, header.width)
+    file_needs_quotes = cache(lambda: needs_quotes(records, header))  # slow, and rarely needed
+
+    position = 0
+    while suspect := patterns.suspect.match(records, position):
+        record = suspect[1]
+        start, position = suspect.span(1)
+
+        odd_field = patterns.odd_field.match(record)
+        if odd_field and odd_field[1]:
+            return Oddity(start + odd_field.start(1), _remedy(odd_field[1]))
+        if _seems_merged(record, header, patterns, file_needs_quotes):
+            return Oddity(start, _remedy(record))
     return None
+
+
+def _seems_merged(
+    record: bytes, header: Header, patterns: _Patterns, file_needs_quotes: Callable[[], bool]
+) -> bool:
+    """Return True if stray quotes seem to have merged some fields or rows into this record."""
+    field_count = len(header.layout.fields(record.decode("latin-1")))
+    quotes_hide_separators = len(patterns.boundary.findall(record)) >= field_count
+    if not quotes_hide_separators:
+        return False
+    if field_count < header.width:
+        return True
+    return _looks_like_rows(record, header.layout, header.width) and not file_needs_quotes()
 
 
 def needs_quotes(records: bytes, header: Header) -> bool:
     """Return True if a line would have too many fields with --quoting none."""
-    separator, newline = re.escape(header.layout.separator), header.layout.newline
-    line = rf"(?:\A|{newline})(?:[^{separator}{newline}]*+{separator}){{{len(header.names)}}}"
-    return bool(re.search(line.encode(), records))
+    separator = re.escape(header.layout.separator)
+    newline = header.layout.newline
+
+    line_start = rf"(?:\A|{newline})"
+    field_and_separator = f"[^{separator}{newline}]*+{separator}"
+    overfull_line = f"{line_start}(?:{field_and_separator}){{{header.width}}}"
+    return bool(re.search(overfull_line.encode(), records))
 
 
 def _remedy(text: bytes) -> str:
@@ -86,23 +126,39 @@ def _remedy(text: bytes) -> str:
 
 def _looks_like_rows(record: bytes, layout: Layout, width: int) -> bool:
     """Return True if most of a record's lines would pass for records if quotes were text."""
-    patterns, separator = _patterns(layout, width), layout.separator.encode()
+    patterns = _patterns(layout, width)
     if patterns.deliberate.search(record):
         return False
-    lines = [line for line in record.split(layout.newline.encode()) if line.strip()]
-    first_key = lines[0].partition(separator)[0].strip()
-    has_ids = first_key.isdigit()
 
-    def is_row(line: bytes) -> bool:
-        if len(patterns.boundary.findall(line)) != width - 1:
-            return False
-        if key := line.partition(separator)[0].strip():
-            return not has_ids or bool(re.search(rb"\d", key))
-        return not first_key or separator in line[1:].lstrip()  # It may just be indented.
+    separator = layout.separator.encode()
+    lines = [line for line in record.split(layout.newline.encode()) if line.strip()]
+    first_key = _first_field(lines[0], separator)
+
+    full_lines = [line for line in lines if len(patterns.boundary.findall(line)) == width - 1]
+    rows = [line for line in full_lines if _starts_like_row(line, separator, first_key)]
 
     # Text can have a comma without a space, so two lines with one comma each prove little.
-    is_weak = width == 2 and separator != b"\t" and not has_ids
-    return sum(map(is_row, lines)) > max(2 if is_weak else 1, len(lines) / 2)
+    is_weak_evidence = width == 2 and separator != b"\t" and not first_key.isdigit()
+    minimum_rows = 3 if is_weak_evidence else 2
+    return len(rows) >= minimum_rows and len(rows) > len(lines) / 2
+
+
+def _starts_like_row(line: bytes, separator: bytes, first_key: bytes) -> bool:
+    """Return True if a line's first field resembles ``first_key``, that of a real record."""
+    key = _first_field(line, separator)
+    if key:
+        has_numeric_ids = first_key.isdigit()
+        return not has_numeric_ids or bool(re.search(rb"\d", key))
+
+    if not first_key:
+        return True
+    # A line that starts with a separator may just be indented, unless it has another one later.
+    return separator in line[1:].lstrip()
+
+
+def _first_field(line: bytes, separator: bytes) -> bytes:
+    field, _, _ = line.partition(separator)
+    return field.strip()
 
 
 class _Patterns(NamedTuple):
@@ -123,27 +179,71 @@ class _Patterns(NamedTuple):
 
 @cache
 def _patterns(layout: Layout, width: int) -> _Patterns:
-    separator, newline = re.escape(layout.separator), layout.newline
-    ends, gap = separator + newline, separator + (" *+" if layout.padded else "")
-    in_prose = "(?!)" if layout.padded or layout.separator == "\t" else f"{separator} "
-    returns = "" if newline == "\r" else r"\r*+"
-    bare = rf'(?!")[^{ends}\\]*+(?>(?:\\(?!")[^{ends}\\]*+)*)'
+    """Compile the patterns for a file with this layout and number of columns."""
+    separator = re.escape(layout.separator)
+    field_ends = separator + layout.newline
 
-    def quoted(without: str = "", unless: str = "(?!)") -> str:
-        return f'"[^"{without}]*+(?>(?:(?:""|{unless})[^"{without}]*+)*)"'
+    boundary = f"(?!{_separator_in_prose(layout)}){separator}"
+    suspect = _any_number_of(_regular_record(layout, width)) + layout.record.pattern
 
-    field, on_one_line, undivided = (
-        f"(?:{text} *+{returns}|{bare})"
-        for text in (quoted(), quoted(newline), quoted(separator, in_prose))
+    regular_field = f"{_regular_field(layout, _quoted())}(?:{layout.gap}|{layout.newline})"
+    any_field = f"(?:{_quoted()})?[^{field_ends}]*+"
+    odd_field = f"{_any_number_of(regular_field)}({any_field})"
+
+    word_in_doubled_quotes = f'""[^"{field_ends}]++""'
+    adjacent_quoted_fields = f'"{layout.gap}"'
+    deliberate = f"{word_in_doubled_quotes}|{adjacent_quoted_fields}"
+
+    return _Patterns(
+        boundary=re.compile(boundary.encode()),
+        suspect=re.compile(suspect.encode()),
+        odd_field=re.compile(odd_field.encode()),
+        deliberate=re.compile(deliberate.encode()),
     )
-    regular = (
-        f"(?:{on_one_line}{gap}){{{width - 1}}}{on_one_line}{newline}"
-        f"|(?:{undivided}{gap})*{undivided}{newline}"
-    )
-    sources = (
-        f"(?!{in_prose}){separator}",
-        f"(?>(?:{regular})*){layout.record.pattern}",
-        f"(?>(?:{field}(?:{gap}|{newline}))*)((?:{quoted()})?[^{ends}]*+)",
-        f'""[^"{ends}]++""|"{gap}"',
-    )
-    return _Patterns(*(re.compile(source.encode()) for source in sources))
+
+
+def _regular_record(layout: Layout, width: int) -> str:
+    """Return the pattern for a record whose quotes have clearly not merged any fields or rows."""
+    # Either the record has all of its fields on one line...
+    field = _regular_field(layout, _quoted(forbidden=layout.newline))
+    complete_line = f"(?:{field}{layout.gap}){{{width - 1}}}{field}{layout.newline}"
+
+    # ...or the only separators between its quotes look like prose.
+    quoted = _quoted(forbidden=re.escape(layout.separator), exception=_separator_in_prose(layout))
+    field = _regular_field(layout, quoted)
+    hides_no_separator = f"(?:{field}{layout.gap})*{field}{layout.newline}"
+
+    return f"{complete_line}|{hides_no_separator}"
+
+
+def _regular_field(layout: Layout, quoted: str) -> str:
+    r"""Return the pattern for a field that a CSV writer could produce.
+
+    That is either the pattern ``quoted`` with no text after it, or unquoted text without a \".
+    """
+    trailing_space = " *+" if layout.newline == "\r" else r" *+\r*+"
+
+    plain_text = rf"[^{re.escape(layout.separator)}{layout.newline}\\]*+"
+    harmless_backslash = r'\\(?!")'
+    unquoted = '(?!")' + plain_text + _any_number_of(harmless_backslash + plain_text)
+
+    return f"(?:{quoted}{trailing_space}|{unquoted})"
+
+
+def _quoted(forbidden: str = "", exception: str = _NEVER) -> str:
+    """Return the pattern for quoted text that has ``forbidden`` only as part of ``exception``."""
+    plain_text = f'[^"{forbidden}]*+'
+    special_text = f'(?:""|{exception})'
+    return f'"{plain_text}{_any_number_of(special_text + plain_text)}"'
+
+
+def _separator_in_prose(layout: Layout) -> str:
+    """Return the pattern for a separator that is punctuation, rather than the end of a field."""
+    if layout.padded or layout.separator == "\t":
+        return _NEVER
+    return f"{re.escape(layout.separator)} "
+
+
+def _any_number_of(pattern: str) -> str:
+    """Repeat a pattern without backtracking. See `Layout` for why this does not use `*+`."""
+    return f"(?>(?:{pattern})*)"

@@ -23,57 +23,76 @@ BLOCK_BYTES = 64 * 1024
 
 # The UTF-8 encodings of str.split()'s whitespace. A test checks this against every code point.
 _SPACE = re.compile(
-    rb"[\x09-\x0d\x1c-\x20]"
-    rb"|\xc2[\x85\xa0]"
-    rb"|\xe1\x9a\x80"
-    rb"|\xe2(?:\x80[\x80-\x8a\xa8\xa9\xaf]|\x81\x9f)"
-    rb"|\xe3\x80\x80"
+    rb"[\x09-\x0d\x1c-\x20]"  # ASCII
+    rb"|\xc2[\x85\xa0]"  # next line, and the no-break space
+    rb"|\xe1\x9a\x80"  # the Ogham space mark
+    rb"|\xe2(?:\x80[\x80-\x8a\xa8\xa9\xaf]|\x81\x9f)"  # typographic spaces and separators
+    rb"|\xe3\x80\x80"  # the ideographic space
 )
 _SPACE_BYTES = 3  # the length of the longest whitespace character
 
 # Matches one character or maximal ill-formed sequence (The Unicode Standard, table 3-7).
 _UNIT = re.compile(
+    # A character of two bytes, or its start.
     rb"[\xc2-\xdf][\x80-\xbf]?"
+    # A character of three bytes, or its first two.
     rb"|(?:\xe0[\xa0-\xbf]|[\xe1-\xec\xee\xef][\x80-\xbf]|\xed[\x80-\x9f])[\x80-\xbf]?"
+    # A character of four bytes, or its first two or three.
     rb"|(?:\xf0[\x90-\xbf]|[\xf1-\xf3][\x80-\xbf]|\xf4[\x80-\x8f])[\x80-\xbf]{0,2}"
+    # Any other byte stands alone.
     rb"|[\x00-\xff]",
 )
 _UNIT_BYTES = 4
 
 
-def find_boundary(read_at: ReadAt, size: int, x: int) -> Iterator[int]:
-    """Find the first word boundary at or after byte `x` in a file of `size` bytes.
+def find_boundary(read_at: ReadAt, size: int, offset: int) -> Iterator[int]:
+    """Find the first word boundary at or after ``offset`` in a file of ``size`` bytes.
 
     The current position is yielded as the search advances, so the caller can start reading a long
     word before its end has been found. The last value yielded is the boundary.
     """
-    if x <= 0 or x >= size:
-        yield 0 if x <= 0 else size
+    if offset <= 0:
+        yield 0
         return
-    base = max(0, x - _UNIT_BYTES)
-    around = read_at(base, x + _UNIT_BYTES - base)
-    cut = base + _unit_boundary(around, x - base)
-    if _ends_in_space(around[: cut - base]):
-        yield cut
+    if offset >= size:
+        yield size
+        return
+
+    # If the offset is in the middle of a character, move to the end of that character.
+    context_start = max(0, offset - _UNIT_BYTES)
+    context = read_at(context_start, offset + _UNIT_BYTES - context_start)
+    index = _unit_boundary(context, offset - context_start)
+
+    if _ends_in_space(context[:index]):
+        yield context_start + index
     else:
-        yield from _find_whitespace(read_at, size, cut)
+        yield from _find_whitespace(read_at, size, context_start + index)
 
 
-def _unit_boundary(data: bytes, x: int) -> int:
-    """Return the first character boundary at or after offset `x`.
+def _unit_boundary(data: bytes, index: int) -> int:
+    """Return the first character boundary at or after ``index``, which must be at most 4.
 
-    `x` must be at most 4. An invalid UTF-8 sequence is treated as one character.
+    An invalid UTF-8 sequence is treated as one character.
     """
-    for lead in range(x, max(x - _UNIT_BYTES, -1), -1):
-        if not 0x80 <= data[lead] <= 0xBF:
-            unit = _UNIT.match(data, lead)
-            # If the unit ends before x, each remaining continuation byte is a separate unit.
-            return max(x, unit.end()) if unit and lead < x else x
-    return x
+    # Go back to the byte that starts the character.
+    earliest = max(0, index - _UNIT_BYTES + 1)
+    start = index
+    while start > earliest and _is_continuation(data[start]):
+        start -= 1
+
+    unit = _UNIT.match(data, start)
+    if start == index or not unit:
+        return index
+    # If the character ends before the index, each remaining continuation byte stands alone.
+    return max(index, unit.end())
+
+
+def _is_continuation(byte: int) -> bool:
+    return 0x80 <= byte <= 0xBF
 
 
 def _ends_in_space(data: bytes) -> bool:
-    return any(_SPACE.fullmatch(data[-n:]) for n in range(1, _SPACE_BYTES + 1))
+    return any(_SPACE.fullmatch(data[-length:]) for length in range(1, _SPACE_BYTES + 1))
 
 
 def _find_whitespace(read_at: ReadAt, size: int, start: int) -> Iterator[int]:
@@ -83,12 +102,15 @@ def _find_whitespace(read_at: ReadAt, size: int, start: int) -> Iterator[int]:
     """
     while start < size:
         block = read_at(start, BLOCK_BYTES)
-        space = _SPACE.search(block)
-        if space:
+        if space := _SPACE.search(block):
             yield start + space.start()
             return
-        if len(block) < _SPACE_BYTES or start + len(block) >= size:
+
+        is_last_block = len(block) < _SPACE_BYTES or start + len(block) >= size
+        if is_last_block:
             break
-        start += len(block) - (_SPACE_BYTES - 1)  # a character may span two blocks
+
+        overlap = _SPACE_BYTES - 1  # a whitespace character may span two blocks
+        start += len(block) - overlap
         yield start
     yield size

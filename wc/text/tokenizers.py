@@ -39,6 +39,9 @@ from wc.text.word_limit import LONGEST_WORD, WordTooLong
 
 #: Zero-width non-joiner and joiner.
 JOINERS = "\u200c\u200d"
+CAPITAL_SIGMA = "\u03a3"
+SMALL_SIGMA = "\u03c3"
+FINAL_SIGMA = "\u03c2"
 
 
 class WordStream(Protocol):
@@ -70,7 +73,7 @@ class Tokenizer:
     @property
     def rules(self) -> int:
         """The version of the tokenizer."""
-        suffix = self.name.rpartition("-")[2]
+        _, _, suffix = self.name.rpartition("-")
         return int(suffix) if suffix.isdigit() else 1
 
     @property
@@ -88,27 +91,34 @@ class Whitespace(Generic[AnyStr]):
     def feed(self, text: AnyStr) -> list[AnyStr]:
         if not text:
             return []
-        return self._complete(text.split(), not text[:1].isspace(), not text[-1:].isspace())
+        return self._complete(
+            text.split(),
+            starts_in_word=not text[:1].isspace(),
+            ends_in_word=not text[-1:].isspace(),
+        )
 
     def finish(self) -> list[AnyStr]:
-        return self._complete([], False, False)
+        return self._complete([], starts_in_word=False, ends_in_word=False)
 
-    def _complete(self, runs: list[AnyStr], continues: bool, open_ended: bool) -> list[AnyStr]:
+    def _complete(
+        self, runs: list[AnyStr], starts_in_word: bool, ends_in_word: bool
+    ) -> list[AnyStr]:
         """Return the words that end in this chunk, including any that started in an earlier chunk.
 
-        `runs` holds the chunk's words and word fragments. `continues` is True if the chunk starts
-        mid-word. `open_ended` is True if it ends mid-word, in which case the last fragment is kept
-        for the next call.
+        `runs` holds the chunk's words. If the chunk ends in a word, that word may be incomplete, so
+        it is kept for the next call.
         """
-        if self._fragments:
-            if continues:
-                self._extend(runs[0])
-                if len(runs) == 1 and open_ended:
-                    return []  # the whole piece lies within one word
-                runs[0] = self._word()
-            else:
-                runs.insert(0, self._word())
-        if open_ended:
+        if self._fragments and starts_in_word:
+            # The first run continues the unfinished word from the earlier chunks.
+            self._extend(runs[0])
+            if len(runs) == 1 and ends_in_word:
+                return []  # the whole chunk lies within that word
+            runs[0] = self._take_word()
+        elif self._fragments:
+            # The unfinished word turns out to have ended with the previous chunk.
+            runs.insert(0, self._take_word())
+
+        if ends_in_word:
             self._extend(runs.pop())
         return runs
 
@@ -118,10 +128,12 @@ class Whitespace(Generic[AnyStr]):
         if self._size > LONGEST_WORD:
             raise WordTooLong
 
-    def _word(self) -> AnyStr:
+    def _take_word(self) -> AnyStr:
         """Join the buffered fragments into a word and clear the buffer."""
-        word = self._fragments[0][:0].join(self._fragments)
-        self._fragments, self._size = [], 0
+        string_type = type(self._fragments[0])  # str or bytes
+        word = string_type().join(self._fragments)
+        self._fragments = []
+        self._size = 0
         return word
 
 
@@ -139,21 +151,25 @@ class _Letters(Whitespace[str]):
     def feed(self, text: str) -> list[str]:
         if not text:
             return []
+
         if text.isascii():
             runs = self._ascii.findall(text)
         else:
-            candidates = self._letters_or_numbers.findall(text)
-            runs = [run for candidate in candidates for run in self._without_numbers(candidate)]
-        return self._complete(runs, text[0].isalpha(), text[-1].isalpha())
+            runs = []
+            for candidate in self._letters_or_numbers.findall(text):
+                runs += self._without_numbers(candidate)
+        return self._complete(
+            runs, starts_in_word=text[0].isalpha(), ends_in_word=text[-1].isalpha()
+        )
 
-    def _complete(self, runs: list[str], continues: bool, open_ended: bool) -> list[str]:
-        return [word.lower() for word in super()._complete(runs, continues, open_ended)]
+    def _complete(self, runs: list[str], starts_in_word: bool, ends_in_word: bool) -> list[str]:
+        return [word.lower() for word in super()._complete(runs, starts_in_word, ends_in_word)]
 
     @staticmethod
     def _without_numbers(run: str) -> list[str]:
         if run.isalpha():
             return [run]
-        return ["".join(part) for letters, part in groupby(run, str.isalpha) if letters]
+        return ["".join(part) for is_letter, part in groupby(run, str.isalpha) if is_letter]
 
 
 class _MarkedLetters(Whitespace[str]):
@@ -166,24 +182,43 @@ class _MarkedLetters(Whitespace[str]):
     # Matches ASCII letters and any non-ASCII character. The negated form compiles much faster.
     _candidates = re.compile(r"[^\0-@\[-`{-\x7f]+")
 
+    _lower = staticmethod(str.lower)
+
     def feed(self, text: str) -> list[str]:
         if not text:
             return []
-        runs = self._candidates.findall(text)
-        if not text.isascii():
-            runs = [part for run in runs for part in ([run] if run.isalpha() else _marked(run))]
-        return self._complete(runs, bool(_marked(text[0])), bool(_marked(text[-1])))
 
-    _lower = staticmethod(str.lower)
+        candidates = self._candidates.findall(text)
+        runs = candidates if text.isascii() else self._split_candidates(candidates)
+        return self._complete(
+            runs, starts_in_word=_is_word_part(text[0]), ends_in_word=_is_word_part(text[-1])
+        )
 
-    def _complete(self, runs: list[str], continues: bool, open_ended: bool) -> list[str]:
+    @staticmethod
+    def _split_candidates(candidates: list[str]) -> list[str]:
+        """Split each candidate at any non-ASCII characters that cannot be part of a word."""
+        runs = []
+        for candidate in candidates:
+            if candidate.isalpha():
+                runs.append(candidate)
+            else:
+                runs += candidate.translate(_WORD_PARTS).split()
+        return runs
+
+    def _complete(self, runs: list[str], starts_in_word: bool, ends_in_word: bool) -> list[str]:
         """Lowercase words and strip stray combining marks, such as those left by an emoji."""
-        words = super()._complete(runs, continues, open_ended)
+        words = super()._complete(runs, starts_in_word, ends_in_word)
         for index, word in enumerate(words):
             if not word[0].isalpha():
-                begin = (at for at, character in enumerate(word) if character.isalpha())
-                words[index] = word[next(begin, len(word)) :]
+                words[index] = _from_first_letter(word)
         return [self._lower(word.rstrip(JOINERS)) for word in words if word]
+
+
+def _from_first_letter(word: str) -> str:
+    for index, character in enumerate(word):
+        if character.isalpha():
+            return word[index:]
+    return ""
 
 
 class _KnownLetters(_MarkedLetters):
@@ -200,50 +235,61 @@ class _KnownLetters(_MarkedLetters):
         on the Unicode version. Here, the final form is used only at the end of a word with more
         than one letter.
         """
-        if "\u03a3" in word:
-            word = re.sub("(?<=.)\u03a3$", "\u03c2", word).replace("\u03a3", "\u03c3")
+        if CAPITAL_SIGMA in word:
+            if len(word) > 1 and word.endswith(CAPITAL_SIGMA):
+                word = word[:-1] + FINAL_SIGMA
+            word = word.replace(CAPITAL_SIGMA, SMALL_SIGMA)
         return word.lower()
 
 
-class _Kept(dict[int, int]):
-    """A `str.translate` table that keeps letters, combining marks and joiners.
+def _is_word_part(character: str) -> bool:
+    """Return True for a letter, a combining mark or a zero-width joiner."""
+    return category(character).startswith(("L", "M")) or character in JOINERS
 
-    Every other character becomes a space.
+
+class _WordParts(dict[int, int]):
+    """A `str.translate` table that turns every character that is not part of a word into a space.
+
+    It is filled on demand, because there are over a million code points.
     """
 
     def __missing__(self, code: int) -> int:
-        kept = category(chr(code))[0] in "LM" or chr(code) in JOINERS
-        self[code] = value = code if kept else ord(" ")
-        return value
+        self[code] = code if _is_word_part(chr(code)) else ord(" ")
+        return self[code]
 
 
-_KEPT = _Kept()
-
-
-def _marked(text: str) -> list[str]:
-    """Split text into runs of letters, combining marks and zero-width joiners."""
-    return text.translate(_KEPT).split()
+_WORD_PARTS = _WordParts()
 
 
 class _Unmarked(Whitespace[str]):
+    """Like `Whitespace`, but also split at byte order marks."""
+
     def feed(self, text: str) -> list[str]:
         return super().feed(text.replace("\ufeff", " "))
 
 
 def compose(word: str, rules: int) -> str:
     """Apply Unicode normalization to a word. ``rules`` is the tokenizer version."""
-    composed = word if rules == 1 else normalize("NFC", word)
+    if rules == 1:
+        return word
+
+    composed = normalize("NFC", word)
     if rules < 3 or composed == word:  # every part of an NFC string is also in NFC
         return composed
-    parts = enumerate(later_character().split(word))
-    return "".join(part if index % 2 else normalize("NFC", part) for index, part in parts)
+
+    # From version 3 on, characters that are newer than Unicode 14.0 must be left alone. Splitting
+    # puts them at the odd indexes, and the text between them at the even ones.
+    parts = later_character().split(word)
+    parts[::2] = [normalize("NFC", part) for part in parts[::2]]
+    return "".join(parts)
 
 
 class _Composed:
     """Wrap another tokenizer and normalize its words to NFC."""
 
     def __init__(self, words: WordStream, rules: int = 2) -> None:
-        self._words, self._rules = words, rules
+        self._words = words
+        self._rules = rules
 
     def feed(self, text: str) -> list[str]:
         return self._composed(self._words.feed(text))
@@ -275,7 +321,7 @@ TOKENIZERS = {
 def tokenizer(name: str) -> Tokenizer:
     """Look up a tokenizer by name, or raise a ValueError that lists the valid names."""
     if name not in TOKENIZERS:
-        offered = [known for known in TOKENIZERS if not known[-1].isdigit()]
+        offered = [choice.name for choice in TOKENIZERS.values() if choice.rules == 1]
         raise ValueError(f"Unknown tokenizer {name!r}. Choose from {', '.join(offered)}.")
     return TOKENIZERS[name]
 
@@ -293,9 +339,12 @@ def words(
     tokenizer.
     """
     kind = tokenizer(name)
-    stream = (
-        _Composed(Tweets(kind.rules, column, part), kind.rules) if kind.is_csv else kind.start()
-    )
+    stream: WordStream
+    if kind.is_csv:
+        stream = _Composed(Tweets(kind.rules, column, part), kind.rules)
+    else:
+        stream = kind.start()
+
     for text in decode_stream(pieces, errors):
         yield stream.feed(text)
     yield stream.finish()

@@ -68,14 +68,20 @@ class ColumnReader:
         verbatim: bool = False,
         quoting: str = "standard",
     ) -> None:
-        self._rules, self._column, self._fast = rules, column, fast
-        self._quotes, self._verbatim = part.quotes if part else None, verbatim
-        self._buffer, self._quoting = Buffer(rules), quoting
+        self._rules = rules
+        self._column = column
+        self._fast = fast
+        self._verbatim = verbatim
+        self._quoting = quoting
+        self._quotes = part.quotes if part else None
+        self._buffer = Buffer(rules)
+
+        # These are set once the header is known.
         self._records: Records | None = None
         self._empty_rows: EmptyRows | None = None
         self.header: Header | None = None
         if part and part.header:
-            self._begin(part.header, 1, last=part.last)
+            self._begin(part.header, line=1, last=part.last)
 
     def read(self, pieces: Iterable[bytes]) -> Iterator[list[bytes]]:
         """Consume a whole stream, and yield the values after each chunk."""
@@ -87,45 +93,67 @@ class ColumnReader:
         yield self.finish()
 
     def feed(self, piece: bytes) -> list[bytes]:
+        """Consume a chunk, and return the values of the records that have been parsed since."""
         values = []
         while piece and not self.header:
             piece = self._add(piece)
-            values += self.flush() if self._buffer.is_due() else []
-        for kept in self._empty_rows.feed(piece) if self._empty_rows else [piece]:
-            rest = kept
-            while rest:
-                rest = self._add(rest)
-                values += self.flush() if self._buffer.is_due() else []
+            if self._buffer.is_due():
+                values += self.flush()
+
+        # Empty rows are held back, in case they turn out to be at the end of the file.
+        needed_pieces = self._empty_rows.feed(piece) if self._empty_rows else [piece]
+        for needed in needed_pieces:
+            values += self._feed_records(needed)
+        return values
+
+    def _feed_records(self, data: bytes) -> list[bytes]:
+        values = []
+        while data:
+            data = self._add(data)
+            if self._buffer.is_due():
+                values += self.flush()
         return values
 
     def flush(self, final: bool = False) -> list[bytes]:
         """Parse the buffered input now. ``final`` means that no more will follow."""
         data = bytes(self._buffer)
-        if self._records:
-            values, rest = self._records.read(data)
-            self._buffer.keep(rest)
-            return values
-        found = _parse_header(data, self._rules, self._column, final)
-        self._buffer.keep(b"" if found else data)
-        if not found:
+        if not self._records:
+            return self._flush_header(data, final)
+
+        values, rest = self._records.read(data)
+        self._buffer.keep(rest)
+        return values
+
+    def _flush_header(self, data: bytes, final: bool) -> list[bytes]:
+        """Try to parse the header from the start of a file, and return the values that follow."""
+        parsed = _parse_header(data, self._rules, self._column, final)
+        if parsed is None:
+            self._buffer.keep(data)
             return []
-        header, size = found
-        self._begin(header, data.count(header.layout.newline.encode(), 0, size) + 1, last=True)
-        return self.feed(data[size:])
+
+        header, header_bytes = parsed
+        header_lines = data.count(header.layout.newline.encode(), 0, header_bytes)
+        self._buffer.keep(b"")
+        self._begin(header, line=header_lines + 1, last=True)
+        return self.feed(data[header_bytes:])
 
     def finish(self) -> list[bytes]:
-        """End the stream. The last record does not need a line ending."""
+        """End the stream, and return the remaining values."""
         values = self.flush(final=True)
-        if self.header and bytes(self._buffer):
+        if self.header and bytes(self._buffer):  # the last record does not need a line ending
             self._add(self.header.layout.newline.encode())
             values += self.flush()
-        if bytes(self._buffer):
+
+        if bytes(self._buffer):  # even a line ending did not complete the record
             raise self._error(_UNCLOSED)
         return values
 
     def _begin(self, header: Header, line: int, *, last: bool) -> None:
-        if self._quoting == "escaped" and len(header.names) == 1:  # Its commas are not escaped.
+        """Prepare to read the records from ``line`` on. ``last`` is True if they end the file."""
+        if self._quoting == "escaped" and header.width == 1:
+            # This is TSV with one column, so its commas are text although they are not escaped.
             header = header._replace(layout=csv_header.layout_for("\t", header.layout.line_end))
+
         self.header = header
         self._records = Records(header, line, self._fast, self._quotes, self._verbatim)
         if self._rules >= 4 and last:
@@ -137,7 +165,7 @@ class ColumnReader:
         return self._buffer.add(piece)
 
     def _error(self, problem: str) -> BadRecord:
-        return self._records.error(problem) if self._records else bad_record(1, 1, problem)
+        return self._records.error(problem) if self._records else _bad_header(problem)
 
 
 class Tweets:
@@ -164,30 +192,51 @@ def read_header(
 
     Raises BadRecord if there is no valid header.
     """
-    buffer, chunks = Buffer(rules), iter(pieces)
+    buffer = Buffer(rules)
+    chunks = iter(pieces)
     while not buffer.is_full():
         piece = next(chunks, None)
+        is_final = piece is None
         buffer.add(piece or b"")
-        if piece is None or buffer.is_due():
-            if found := _parse_header(bytes(buffer), rules, column, final=piece is None):
-                return found
-            buffer.keep(bytes(buffer))
-    raise bad_record(1, 1, buffer.too_long)
+
+        if is_final or buffer.is_due():
+            data = bytes(buffer)
+            if parsed := _parse_header(data, rules, column, is_final):
+                return parsed
+            buffer.keep(data)
+    raise _bad_header(buffer.too_long)
 
 
 def _parse_header(data: bytes, rules: int, column: str, final: bool) -> tuple[Header, int] | None:
-    """Like ``read_header``, but return None if more data is needed."""
-    mark = len(codecs.BOM_UTF8) if data.startswith(codecs.BOM_UTF8) else 0
-    text, _ = codecs.utf_8_decode(data[mark:], "surrogateescape", final)
-    if rules >= 4:
-        header = csv_titles.find_header(text, column, final)
-    else:
-        find = csv_header.find_plain_header if rules == 1 else csv_header.find_header
-        header = find(text + "\n" if final else text, column)
-    if header:
-        return header, mark + len(text[: header.size].encode(errors="surrogateescape"))
+    """Return the header at the start of ``data`` and its size in bytes, or None if it is cut off.
+
+    ``final`` means that ``data`` is the whole file. Raises BadRecord if there is no valid header.
+    """
+    mark_bytes = len(codecs.BOM_UTF8) if data.startswith(codecs.BOM_UTF8) else 0
+    text, _ = codecs.utf_8_decode(data[mark_bytes:], "surrogateescape", final)
+
+    if header := _find_header(text, rules, column, final):
+        header_bytes = len(text[: header.size].encode(errors="surrogateescape"))
+        return header, mark_bytes + header_bytes
+
     if not final:
         return None
     if text.strip(" \t\r\n"):
-        raise bad_record(1, 1, _UNCLOSED)
+        raise _bad_header(_UNCLOSED)
     raise BadRecord(f"The file has no header. Add a header row with a column named {column!r}.")
+
+
+def _find_header(text: str, rules: int, column: str, final: bool) -> Header | None:
+    """Look for the header in the way that version ``rules`` of the tokenizer does."""
+    if rules >= 4:
+        return csv_titles.find_header(text, column, final)
+
+    if final:
+        text += "\n"
+    if rules == 1:
+        return csv_header.find_plain_header(text, column)
+    return csv_header.find_header(text, column)
+
+
+def _bad_header(problem: str) -> BadRecord:
+    return bad_record(number=1, line=1, problem=problem)

@@ -90,6 +90,10 @@ E0100-E01EF F0000-FFFFD 100000-10FFFD
 def later_character() -> re.Pattern[str]:
     """Return a pattern that captures any one character not assigned in Unicode 14.0."""
     # Reverse the ranges, because `re` tries those above U+FFFF in order and emoji are near the end.
-    ranges = (codes.split("-") for codes in reversed(_CODES.split()))
-    known = "".join("-".join(rf"\U{code:0>8}" for code in ends) for ends in ranges)
-    return re.compile(f"([^{known}])")
+    assigned = "".join(_regex_range(codes) for codes in reversed(_CODES.split()))
+    return re.compile(f"([^{assigned}])")
+
+
+def _regex_range(codes: str) -> str:
+    r"""Convert "37A-37F" to "\U0000037A-\U0000037F", or do the same for a single code point."""
+    return "-".join(rf"\U{code:0>8}" for code in codes.split("-"))

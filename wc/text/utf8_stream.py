@@ -33,52 +33,65 @@ def decode_stream(pieces: Iterable[bytes], errors: str = "strict") -> Iterator[s
     """
     if errors not in ERRORS:
         raise ValueError(f"Unknown error handler {errors!r}. Use {' or '.join(ERRORS)}.")
+
     decoder = codecs.getincrementaldecoder("utf-8")(errors)
-    read = 0  # bytes given to the decoder
-    pending = 0  # trailing bytes that belong to an incomplete character
+    bytes_read = 0
+    incomplete = b""  # the start of a character, which the decoder puts before the next chunk
     try:
         for piece in pieces:
             yield decoder.decode(piece)
-            read += len(piece)
-            pending = len(decoder.getstate()[0])
+            bytes_read += len(piece)
+            incomplete, _ = decoder.getstate()
         yield decoder.decode(b"", final=True)
     except UnicodeDecodeError as error:
-        raise BadEncoding(read - pending + error.start, error.reason) from None
+        raise BadEncoding(bytes_read - len(incomplete) + error.start, error.reason) from None
 
 
 def encoded_stream(pieces: Iterable[bytes], errors: str = "strict") -> Iterator[bytes]:
     """Like `decode_stream`, but yield the validated chunks as UTF-8 bytes."""
     if errors != "strict":
         return (text.encode() for text in decode_stream(pieces, errors))
-    pieces, checked = tee(pieces)
-    # The lengths differ because the decoder yields one extra item after the last chunk.
-    return (piece for _, piece in zip(decode_stream(checked), pieces, strict=False))
+
+    # Valid chunks need not be encoded again, so decode each one only to check it. The lengths
+    # differ because the decoder yields one extra item after the last chunk.
+    originals, copies = tee(pieces)
+    checks = decode_stream(copies)
+    return (piece for _, piece in zip(checks, originals, strict=False))
 
 
 def valid_length(data: bytes) -> int:
     """Return the length of the longest prefix of ``data`` that is valid UTF-8."""
     try:
-        return codecs.utf_8_decode(data)[1]
+        _, length = codecs.utf_8_decode(data)
     except UnicodeDecodeError as error:
         return error.start
+    return length
 
 
 def valid_stream(
     pieces: Iterable[bytes], errors: str, measure: Callable[[bytes], int] = valid_length
 ) -> Iterator[bytes]:
-    """Like `encoded_stream`, but yield every byte before an invalid one, and whole characters only.
+    """Yield a stream as chunks of valid UTF-8 that end between characters.
 
+    In "strict" mode, everything before an invalid byte is yielded before BadEncoding is raised.
     ``measure`` can be a faster implementation of `valid_length`.
     """
-    offset, rest = 0, b""
-    for piece in pieces if errors == "strict" else encoded_stream(pieces, errors):
+    if errors != "strict":
+        pieces = encoded_stream(pieces, errors)
+
+    offset = 0
+    rest = b""  # an incomplete character, or the first invalid bytes
+    for piece in pieces:
         data = rest + piece
-        size = measure(data)
-        yield data[:size]
-        offset, rest = offset + size, data[size:]
-        if len(rest) >= LONGEST_CHARACTER:
+        valid_bytes = measure(data)
+        yield data[:valid_bytes]
+
+        offset += valid_bytes
+        rest = data[valid_bytes:]
+        if len(rest) >= LONGEST_CHARACTER:  # too long to be merely incomplete
             break
+
     try:
-        rest.decode()
+        rest.decode()  # if anything is left, this tells us what is wrong with it
     except UnicodeDecodeError as error:
         raise BadEncoding(offset, error.reason) from None
