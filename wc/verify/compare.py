@@ -11,11 +11,12 @@ from __future__ import annotations
 import hashlib
 import heapq
 import json
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from functools import partial
+from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING
 
 import msgspec
 from xxhash import xxh3_128_digest
@@ -31,6 +32,7 @@ from wc.crdt.merged_view import View
 from wc.errors import WordCountError
 from wc.inputs import storage
 from wc.jobs.manifests.manifest import Manifest
+from wc.jobs.manifests.splits import FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import ComparisonReply, RecountReply
@@ -38,6 +40,9 @@ from wc.stream.ended import fixed_reason
 from wc.verify import all_cores, count_table, serial_count, serial_csv
 from wc.verify.serial_count import Progress
 from wc.verify.word_table import Table, drain
+
+if TYPE_CHECKING:
+    from wc.verify.all_cores import File
 
 
 class NotVerifiable(WordCountError):
@@ -67,51 +72,76 @@ def recount_table(
     wc/verify/count_table.py for the output format.
     """
     counts, answer = _recount(origins, spec, out.parent, progress)
-    distinct = tokens = 0
+
+    distinct = 0
+    tokens = 0
     with out.open("wb") as table:
         for words, numbers in drain(counts):
             table.write(count_table.line((words, numbers)))
-            distinct, tokens = distinct + len(words), tokens + sum(numbers)
+            distinct += len(words)
+            tokens += sum(numbers)
     return answer | {"words": distinct, "tokens": tokens}
 
 
 def _recount(
     origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, folder: Path, progress: Progress
 ) -> tuple[Table, RecountReply]:
-    # Count each file once, then multiply by the number of times it was sent.
-    inputs: Counter[Any] = Counter()
-    files: list[Any] = []
+    """Return the counts of the hosts' input, and a reply in which "words" is still 0."""
+    times_counted: Counter[File] = Counter()
+    files: list[File] = []
     for manifest, dropped in origins:
-        own: Iterable[Any] = manifest.live
-        if isinstance(manifest, StreamManifest):
-            own = manifest.counted(dropped)
-        inputs.update(own)
-        files += {file.path: file for file in own}.values()
+        inputs = _inputs_of(manifest, dropped)
+        times_counted.update(inputs)
+        # A stream's inputs can be several batches from the same file.
+        files += {file.path: file for file in inputs}.values()
+
     for file in files:
         _require_unchanged(file, spec)
-    groups: dict[int, list[Any]] = {}
-    records: dict[str, dict[tuple[int, int], int]] = {}
-    for file, times in inputs.items():
-        if file.compression == "records":
-            records.setdefault(file.path, {})[file.offset, file.length] = times
-        else:
-            groups.setdefault(times, []).append(file)
+
     try:
-        counts = all_cores.count(groups.pop(1, []), spec.reading, folder, progress)
-        for times, group in groups.items():
-            once = all_cores.count(group, spec.reading, folder, progress)
-            for words, numbers in drain(once):
-                counts.add(words, [times * number for number in numbers])
-        for path, ranges in records.items():
-            tweets = _count_batches(path, ranges, spec)
-            counts.add([*tweets], [*tweets.values()])
+        counts = _count_inputs(times_counted, spec, folder, progress)
     except (OSError, ValueError) as error:
         raise NotVerifiable(all_cores.reason(error)) from None
-    total = sum(file.size for file in files)
-    return counts, {"files": len(files), "bytes": total, "words": 0}
+
+    total_bytes = sum(file.size for file in files)
+    return counts, {"files": len(files), "bytes": total_bytes, "words": 0}
+
+
+def _inputs_of(manifest: Manifest, dropped: bytes) -> Iterable[File]:
+    """Return a job's current files, or a Counter of how often a stream sent each input."""
+    if isinstance(manifest, StreamManifest):
+        return manifest.counted(dropped)
+    return manifest.live
+
+
+def _count_inputs(
+    times_counted: Counter[File], spec: JobSpec, folder: Path, progress: Progress
+) -> Table:
+    """Count each input once, and multiply by the number of times that the job counted it."""
+    files_by_times: defaultdict[int, list[File]] = defaultdict(list)
+    batches_by_path: defaultdict[str, dict[tuple[int, int], int]] = defaultdict(dict)
+    for file, times in times_counted.items():
+        if isinstance(file, FileSplit) and file.compression == "records":
+            batches_by_path[file.path][file.offset, file.length] = times
+        else:
+            files_by_times[times].append(file)
+
+    # Most files were counted once, so add everything else to their table.
+    total = all_cores.count(files_by_times.pop(1, []), spec.reading, folder, progress)
+
+    for times, files in files_by_times.items():
+        table = all_cores.count(files, spec.reading, folder, progress)
+        for words, numbers in drain(table):
+            total.add(words, [times * number for number in numbers])
+
+    for path, ranges in batches_by_path.items():
+        counts = _count_batches(path, ranges, spec)
+        total.add(list(counts), list(counts.values()))
+    return total
 
 
 def _count_batches(path: str, batches: dict[tuple[int, int], int], spec: JobSpec) -> Counter[str]:
+    """Count a file's batches of tweets, given how often each (offset, length) was sent."""
     whole = all_cores.whole_file(path, "records", spec.reading)
     try:
         words = serial_csv.count_records(whole, batches, spec.rules, spec.errors)
@@ -121,13 +151,15 @@ def _count_batches(path: str, batches: dict[tuple[int, int], int], spec: JobSpec
     return words if spec.rules == 1 else serial_count.composed(words, spec.rules)
 
 
-def _require_unchanged(file: Any, spec: JobSpec) -> None:
+def _require_unchanged(file: File, spec: JobSpec) -> None:
+    """Raise NotVerifiable if a file is missing, or is not the version that was counted."""
     try:
         status = storage.status(file.path)
     except OSError as error:
-        # A StorageError already includes the URL.
+        # A StorageError has no `strerror`, and its message already includes the URL.
         reason = f"{printable(file.path)}: {error.strerror}" if error.strerror else error
         raise NotVerifiable(f"{sentence(reason)} {_update_hint(spec)}") from None
+
     if status != (file.size, file.mtime_ns):
         raise NotVerifiable(
             f"{printable(file.path)} has changed since it was counted. {_update_hint(spec)}"
@@ -155,22 +187,30 @@ def compare(
     top = _most_frequent(expected, spec.publish) if spec.publish else expected
     expected_extent = Extent(len(top), len(expected), spec.publish)
     extent = store.extent() or expected_extent  # older versions do not store an extent
-    differences = []
-    for form, right, actual in (
-        ("extent", expected_extent._asdict(), extent._asdict()),
-        ("merged", expected, expected if merged is None else merged),
-        ("published", top, published),
-    ):
-        different = [word for word, count in right.items() if actual.get(word, 0) != count]
-        different += [word for word, count in actual.items() if count and word not in right]
-        different.sort()
-        differences += [[form, w, right.get(w, 0), actual.get(w, 0)] for w in different]
+
+    differences = _differences("extent", expected_extent._asdict(), extent._asdict())
+    if merged is not None:
+        differences += _differences("merged", expected, merged)
+    differences += _differences("published", top, published)
+
     return {
         "merged": None if merged is None else len(merged),
         "published": len(published),
         "different": len(differences),
         "differences": differences[:limit],
     }
+
+
+def _differences(
+    source: str, expected: Mapping[str, int], actual: Mapping[str, float]
+) -> list[list[str | float]]:
+    """Return [source, word, expected count, actual count] for each wrong count, sorted by word."""
+    wrong = [word for word, count in expected.items() if actual.get(word, 0) != count]
+    unexpected = [word for word, count in actual.items() if count and word not in expected]
+    return [
+        [source, word, expected.get(word, 0), actual.get(word, 0)]
+        for word in sorted(wrong + unexpected)
+    ]
 
 
 def compare_table(store: ResultStore, spec: JobSpec, path: Path, limit: int) -> ComparisonReply:
@@ -193,23 +233,22 @@ def _without_differences(
     Returns a result in the same format as `compare`, or None if a full comparison is needed.
     """
     merged = _merged(store, spec) if spec.has_deltas else None
-    published, extent = dict(store.published()), store.extent()
-    # If the set is full, the words that rank below its last one do not belong in it.
-    is_full = 0 < spec.publish <= len(published)
-    least, last = min(zip(published.values(), published, strict=True)) if is_full else (0, "")
+    published = dict(store.published())
+    extent = store.extent()
+
+    # Compare the merged counts, and collect the words that ought to be published.
+    cutoff = _publishing_cutoff(published, spec.publish)
     top: dict[str, int] = {}
     distinct = 0
     for words, counts in table:
         if merged is not None and list(map(merged.get, words)) != counts:
             return None
-        rows = zip(words, counts, strict=True)
-        top |= {word: n for word, n in rows if n >= least and (n > least or word >= last)}
+        top |= _at_or_above(cutoff, words, counts)
         distinct += len(words)
-    if published != top or 0 < spec.publish < len(top):
-        return None
-    if extent not in (None, Extent(len(top), distinct, spec.publish)):
-        return None
+
     if merged is not None and len(merged) != distinct:
+        return None
+    if not _is_published_correctly(published, extent, top, distinct, spec.publish):
         return None
     return {
         "merged": None if merged is None else distinct,
@@ -218,6 +257,39 @@ def _without_differences(
         "differences": [],
         "digest": _digest(merged, published, extent),
     }
+
+
+def _publishing_cutoff(published: Mapping[str, float], limit: int) -> tuple[float, str]:
+    """Return the count and the word below which nothing belongs in the sorted set."""
+    is_full = 0 < limit <= len(published)
+    if not is_full:
+        return 0, ""
+    return min(zip(published.values(), published, strict=True))
+
+
+def _at_or_above(cutoff: tuple[float, str], words: list[str], counts: list[int]) -> dict[str, int]:
+    """Return the words that rank at least as high as ``cutoff``, by count and then by word."""
+    lowest_count, lowest_word = cutoff
+    return {
+        word: count
+        for word, count in zip(words, counts, strict=True)
+        if count >= lowest_count and (count > lowest_count or word >= lowest_word)
+    }
+
+
+def _is_published_correctly(
+    published: Mapping[str, float],
+    extent: Extent | None,
+    top: Mapping[str, int],
+    distinct: int,
+    limit: int,
+) -> bool:
+    """Return True if a replica has published exactly the ``top`` of its ``distinct`` words."""
+    if published != top:
+        return False
+    if 0 < limit < len(top):
+        return False
+    return extent is None or extent == Extent(len(top), distinct, limit)
 
 
 def digest(store: ResultStore, spec: JobSpec) -> str:
@@ -244,7 +316,8 @@ def stored_digest(store: ResultStore, spec: JobSpec) -> str:
 
 def _checksums(seqs: list[int], fetch: Fetch) -> dict[int, bytes]:
     """Hash the deltas that the replica has, rather than trusting the checksums in their headers."""
-    return {seq: xxh3_128_digest(delta) for batch in batches(seqs, fetch) for seq, delta in batch}
+    deltas = chain.from_iterable(batches(seqs, fetch))
+    return {seq: xxh3_128_digest(delta) for seq, delta in deltas}
 
 
 def _digest(merged: Tally | None, published: Mapping[str, float], extent: Extent | None) -> str:

@@ -29,11 +29,38 @@ from wc.verify.word_table import Table, drain, summed
 #: How much text to recount at once, unless a single file is larger. It is eight times as much if
 #: the output is small enough for one pair of temporary files.
 BATCH_BYTES = 256 << 20
-#: How many bytes of output go into one pair of temporary files, and the maximum number of pairs.
-BUCKET_BYTES, MAX_BUCKETS = 256 << 20, 400
+#: How many bytes of output go into one bucket, which is a pair of temporary files.
+BUCKET_BYTES = 256 << 20
+MAX_BUCKETS = 400
+#: The largest count that a table can hold.
+MAX_COUNT = 2**64 - 1
 
-#: A word, its count in the input and its count in the output.
-Difference = tuple[str, int, int]
+
+class Difference(NamedTuple):
+    """A word, its count in the input and its count in the output."""
+
+    word: str
+    expected: int
+    actual: int
+
+
+class _PairedCounts(NamedTuple):
+    """Some words, with the count of each in the input and in the output."""
+
+    words: list[str]
+    expected: list[int]
+    actual: list[int]
+
+    def differences(self) -> list[Difference]:
+        if self.expected == self.actual:
+            return []
+
+        rows = zip(self.words, self.expected, self.actual, strict=True)
+        return [
+            Difference(word, expected, actual)
+            for word, expected, actual in rows
+            if expected != actual
+        ]
 
 
 class MalformedOutput(Exception):
@@ -58,36 +85,61 @@ def compare_output(
     ValueError if the input has changed or cannot be read.
     """
     _require_unchanged(counted.files)
-    size = sum(storage.status(part).size for part in parts)
+    batch_bytes, buckets = _plan_memory(counted, parts)
+
     with ExitStack() as stack:
         folder = Path(stack.enter_context(TemporaryDirectory(prefix="faultline-verify-")))
-        # The input's size matters too, because most of the output may be missing.
-        text = sum(text_bytes(file, file.size) for file in counted.files)
-        batch = BATCH_BYTES * (8 if size < BUCKET_BYTES else 1)
-        buckets = min(max(size // BUCKET_BYTES, text // batch) + 1, MAX_BUCKETS)
-        recounts = _recount(counted, batch, folder, progress)
-        found: list[Iterator[Columns]] = [chain.from_iterable(map(_rows, parts))]
-        if buckets > 1:
-            found = _spread(found[0], buckets, folder, stack)
-            rows = chain.from_iterable(map(drain, recounts))
-            recounts = map(summed, _spread(rows, buckets, folder, stack))
-        words = tokens = different = 0
-        first: list[Difference] = []
-        for names, right, actual in chain.from_iterable(map(_side_by_side, recounts, found)):
-            words, tokens = words + len(right) - right.count(0), tokens + sum(right)
-            if right != actual:
-                wrong = [row for row in zip(names, right, actual, strict=True) if row[1] != row[2]]
-                different += len(wrong)
-                first = heapq.nsmallest(limit, first + wrong)
+        recounts = _recount(counted, batch_bytes, folder, progress)
+        output_rows = chain.from_iterable(map(_rows, parts))
+
+        if buckets == 1:
+            outputs: list[Iterator[Columns]] = [output_rows]
+        else:
+            # Divide both sides by word in the same way, and compare one bucket at a time.
+            outputs = _spread(output_rows, buckets, folder, stack)
+            recounted_rows = chain.from_iterable(map(drain, recounts))
+            recounts = map(summed, _spread(recounted_rows, buckets, folder, stack))
+
+        paired = chain.from_iterable(map(_side_by_side, recounts, outputs))
+        comparison = _summarize(paired, limit)
         _require_unchanged(counted.files)
-    return Comparison(words, tokens, different, first)
+    return comparison
+
+
+def _plan_memory(counted: CountedInput, parts: Sequence[str]) -> tuple[int, int]:
+    """Return how many bytes of text to recount at once, and how many buckets to use."""
+    output_bytes = sum(storage.status(part).size for part in parts)
+    batch_bytes = 8 * BATCH_BYTES if output_bytes < BUCKET_BYTES else BATCH_BYTES
+
+    # The input's size matters too, because most of the output may be missing.
+    input_bytes = sum(text_bytes(file, file.size) for file in counted.files)
+    buckets = 1 + max(output_bytes // BUCKET_BYTES, input_bytes // batch_bytes)
+    return batch_bytes, min(buckets, MAX_BUCKETS)
+
+
+def _summarize(paired: Iterable[_PairedCounts], limit: int) -> Comparison:
+    """Add up the expected counts, and keep the first ``limit`` differences by word."""
+    words = 0
+    tokens = 0
+    different = 0
+    first_differences: list[Difference] = []
+    for counts in paired:
+        words += len(counts.expected) - counts.expected.count(0)
+        tokens += sum(counts.expected)
+
+        if differences := counts.differences():
+            different += len(differences)
+            first_differences = heapq.nsmallest(limit, first_differences + differences)
+    return Comparison(words, tokens, different, first_differences)
 
 
 def _require_unchanged(files: Iterable[InputFile]) -> None:
+    """Raise ValueError unless every file can be read again, in the version that was counted."""
     for file in files:
         if is_link(file.path) and "?" in file.path:
+            address, _, _ = file.path.partition("?")
             raise ValueError(
-                f"The query string of {file.path.partition('?')[0]} may be a secret, so it was not "
+                f"The query string of {address} may be a secret, so it was not "
                 "recorded. To get a result that can be verified, count a copy of the file."
             )
         if storage.status(file.path) != (file.size, file.mtime_ns):
@@ -101,31 +153,37 @@ def _recount(
     counted: CountedInput, batch_bytes: int, folder: Path, progress: Callable[[int], None]
 ) -> Iterator[Table]:
     """Yield the counts of one batch of files after another."""
-    start = 0
+    earlier_bytes = 0
+
+    def report(batch_bytes_read: int) -> None:
+        progress(earlier_bytes + batch_bytes_read)
+
+    for batch in _batches(counted.files, batch_bytes):
+        yield all_cores.count(batch, counted.reading, folder, report)
+        earlier_bytes += sum(file.size for file in batch)
+
+
+def _batches(files: Iterable[InputFile], batch_bytes: int) -> list[list[InputFile]]:
+    """Group files into batches with about ``batch_bytes`` of text. There is always at least one."""
     batches: dict[int, list[InputFile]] = {0: []}
-    for file in counted.files:
-        batches.setdefault(start // batch_bytes, []).append(file)
-        start += text_bytes(file, file.size)
-    done = 0
-    for batch in batches.values():
-        yield all_cores.count(batch, counted.reading, folder, lambda read: progress(done + read))  # noqa: B023
-        done += sum(file.size for file in batch)
+    position = 0
+    for file in files:
+        batch_number = position // batch_bytes
+        batches.setdefault(batch_number, []).append(file)
+        position += text_bytes(file, file.size)
+    return list(batches.values())
 
 
 def _rows(part: str) -> Iterator[Columns]:
+    """Yield the words and counts in an output file, a few at a time. Raises MalformedOutput."""
     csv.field_size_limit(max(csv.field_size_limit(), 4 * LONGEST_WORD))
-    with io.TextIOWrapper(storage.buffered(storage.open_file(part)), "utf-8", newline="") as text:
+    file = storage.buffered(storage.open_file(part))
+
+    with io.TextIOWrapper(file, "utf-8", newline="") as text:
         rows = csv.reader(text, delimiter="\t", strict=True)
         try:
             while True:
-                words, counts = [], []
-                for word, count in islice(rows, LINE_WORDS):
-                    if not (
-                        count.isascii() and count.isdigit() and 0 < (n := int(count)) < 1 << 64
-                    ):
-                        raise ValueError(count)
-                    words.append(word)
-                    counts.append(n)
+                words, counts = _as_columns(islice(rows, LINE_WORDS))
                 if not words:
                     return
                 yield words, counts
@@ -136,29 +194,48 @@ def _rows(part: str) -> Iterator[Columns]:
             ) from None
 
 
+def _as_columns(rows: Iterable[list[str]]) -> Columns:
+    """Separate the words from their counts. Raises ValueError if a row has anything else."""
+    words = []
+    counts = []
+    for word, digits in rows:
+        count = int(digits)
+        is_plain_number = digits.isascii() and digits.isdigit()  # `int` also accepts "+1_0"
+        if not (is_plain_number and 0 < count <= MAX_COUNT):
+            raise ValueError(digits)
+        words.append(word)
+        counts.append(count)
+    return words, counts
+
+
 def _spread(
-    rows: Iterable[Columns], number: int, folder: Path, stack: ExitStack
+    rows: Iterable[Columns], buckets: int, folder: Path, stack: ExitStack
 ) -> list[Iterator[Columns]]:
-    """Divide the rows by word among a ``number`` of temporary files, and return their readers."""
-    buckets = [stack.enter_context(TemporaryFile(dir=folder)) for _ in range(number)]  # noqa: SIM115
-    for some in rows:
-        columns: list[Columns] = [([], []) for _ in buckets]
-        for word, count in zip(*some, strict=True):
-            words, counts = columns[hash(word) % number]
-            words.append(word)
-            counts.append(count)
-        for bucket, line in zip(buckets, columns, strict=True):
-            bucket.write(count_table.line(line))
-    for bucket in buckets:
-        bucket.seek(0)
-    return [count_table.columns(bucket) for bucket in buckets]
-
-
-def _side_by_side(
-    expected: Table, rows: Iterable[Columns]
-) -> Iterator[tuple[list[str], list[int], list[int]]]:
-    """Yield words with their expected and actual counts. A repeated word is expected to be 0."""
+    """Divide the rows by word among several temporary files, and return a reader for each."""
+    files = [stack.enter_context(TemporaryFile(dir=folder)) for _ in range(buckets)]  # noqa: SIM115
     for words, counts in rows:
-        yield words, expected.pop(words), counts
-    for words, counts in drain(expected):
-        yield words, counts, [0] * len(words)
+        for file, share in zip(files, _divide_by_hash(words, counts, buckets), strict=True):
+            file.write(count_table.line(share))
+
+    for file in files:
+        file.seek(0)
+    return [count_table.columns(file) for file in files]
+
+
+def _divide_by_hash(words: list[str], counts: list[int], buckets: int) -> list[Columns]:
+    shares: list[Columns] = [([], []) for _ in range(buckets)]
+    for word, count in zip(words, counts, strict=True):
+        bucket_words, bucket_counts = shares[hash(word) % buckets]
+        bucket_words.append(word)
+        bucket_counts.append(count)
+    return shares
+
+
+def _side_by_side(recount: Table, output: Iterable[Columns]) -> Iterator[_PairedCounts]:
+    """Yield words with their expected and actual counts. A repeated word is expected to be 0."""
+    for words, counts in output:
+        yield _PairedCounts(words, expected=recount.pop(words), actual=counts)
+
+    # Any words that are left are missing from the output.
+    for words, counts in drain(recount):
+        yield _PairedCounts(words, expected=counts, actual=[0] * len(words))

@@ -20,13 +20,16 @@ Columns = tuple[list[str], list[int]]
 
 
 def lines(counts: Mapping[str, int]) -> Iterator[bytes]:
-    words, numbers = iter(counts), iter(counts.values())
-    while some := list(islice(words, LINE_WORDS)):
-        yield line((some, list(islice(numbers, LINE_WORDS))))
+    """Encode some counts as the lines of a table."""
+    remaining_words = iter(counts)
+    remaining_numbers = iter(counts.values())
+    while words := list(islice(remaining_words, LINE_WORDS)):
+        numbers = list(islice(remaining_numbers, LINE_WORDS))
+        yield line((words, numbers))
 
 
-def line(some: Columns) -> bytes:
-    return msgspec.json.encode(some) + b"\n"
+def line(words_and_counts: Columns) -> bytes:
+    return msgspec.json.encode(words_and_counts) + b"\n"
 
 
 def columns(table: Iterable[bytes]) -> Iterator[Columns]:

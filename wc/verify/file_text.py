@@ -6,7 +6,7 @@ import lzma
 import re
 import sys
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from functools import partial
 from io import BufferedReader, BytesIO, RawIOBase, TextIOWrapper
 from itertools import chain
@@ -28,6 +28,8 @@ DECOMPRESSORS: dict[str, Callable[[], Any]] = {
     "zstd": lambda: WindowGuard(zstd.ZstdDecompressor(options={_WINDOW: _WINDOW.bounds()[1]})),
 }
 DAMAGED = (OSError, zlib.error, lzma.LZMAError, zstd.ZstdError)
+#: The bytes that may come between compressed streams, or after the last one.
+PADDING = b"\0\t\n\r\x1a "
 
 
 class Part(NamedTuple):
@@ -51,16 +53,26 @@ class Part(NamedTuple):
 
 def text_of(disk: BufferedReader, part: Part, errors: str) -> TextIOWrapper:
     """Return a reader for the text of all or part of a file, decompressing it if necessary."""
-    kind = "" if part.start else compression(disk)
-    first = disk.read(part.header)
+    kind = compression(disk) if part.start == 0 else ""  # compressed files are never divided
+    first_bytes = disk.read(part.header)
+
     disk.seek(part.start)
     chunks = _streams(disk, kind) if kind else _until(disk, part.end or sys.maxsize)
-    while len(first) < len(codecs.BOM_UTF32) and (chunk := next(chunks, None)) is not None:
-        first += chunk
-    codec = codec_of(first if part.marked or kind else b"", part.encoding)
-    if part.marked and codec == "utf-8":
-        first = first.removeprefix(codecs.BOM_UTF8)
-    content = BufferedReader(_Chunks(chain([first], chunks)))
+
+    # Read far enough to see the longest byte order mark.
+    while len(first_bytes) < len(codecs.BOM_UTF32):
+        chunk = next(chunks, None)
+        if chunk is None:
+            break
+        first_bytes += chunk
+
+    # The manifest says whether there is a mark, except in compressed files.
+    may_have_mark = part.marked or bool(kind)
+    codec = codec_of(first_bytes if may_have_mark else b"", part.encoding)
+    if part.marked and codec == "utf-8":  # the codecs for UTF-16 and UTF-32 skip their own marks
+        first_bytes = first_bytes.removeprefix(codecs.BOM_UTF8)
+
+    content = BufferedReader(_Chunks(chain([first_bytes], chunks)))
     return TextIOWrapper(content, codec, errors, newline="\n")
 
 
@@ -70,7 +82,9 @@ def codec_of(first: bytes, encoding: str) -> str:
         return "utf-32"
     if first.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return "utf-16"
-    return "utf-8" if first.startswith(codecs.BOM_UTF8) else encoding or "utf-8"
+    if first.startswith(codecs.BOM_UTF8):
+        return "utf-8"
+    return encoding or "utf-8"
 
 
 def compression(disk: BufferedReader) -> str:
@@ -82,7 +96,9 @@ def compression(disk: BufferedReader) -> str:
         return "xz"
     if start.startswith(b"\x28\xb5\x2f\xfd") or start[1:4] == b"*M\x18":  # or skippable frame
         return "zstd"
-    return "bzip2" if re.match(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)", start) else ""
+    if re.match(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)", start):  # a block, or an empty stream's end
+        return "bzip2"
+    return ""
 
 
 def _until(disk: BufferedReader, end: int) -> Iterator[bytes]:
@@ -93,35 +109,49 @@ def _until(disk: BufferedReader, end: int) -> Iterator[bytes]:
 def _streams(disk: BufferedReader, kind: str) -> Iterator[bytes]:
     """Decompress a file that may contain several concatenated streams, skipping any padding."""
     while data := disk.read(CHUNK):
-        while data := data.lstrip(b"\0\t\n\r\x1a "):
-            stream = DECOMPRESSORS[kind]()
-            while not stream.eof:
-                try:
-                    if kind == "gzip":
-                        yield stream.decompress(data)
-                    else:  # one chunk can expand to gigabytes
-                        yield stream.decompress(data, CHUNK)
-                        while not (stream.eof or stream.needs_input):
-                            yield stream.decompress(b"", CHUNK)
-                except DAMAGED as error:
-                    raise ValueError(f"The {kind} file cannot be decompressed: {error}") from None
-                data = stream.unused_data if stream.eof else disk.read(CHUNK)
-                if not data and not stream.eof:
-                    raise ValueError(f"The {kind} file is truncated.")
+        while data := data.lstrip(PADDING):
+            data = yield from _one_stream(data, disk, kind)
+
+
+def _one_stream(data: bytes, disk: BufferedReader, kind: str) -> Generator[bytes, None, bytes]:
+    """Decompress the stream that starts with ``data`` and continues on ``disk``.
+
+    The generator's return value is the data that was read beyond the end of the stream.
+    """
+    stream = DECOMPRESSORS[kind]()
+    while data:
+        try:
+            if kind == "gzip":
+                yield stream.decompress(data)
+            else:  # In the other formats, one chunk can expand to gigabytes, so limit the output.
+                yield stream.decompress(data, CHUNK)
+                while not (stream.eof or stream.needs_input):
+                    yield stream.decompress(b"", CHUNK)
+        except DAMAGED as error:
+            raise ValueError(f"The {kind} file cannot be decompressed: {error}") from None
+
+        if stream.eof:
+            return bytes(stream.unused_data)
+        data = disk.read(CHUNK)
+    raise ValueError(f"The {kind} file is truncated.")
 
 
 class _Chunks(RawIOBase):
     """A file-like wrapper around an iterator of byte chunks."""
 
     def __init__(self, chunks: Iterator[bytes]) -> None:
-        self._chunks, self._chunk = chunks, BytesIO()
+        self._chunks = chunks
+        self._current = BytesIO()
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int:
-        while not (size := self._chunk.readinto(buffer)):
-            if (chunk := next(self._chunks, None)) is None:
+        while True:
+            if size := self._current.readinto(buffer):
+                return size
+
+            chunk = next(self._chunks, None)
+            if chunk is None:
                 return 0
-            self._chunk = BytesIO(chunk)
-        return size
+            self._current = BytesIO(chunk)

@@ -13,6 +13,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from io import BufferedReader
 from itertools import filterfalse, groupby
+from typing import NamedTuple
 from unicodedata import category, is_normalized, normalize
 
 from wc.text.unicode_14 import later_character
@@ -25,6 +26,13 @@ Progress = Callable[[int], None]
 """Called periodically with the total number of bytes read from disk so far."""
 
 REPORT_CHARACTERS = 1_000_000  # approximate interval between progress reports
+#: The version of the CSV rules that applies when a field is counted with any other tokenizer.
+FIELD_RULES = 4
+
+_BYTE_ORDER_MARK = "\ufeff"
+_JOINERS = "\u200c\u200d"
+_CAPITAL_SIGMA = "\u03a3"
+_FINAL_SIGMA = "\u03c2"
 
 
 def count_parts(
@@ -40,44 +48,61 @@ def count_parts(
     file cannot be read, or ValueError (including UnicodeDecodeError) for invalid content or an
     unknown tokenizer.
     """
-    if tokenizer not in _COUNTERS:
-        raise ValueError(f"Unknown tokenizer {tokenizer!r}. Choose from {', '.join(_COUNTERS)}.")
-    csv_rules, apply_rules = _COUNTERS[tokenizer]
-    done = 0  # bytes in the completed parts
-    unreported = 0  # characters
-
-    def blocks(disk: BufferedReader, part: Part) -> Iterator[str]:
-        nonlocal done, unreported
-        text = text_of(disk, part, errors)
-        while block := text.read(CHUNK):
-            unreported += len(block)
-            if unreported >= REPORT_CHARACTERS:
-                progress(done + disk.tell() - part.start)
-                unreported = 0
-            yield block
-        done += disk.tell() - part.start
+    if tokenizer not in _RULES:
+        raise ValueError(f"Unknown tokenizer {tokenizer!r}. Choose from {', '.join(_RULES)}.")
+    csv_version = _RULES[tokenizer].csv_version
+    reader = _Reader(errors, progress)
 
     def texts() -> Iterator[str]:
         for part in parts:
             with open_file(part.path) if open_file else open(part.path, "rb") as disk:
                 try:
-                    yield from _texts(blocks(disk, part), part, csv_rules)
+                    yield from _texts(reader.blocks(disk, part), part, csv_version)
                 except ValueError as error:
                     error.add_note(f"The error occurred while counting {part.path!r}.")
                     raise
 
-    counts = count_words(texts(), " " if csv_rules else None)
-    progress(done)
+    # Tweets are split at single spaces, and everything else at any whitespace.
+    raw_counts = count_words(texts(), separator=" " if csv_version else None)
+    progress(reader.finished_bytes)
+    return (_apply_rules(tokenizer, words, counts) for words, counts in raw_counts)
 
-    def adjusted(some: Columns) -> Columns:
-        if tokenizer.startswith(("whitespace", "tweets-csv")):  # These change very few words.
-            wide = " ".join(filterfalse(str.isascii, some[0]))
-            if "\ufeff" not in wide and is_normalized("NFC", wide):
-                return some
-        words = apply_rules(Counter(dict(zip(*some, strict=True))))
-        return [*words], [*words.values()]
 
-    return map(adjusted, counts)
+class _Reader:
+    """Reads the text of one part after another, and reports how many bytes that has taken."""
+
+    def __init__(self, errors: str, progress: Progress) -> None:
+        self.finished_bytes = 0
+        self._errors = errors
+        self._progress = progress
+        self._unreported_characters = 0
+
+    def blocks(self, disk: BufferedReader, part: Part) -> Iterator[str]:
+        """Yield the text of a part, CHUNK characters at a time."""
+        text = text_of(disk, part, self._errors)
+        while block := text.read(CHUNK):
+            self._unreported_characters += len(block)
+            if self._unreported_characters >= REPORT_CHARACTERS:
+                self._progress(self.finished_bytes + disk.tell() - part.start)
+                self._unreported_characters = 0
+            yield block
+        self.finished_bytes += disk.tell() - part.start
+
+
+def _apply_rules(tokenizer: str, words: list[str], counts: list[int]) -> Columns:
+    """Convert the counts of some space-separated words to those of the tokenizer's words."""
+    # These tokenizers change very few words, so first check whether there is anything to do.
+    if tokenizer.startswith(("whitespace", "tweets-csv")):
+        non_ascii_text = " ".join(filterfalse(str.isascii, words))
+        if not _needs_normalizing(non_ascii_text):
+            return words, counts
+
+    adjusted = _RULES[tokenizer].adjust(Counter(dict(zip(words, counts, strict=True))))
+    return list(adjusted), list(adjusted.values())
+
+
+def _needs_normalizing(text: str) -> bool:
+    return _BYTE_ORDER_MARK in text or not is_normalized("NFC", text)
 
 
 def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
@@ -90,120 +115,163 @@ def cut(whole: Part, tokenizer: str, size: int) -> Iterator[Part]:
     with open(whole.path, "rb") as disk:
         if compression(disk) or codec_of(disk.peek(), whole.encoding) != "utf-8":
             yield whole
-            return
-        if rules := 4 if whole.by_field else _COUNTERS.get(tokenizer, (0,))[0]:
-            yield from serial_csv.cut(disk, whole, rules, size)
-            return
-        part = whole
-        while True:
-            position = disk.seek(part.start + size)
-            while (data := disk.read(CHUNK)) and not re.search(rb"\s", data):
-                position += len(data)
-            if not (space := re.search(rb"\s", data)):
-                yield part
-                return
-            yield part._replace(end=position + space.end())
-            part = Part(whole.path, start=position + space.end())
+        elif whole.by_field:
+            yield from serial_csv.cut(disk, whole, FIELD_RULES, size)
+        elif tokenizer in _RULES and _RULES[tokenizer].csv_version:
+            yield from serial_csv.cut(disk, whole, _RULES[tokenizer].csv_version, size)
+        else:
+            yield from _cut_text(disk, whole, size)
 
 
-def _texts(blocks: Iterator[str], part: Part, csv_rules: int) -> Iterator[str]:
+def _cut_text(disk: BufferedReader, whole: Part, size: int) -> Iterator[Part]:
+    part = whole
+    while (end := _after_next_space(disk, part.start + size)) is not None:
+        yield part._replace(end=end)
+        part = Part(whole.path, start=end)
+    yield part
+
+
+def _after_next_space(disk: BufferedReader, offset: int) -> int | None:
+    """Return the offset just after the first ASCII whitespace from ``offset`` on, if any."""
+    disk.seek(offset)
+    while data := disk.read(CHUNK):
+        if space := re.search(rb"\s", data):
+            return offset + space.end()
+        offset += len(data)
+    return None
+
+
+def _texts(blocks: Iterator[str], part: Part, csv_version: int) -> Iterator[str]:
     """Return the text to count in a part, as pieces that do not divide any word."""
     if part.by_field:
-        return map(" ".join, serial_csv.values(blocks, 4, part))
-    if csv_rules:
-        return map(serial_csv.tweets, serial_csv.values(blocks, csv_rules, part))
+        return map(" ".join, serial_csv.values(blocks, FIELD_RULES, part))
+    if csv_version:
+        return map(serial_csv.tweets, serial_csv.values(blocks, csv_version, part))
     return _whole_words(blocks)
 
 
 def _whole_words(blocks: Iterator[str]) -> Iterator[str]:
-    rest = ""  # a word that may continue in the next block
+    """Yield the same text as ``blocks``, but only ever break it after whitespace."""
+    carried_over = ""  # a word that may continue in the next block
     for block in blocks:
-        begun = "" if block[-1].isspace() else block.rsplit(maxsplit=1)[-1]
-        if len(begun) < len(block):
-            yield rest + block.removesuffix(begun)
-            rest = ""
-        rest += begun
-    yield rest
+        last_word = "" if block[-1].isspace() else block.rsplit(maxsplit=1)[-1]
+        if len(last_word) == len(block):  # the whole block is within one word
+            carried_over += block
+        else:
+            yield carried_over + block.removesuffix(last_word)
+            carried_over = last_word
+    yield carried_over
 
 
 def _unchanged(counts: Counter[str]) -> Counter[str]:
     return counts
 
 
-def _letters(spaced: Counter[str]) -> Counter[str]:
+def _letters(spaced_counts: Counter[str]) -> Counter[str]:
+    """Count the runs of letters, given the counts of the whitespace-separated words."""
     # A run of letters never contains whitespace, so it always lies within one of these words.
     counts: Counter[str] = Counter()
-    for word, number in spaced.items():
-        for letters, run in groupby(word, str.isalpha):
-            if letters:
+    for spaced_word, number in spaced_counts.items():
+        for is_letter, run in groupby(spaced_word, str.isalpha):
+            if is_letter:
                 counts["".join(run).lower()] += number
     return counts
 
 
 def _whitespace_2(counts: Counter[str], rules: int = 2) -> Counter[str]:
-    # These rules only affect words that contain a byte order mark or are not in NFC form.
-    wide = filterfalse(str.isascii, counts)
-    changed: Counter[str] = Counter()
-    for spaced in [word for word in wide if "\ufeff" in word or not is_normalized("NFC", word)]:
-        number = counts.pop(spaced)
-        for word in spaced.replace("\ufeff", " ").split():
-            changed[word] += number
-    counts.update(composed(changed, rules))
+    """Split words at byte order marks and normalize them, changing ``counts`` in place."""
+    non_ascii_words = filterfalse(str.isascii, counts)
+    affected_words = [word for word in non_ascii_words if _needs_normalizing(word)]
+
+    replacements: Counter[str] = Counter()
+    for affected_word in affected_words:
+        number = counts.pop(affected_word)
+        for word in affected_word.replace(_BYTE_ORDER_MARK, " ").split():
+            replacements[word] += number
+
+    counts.update(composed(replacements, rules))
     return counts
 
 
-def _letters_2(words: Counter[str], rules: int = 2) -> Counter[str]:
+def _letters_2(spaced_counts: Counter[str], rules: int = 2) -> Counter[str]:
+    """Like `_letters`, but keep combining marks with their letters, and normalize the words."""
     counts: Counter[str] = Counter()
-    for spaced, number in words.items():
-        if spaced.isascii():
-            for letters in re.findall("[a-z]+", spaced.lower()):
-                counts[letters] += number
-            continue
-        word = spaced if rules == 2 else " ".join(_known_and_later(spaced)[::2])
-        # Classify each character as a letter (L), a mark (M), a joiner (J) or something else.
-        kinds = "".join("J" if c in "\u200c\u200d" else category(c)[0] for c in word)
-        for run in re.finditer("L[LMJ]*(?<!J)", kinds):
-            counts[_lower(word[slice(*run.span())], rules)] += number
+    for spaced_word, number in spaced_counts.items():
+        if spaced_word.isascii():
+            words = re.findall("[a-z]+", spaced_word.lower())
+        else:
+            words = _marked_letters(spaced_word, rules)
+
+        for word in words:
+            counts[word] += number
     return composed(counts, rules)
 
 
+def _marked_letters(text: str, rules: int) -> list[str]:
+    """Return the lowercased runs of letters in a text, including their marks and inner joiners."""
+    if rules > 2:
+        text = later_character().sub(" ", text)
+
+    # Classify each character as a letter (L), a mark (M), a joiner (J) or something else.
+    kinds = "".join("J" if character in _JOINERS else category(character)[0] for character in text)
+
+    # A word starts with a letter, and does not end with a joiner.
+    runs = re.finditer("L[LMJ]*(?<!J)", kinds)
+    return [_lower(text[run.start() : run.end()], rules) for run in runs]
+
+
 def _lower(word: str, rules: int) -> str:
+    """Lowercase a word. From version 3 on, a sigma only gets its final form at the very end."""
     if rules == 2 or word.isascii():
         return word.lower()
-    small = "".join(character.lower() for character in word)
-    return small[:-1] + "\u03c2" if word[1:].endswith("\u03a3") else small  # a final sigma
 
-
-def _known_and_later(word: str) -> list[str]:
-    """Split a word at each character that is not in Unicode 14.0.
-
-    Those characters are kept, and appear at the odd indices of the returned list.
-    """
-    return [word] if word.isascii() else later_character().split(word)
+    lowercase = "".join(character.lower() for character in word)
+    if len(word) > 1 and word.endswith(_CAPITAL_SIGMA):
+        return lowercase[:-1] + _FINAL_SIGMA
+    return lowercase
 
 
 def composed(counts: Counter[str], rules: int = 2) -> Counter[str]:
     """Normalize words to NFC in place, merging the counts of words that become identical."""
-    wide = filterfalse(str.isascii, counts)
-    for word in [word for word in wide if not is_normalized("NFC", word)]:
-        parts = [word] if rules == 2 else _known_and_later(word)
-        parts[::2] = [normalize("NFC", part) for part in parts[::2]]
+    non_ascii_words = filterfalse(str.isascii, counts)
+    affected_words = [word for word in non_ascii_words if not is_normalized("NFC", word)]
+    for word in affected_words:
         number = counts.pop(word)
-        counts["".join(parts)] += number
+        counts[_composed_word(word, rules)] += number
     return counts
 
 
-#: For each tokenizer, the version of its CSV rules (or 0), and a function that adjusts the totals.
-_COUNTERS: dict[str, tuple[int, Callable[[Counter[str]], Counter[str]]]] = {
-    "whitespace": (0, _unchanged),
-    "letters": (0, _letters),
-    "tweets-csv": (1, _unchanged),
+def _composed_word(word: str, rules: int) -> str:
+    if rules == 2:
+        return normalize("NFC", word)
+
+    # Characters that are not in Unicode 14.0 land at the odd indexes, and are left as they are.
+    parts = later_character().split(word)
+    parts[::2] = [normalize("NFC", part) for part in parts[::2]]
+    return "".join(parts)
+
+
+class _Rules(NamedTuple):
+    """How to count with one tokenizer.
+
+    - ``csv_version``: the version of its CSV rules, or 0 if it reads plain text.
+    - ``adjust``: converts the counts of space-separated words to those of its own words.
+    """
+
+    csv_version: int
+    adjust: Callable[[Counter[str]], Counter[str]]
+
+
+_RULES = {
+    "whitespace": _Rules(0, _unchanged),
+    "letters": _Rules(0, _letters),
+    "tweets-csv": _Rules(1, _unchanged),
     # Later versions of the tokenizer rules (wc/text/tokenizers.py).
-    "whitespace-2": (0, _whitespace_2),
-    "letters-2": (0, _letters_2),
-    "tweets-csv-2": (2, composed),
-    "whitespace-3": (0, partial(_whitespace_2, rules=3)),
-    "letters-3": (0, partial(_letters_2, rules=3)),
-    "tweets-csv-3": (2, partial(composed, rules=3)),
-    "tweets-csv-4": (4, partial(composed, rules=4)),
+    "whitespace-2": _Rules(0, _whitespace_2),
+    "letters-2": _Rules(0, _letters_2),
+    "tweets-csv-2": _Rules(2, composed),
+    "whitespace-3": _Rules(0, partial(_whitespace_2, rules=3)),
+    "letters-3": _Rules(0, partial(_letters_2, rules=3)),
+    "tweets-csv-3": _Rules(2, partial(composed, rules=3)),
+    "tweets-csv-4": _Rules(4, partial(composed, rules=4)),
 }

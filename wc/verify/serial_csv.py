@@ -19,31 +19,48 @@ from typing import NamedTuple
 from wc.verify import serial_json
 from wc.verify.file_text import CHUNK, Part, codec_of
 
-_MISSING = """|#N/A|#N/A N/A|#NA|-1.#IND|-1.#QNAN|-NaN|-nan|1.#IND|1.#QNAN|<NA>|N/A|NA|NULL|NaN|None
-|n/a|nan|null"""
-_NA = set(_MISSING.replace("\n", "").split("|"))
+#: The values that pandas reads as missing.
+_MISSING = {
+    "", "#N/A", "#N/A N/A", "#NA", "-1.#IND", "-1.#QNAN", "-NaN", "-nan", "1.#IND", "1.#QNAN",
+    "<NA>", "N/A", "NA", "NULL", "NaN", "None", "n/a", "nan", "null",
+}  # fmt: skip
+_LONGEST_MISSING = max(len(value) for value in _MISSING)
 #: How much of a file to search for the header.
 HEADER_CHARACTERS = 1_000_000
-# Unlike pandas, the csv module ends a record at both \r and \n, and can skip spaces at the start of
-# a line. Where these are ordinary text, they are replaced by surrogates, which no input contains.
-_CR, _LF, _SPACE = "\ud800", "\ud801", "\ud802"
-# The same goes for the quotes and backslashes that --quoting makes ordinary text.
-_QUOTE, _ESCAPE = "\ud803", "\ud804"
-# With --quoting spark, an escape only applies if a mark shows that its field was quoted.
-_SPARK_ESCAPE, _AFTER_QUOTE = "\ud805", "\ud806"
-_HAS_QUOTED_TEXT = re.compile(f'("+|{_AFTER_QUOTE}[^{_AFTER_QUOTE}]+){_AFTER_QUOTE}')
-_MASKS = {_CR: "\r", _LF: "\n", _SPACE: " ", _QUOTE: '"'}
-# With --quoting escaped, an ASCII character after a backslash is shifted by this much.
-_SHIFT = 0xD900
-_MASKS |= {chr(_SHIFT + code): chr(code) for code in range(128)}
-_MASKS |= {chr(_SHIFT + ord(c)): codecs.decode(f"\\{c}", "unicode_escape") for c in "0abfnrtv"}
-_NULL = _ESCAPE + chr(_SHIFT + ord("N"))
-_MASK = re.compile("[\ud800-\ud9ff]")
 SEPARATORS = ",;\t|"
 #: The maximum number of title rows above the header, from version 4 of the tokenizer.
 TITLES = 20
 
+# Unlike pandas, the csv module ends a record at both \r and \n, and can skip spaces at the start of
+# a line. Where these are ordinary text, they are replaced by surrogates, which no input contains.
+_CR = "\ud800"
+_LF = "\ud801"
+_SPACE = "\ud802"
+# The same goes for the quotes and backslashes that --quoting makes ordinary text.
+_QUOTE = "\ud803"
+_ESCAPE = "\ud804"
+# With --quoting spark, an escape only applies if a mark shows that its field was quoted.
+_SPARK_ESCAPE = "\ud805"
+_AFTER_QUOTE = "\ud806"
+_HAS_QUOTED_TEXT = re.compile(f'("+|{_AFTER_QUOTE}[^{_AFTER_QUOTE}]+){_AFTER_QUOTE}')
+# An ASCII character after an escape becomes a surrogate too, by adding this to its code point.
+_SHIFT = 0xD900
+
+#: The text that each mask stands for. All other masks stand for nothing.
+_MASKS = {_CR: "\r", _LF: "\n", _SPACE: " ", _QUOTE: '"'}
+_MASKS |= {chr(_SHIFT + code): chr(code) for code in range(128)}
+_MASKS |= {
+    chr(_SHIFT + ord(letter)): codecs.decode(f"\\{letter}", "unicode_escape")
+    for letter in "0abfnrtv"
+}
+_MASK = re.compile("[\ud800-\ud9ff]")
+#: The masked form of \N.
+_NULL = _ESCAPE + chr(_SHIFT + ord("N"))
+
+#: A line with any kind of line ending, or a last line without one.
 _LINE = re.compile(r"[^\r\n]*+(?:\r*+\n|\r+)|[^\r\n]+")
+#: A whole run of \r that is not part of a CRLF.
+_STRAY_RETURNS = re.compile(r"\r(?<!\r\r)\r*+(?=[^\n])")
 
 
 class _Dialect(NamedTuple):
@@ -61,10 +78,18 @@ class _Dialect(NamedTuple):
     width: int = 0
     marks_quotes: bool = False
 
+    @property
+    def newline(self) -> str:
+        """The last character of the line ending."""
+        return self.line_end[-1]
 
-def tweets(found: Iterable[str]) -> str:
+
+def tweets(texts: Iterable[str]) -> str:
     """Join some values with spaces, and replace the missing ones with "nan", like tweets-csv."""
-    return " ".join(["nan" if len(value) < 9 and value in _NA else value for value in found])
+    # Checking the length first saves hashing every long text.
+    return " ".join(
+        ["nan" if len(text) <= _LONGEST_MISSING and text in _MISSING else text for text in texts]
+    )
 
 
 def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Part]:
@@ -75,31 +100,65 @@ def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Pa
     reading the parts raises ValueError, and the caller must read the whole file instead.
     """
     begin = disk.read(HEADER_CHARACTERS).decode(errors="surrogateescape")
-    header = quotes = 0
-    if not serial_json.is_json(begin, has_titles=not whole.by_field):
-        masked = next(_masked([begin], whole.quoting))
-        dialect = _dialect(masked, rules, whole.column, whole.quoting)
-        end = next(_ends(masked, dialect))
-        if dialect.line_end == "\r" or end >= len(masked):
-            yield whole
-            return
-        header = len(begin[:end].encode(errors="surrogateescape"))
-    has_quotes = header and whole.quoting not in ("none", "escaped")
-    part, filler = whole, f"{SEPARATORS} \r\n".encode()
-    disk.seek(header)
-    while data := disk.read(min(size, CHUNK)) + disk.readline():
-        if has_quotes:
-            plain = data if whole.quoting == "standard" else re.sub(rb"\\.", b"", data)
-            quotes += len(plain) - len(plain.replace(b'"', b""))  # four times as fast as `count`
-        # Empty rows are skipped at the end of a part, and a backslash can escape a line break.
-        last = data[data.rfind(b"\n", 0, -1) + 1 :].strip(filler)
-        ends_record = quotes % 2 == 0 and last and not last.endswith(b"\\")
-        if ends_record and disk.tell() >= part.start + size and disk.peek():
-            yield part._replace(end=disk.tell())
-            part = whole._replace(start=disk.tell(), header=header, encoding="")
-            if not header:  # In JSON Lines, every line starts a record.
-                disk.seek(part.start + size)
+    is_json = serial_json.is_json(begin, has_titles=not whole.by_field)
+    header_bytes = 0 if is_json else _header_bytes(begin, whole, rules)
+    if header_bytes is None:
+        yield whole
+        return
+
+    disk.seek(header_bytes)
+    part = whole
+    for end in _likely_record_ends(disk, "none" if is_json else whole.quoting, min(size, CHUNK)):
+        if end < part.start + size:
+            continue
+
+        yield part._replace(end=end)
+        part = whole._replace(start=end, header=header_bytes, encoding="")
+        if is_json:  # Every line starts a record, so there is no need to read the lines between.
+            disk.seek(end + size)
     yield part
+
+
+def _header_bytes(begin: str, whole: Part, rules: int) -> int | None:
+    """Return the offset of a CSV file's first record, or None if the file should not be cut."""
+    masked = next(_masked([begin], whole.quoting))
+    dialect = _dialect(masked, rules, whole.column, whole.quoting)
+    header_end = next(_ends(masked, dialect))
+
+    may_be_cut_off = header_end >= len(masked)
+    if may_be_cut_off or dialect.line_end == "\r":  # we can only cut after a \n
+        return None
+    return len(begin[:header_end].encode(errors="surrogateescape"))
+
+
+def _likely_record_ends(disk: BufferedReader, quoting: str, step: int) -> Iterator[int]:
+    """Read on about ``step`` bytes at a time, and yield the offsets at which we could cut."""
+    quotes = 0
+    while lines := disk.read(step) + disk.readline():
+        quotes += _count_quotes(lines, quoting)
+        is_outside_quotes = quotes % 2 == 0
+        has_more = bool(disk.peek())
+        if is_outside_quotes and has_more and _can_end_part(lines):
+            yield disk.tell()
+
+
+def _count_quotes(data: bytes, quoting: str) -> int:
+    """Count the quotes that open or close a field."""
+    if quoting in ("none", "escaped"):
+        return 0
+    if quoting != "standard":
+        data = re.sub(rb"\\.", b"", data)
+    return len(data) - len(data.replace(b'"', b""))  # four times as fast as `count`
+
+
+def _can_end_part(lines: bytes) -> bool:
+    """Return False if the last line is an empty row, or if its line break may be escaped.
+
+    Empty rows are skipped at the end of a part, but must only be skipped at the end of the file.
+    """
+    last_line_start = lines.rfind(b"\n", 0, -1) + 1
+    content = lines[last_line_start:].strip(f"{SEPARATORS} \r\n".encode())
+    return bool(content) and not content.endswith(b"\\")
 
 
 def count_records(
@@ -110,31 +169,70 @@ def count_records(
     `parts` maps each (offset, length) to the number of times it should be counted. Raises
     ValueError if a range contains a partial record.
     """
-    with open(whole.path, "rb") as file:
-        data = file.read()
-    decoder = codecs.getincrementaldecoder(codec_of(data, whole.encoding))(errors)
-    cuts = sorted({0, len(data), *(offset for offset, _ in parts), *map(sum, parts)})
-    chunks = [decoder.decode(data[start:end], end == len(data)) for start, end in pairwise(cuts)]
-    characters = dict(zip(cuts, accumulate(map(len, chunks), initial=0), strict=True))
-    text = "".join(chunks)
-    if is_json := serial_json.is_json(text, has_titles=True):
-        boundaries = {0, len(text), *(newline.end() for newline in re.finditer("\n", text))}
+    text, character_offsets = _decode_file(whole, parts, errors)
+    if serial_json.is_json(text, has_titles=True):
+        records: _JsonRecords | _CsvRecords = _JsonRecords(text, whole.column)
     else:
-        text = "".join(_masked([text], whole.quoting))
-        dialect = _dialect(text[:HEADER_CHARACTERS], rules, whole.column, whole.quoting)
-        boundaries = {len(text), *_ends(text, dialect)}
+        records = _CsvRecords(text, whole, rules)
+
     counts: Counter[str] = Counter()
     for (offset, length), times in parts.items():
-        start, end = characters[offset], characters[offset + length]
-        if not {start, end} <= boundaries:
+        start = character_offsets[offset]
+        end = character_offsets[offset + length]
+        if start not in records.boundaries or end not in records.boundaries:
             raise ValueError(f"Bytes {offset} to {offset + length} contain a partial record.")
-        if is_json:
-            found = next(serial_json.values([text[start:end]], whole.column), [])
-        else:
-            found = [_value(fields, dialect) for _, fields in _rows([text[start:end]], dialect)]
-        for word in tweets(found).split(" ") if found else ():
-            counts[word] += times
+
+        if texts := records.values(start, end):
+            for word in tweets(texts).split(" "):
+                counts[word] += times
     return counts
+
+
+def _decode_file(
+    whole: Part, ranges: Iterable[tuple[int, int]], errors: str
+) -> tuple[str, dict[int, int]]:
+    """Return a file's text, and the character offset of both ends of each range of bytes."""
+    with open(whole.path, "rb") as file:
+        data = file.read()
+
+    byte_offsets = {0, len(data)}
+    for offset, length in ranges:
+        byte_offsets.update((offset, offset + length))
+
+    decoder = codecs.getincrementaldecoder(codec_of(data, whole.encoding))(errors)
+    chunks = []
+    character_offsets = {0: 0}
+    for start, end in pairwise(sorted(byte_offsets)):
+        chunk = decoder.decode(data[start:end], final=end == len(data))
+        chunks.append(chunk)
+        character_offsets[end] = character_offsets[start] + len(chunk)
+    return "".join(chunks), character_offsets
+
+
+class _JsonRecords:
+    """The text of a JSON Lines file. Records start and end at the offsets in ``boundaries``."""
+
+    def __init__(self, text: str, field: str) -> None:
+        self._text = text
+        self._field = field
+        line_ends = (newline.end() for newline in re.finditer("\n", text))
+        self.boundaries = {0, len(text), *line_ends}
+
+    def values(self, start: int, end: int) -> list[str]:
+        return next(serial_json.values([self._text[start:end]], self._field), [])
+
+
+class _CsvRecords:
+    """The text of a CSV file. Records start and end at the offsets in ``boundaries``."""
+
+    def __init__(self, text: str, whole: Part, rules: int) -> None:
+        self._text = "".join(_masked([text], whole.quoting))
+        self._dialect = _dialect(self._text[:HEADER_CHARACTERS], rules, whole.column, whole.quoting)
+        self.boundaries = {len(self._text), *_ends(self._text, self._dialect)}
+
+    def values(self, start: int, end: int) -> list[str]:
+        rows = _rows([self._text[start:end]], self._dialect)
+        return [_value(fields, self._dialect) for _, fields in rows]
 
 
 def values(chunks: Iterable[str], rules: int, part: Part) -> Iterator[list[str]]:
@@ -146,19 +244,34 @@ def values(chunks: Iterable[str], rules: int, part: Part) -> Iterator[list[str]]
     detecting the dialect. Version 4 skips title rows, and empty rows at the end. Raises ValueError
     if the file is malformed.
     """
+    # Merge the first few chunks, so that the first one shows the format and the header.
     chunks = iter(chunks)
     begin = "".join(islice(chunks, HEADER_CHARACTERS // CHUNK + 1))
-    is_empty = part.by_field and not begin.strip("\ufeff \t\r\n")
-    if is_empty or serial_json.is_json(begin, has_titles=not part.by_field):
-        yield from serial_json.values(_blocks(chain([begin], chunks), "\n"), part.column)
-        return
-    chunks = _masked(chain([begin], chunks), part.quoting)
+    chunks = chain([begin], chunks)
+
+    # With --column, an empty file is JSON Lines without records, rather than CSV without a header.
+    is_empty_json = part.by_field and not begin.strip("\ufeff \t\r\n")
+    if is_empty_json or serial_json.is_json(begin, has_titles=not part.by_field):
+        yield from serial_json.values(_blocks(chunks, "\n"), part.column)
+    else:
+        yield from _csv_values(chunks, rules, part)
+
+
+def _csv_values(chunks: Iterator[str], rules: int, part: Part) -> Iterator[list[str]]:
+    """Yield non-empty lists of the column's values. The first chunk must include the header."""
+    chunks = _masked(chunks, part.quoting)
     begin = next(chunks)
     dialect = _dialect(begin, rules, part.column, part.quoting)
+
     chunks = chain([begin[dialect.start :]], chunks)
-    chunks = _without_empty_end(chunks, dialect) if rules >= 4 else chunks
-    found = filter(None, _column(chunks, dialect, is_masked=part.quoting != "standard"))
-    yield from filter(None, chain([next(found)[1:]], found))  # The first value is the header's.
+    if rules >= 4:
+        chunks = _without_empty_end(chunks, dialect)
+
+    batches = filter(None, _column(chunks, dialect, is_masked=part.quoting != "standard"))
+    _column_name, *first_values = next(batches)  # the header is read like any other row
+    if first_values:
+        yield first_values
+    yield from batches
 
 
 def _column(chunks: Iterator[str], dialect: _Dialect, *, is_masked: bool) -> Iterator[list[str]]:
@@ -167,21 +280,46 @@ def _column(chunks: Iterator[str], dialect: _Dialect, *, is_masked: bool) -> Ite
     A regular expression reads the records as long as they are regular, because it is several times
     as fast as the csv module. That module takes over at the first record that is not.
     """
-    rest, newline, is_careful = "", dialect.line_end[-1], False
-    is_simple = dialect.width > 1 and not (dialect.padded or dialect.marks_quotes)
-    while is_simple and len(rest) < CHUNK and (chunk := next(chunks, None)) is not None:
-        text = rest + chunk
-        rows = _record(dialect, is_careful).findall(text)
-        rest = rows.pop()[2] if rows and rows[-1][2] else ""
-        # Every line break must end a record, be quoted in this column, or not have been read yet.
-        explained = len(rows) + "".join([rest, *map(itemgetter(0), rows)]).count(newline)
-        if is_careful or explained == text.count(newline):
-            found = [bare or quoted.replace('""', '"') for quoted, bare, _ in rows]
-            yield [*map(_unmasked, found)] if is_masked else found
-        else:
-            rest, chunks, is_careful = "", chain([text], chunks), True
-    for _, row in _rows(chain([rest], chunks), dialect):
-        yield [_value(row, dialect)]
+    unread = ""
+    if dialect.width > 1 and not dialect.padded and not dialect.marks_quotes:
+        reader = _RegularReader(dialect)
+        for chunk in chunks:
+            texts, unread = reader.read(unread + chunk)
+            yield [_unmasked(text) for text in texts] if is_masked else texts
+            if len(unread) >= CHUNK:  # the reader seems to be stuck at an irregular record
+                break
+
+    for _, fields in _rows(chain([unread], chunks), dialect):
+        yield [_value(fields, dialect)]
+
+
+class _RegularReader:
+    """Reads records that have all of their fields, and no text after a closing quote."""
+
+    def __init__(self, dialect: _Dialect) -> None:
+        self._dialect = dialect
+        self._is_careful = False
+
+    def read(self, text: str) -> tuple[list[str], str]:
+        """Return the values of the regular records at the start of ``text``, and the remainder."""
+        rows = _record(self._dialect, self._is_careful).findall(text)
+        unread = ""
+        if rows:
+            _, _, unread = rows[-1]
+        if unread:
+            rows.pop()
+
+        if not self._is_careful and self._overran_a_line(text, rows, unread):
+            self._is_careful = True
+            return self.read(text)
+        return [bare or quoted.replace('""', '"') for quoted, bare, _ in rows], unread
+
+    def _overran_a_line(self, text: str, rows: list[tuple[str, str, str]], unread: str) -> bool:
+        """Return True unless every line break ends a row, is quoted in our column or is unread."""
+        newline = self._dialect.newline
+        quoted_text = "".join(map(itemgetter(0), rows))
+        explained = len(rows) + quoted_text.count(newline) + unread.count(newline)
+        return explained != text.count(newline)
 
 
 @lru_cache
@@ -191,49 +329,74 @@ def _record(dialect: _Dialect, is_careful: bool) -> re.Pattern[str]:
     Failing that, the third group captures all remaining text. Unless ``is_careful`` is set, a field
     can wrongly run past the end of its line, because excluding one character is twice as fast.
     """
-    separator, fields = re.escape(dialect.separator), []
-    for number in range(dialect.width):
-        ends = separator + (r"\r\n" if is_careful or number == dialect.width - 1 else "")
-        group = "(" if number == dialect.column else "(?:"
-        fields.append(f'(?>"{group}[^"]*+(?:""[^"]*+)*)"|(?!"){group}[^{ends}]*+))')
-    return re.compile(f"{separator.join(fields)}{dialect.line_end}|(.+)", re.DOTALL)
+    separator = re.escape(dialect.separator)
+    fields = []
+    for index in range(dialect.width):
+        stops_at_line_end = is_careful or index == dialect.width - 1
+        stops = rf"{separator}\r\n" if stops_at_line_end else separator
+
+        quoted = '[^"]*+(?:""[^"]*+)*'
+        unquoted = f"[^{stops}]*+"
+        if index == dialect.column:
+            quoted = f"({quoted})"
+            unquoted = f"({unquoted})"
+        fields.append(f'(?>"{quoted}"|(?!"){unquoted})')
+
+    record = separator.join(fields) + dialect.line_end
+    return re.compile(f"{record}|(.+)", re.DOTALL)
 
 
 def _without_empty_end(chunks: Iterable[str], dialect: _Dialect) -> Iterator[str]:
     """Leave out the last lines of a file if they only have separators and whitespace."""
-    held: list[str] = []
+    held_back: list[str] = []  # the separators and whitespace since the last content
     for chunk in chunks:
-        if content := chunk.rstrip(dialect.separator + " \t\r\n"):
-            yield from held
+        content = chunk.rstrip(dialect.separator + " \t\r\n")
+        if content:
+            yield from held_back
             yield content
-            held = []
-        held.append(chunk[len(content) :])
-    yield "".join(held).partition(dialect.line_end[-1])[0]
+            held_back = []
+        held_back.append(chunk[len(content) :])
+
+    rest_of_last_record, _, _ = "".join(held_back).partition(dialect.newline)
+    yield rest_of_last_record
 
 
 def _masked(chunks: Iterable[str], quoting: str) -> Iterator[str]:
     """Hide the special characters that are ordinary text, without changing any offsets."""
-
-    def hidden(character: str) -> str:
-        if quoting == "spark" and character == "\\":
-            return _SPARK_ESCAPE + character
-        return _ESCAPE + (chr(_SHIFT + ord(character)) if character.isascii() else character)
-
-    rest = ""
+    held_back = ""  # a backslash at the end of a chunk, which may escape the start of the next
     for chunk in chunks:
         text = chunk.replace('"', _QUOTE) if quoting in ("none", "escaped") else chunk
-        if quoting in ("standard", "none"):
-            yield text
-            continue
-        escape = r"(?s)\\(.|\Z)" if quoting == "escaped" else r'\\(["\\]|\Z)'
-        escapes = re.split(escape, rest + text)
-        rest = "\\" if escapes[-2:] == ["", ""] else ""
-        escapes[1::2] = [one and hidden(one) for one in escapes[1::2]]
-        yield "".join(escapes)
-    yield rest
+        if quoting not in ("standard", "none"):
+            text, held_back = _mask_escapes(held_back + text, quoting)
+        yield text
+    yield held_back
+
+
+def _mask_escapes(text: str, quoting: str) -> tuple[str, str]:
+    """Return the text with its escapes masked, and separately, an unfinished escape at its end."""
+    escape = r"(?s)\\(.|\Z)" if quoting == "escaped" else r'\\(["\\]|\Z)'
+    # The escaped characters land at the odd indexes. An unfinished escape has an empty one.
+    pieces = re.split(escape, text)
+    escaped_characters = pieces[1::2]
+
+    unfinished = "\\" if escaped_characters[-1:] == [""] else ""
+    pieces[1::2] = [_mask_escape(character, quoting) for character in escaped_characters]
+    return "".join(pieces), unfinished
+
+
+def _mask_escape(character: str, quoting: str) -> str:
+    """Return the mask for a backslash and the character that follows it, if there is one."""
+    if not character:
+        return ""
+    if quoting == "spark" and character == "\\":
+        return _SPARK_ESCAPE + character
+    if character.isascii():
+        return _ESCAPE + chr(_SHIFT + ord(character))
+    return _ESCAPE + character
 
 
 def _value(fields: list[str], dialect: _Dialect) -> str:
+    """Return the column's value in a record. Raises ValueError if it has too many fields."""
     if len(fields) > dialect.width:
         raise ValueError(
             f"The record {fields!r:.200} has {len(fields)} fields, but the header has only "
@@ -243,132 +406,221 @@ def _value(fields: list[str], dialect: _Dialect) -> str:
 
 
 def _unmasked(text: str) -> str:
-    if text.isascii():
+    """Replace the masks in a value with the text that they stand for."""
+    if text.isascii():  # all masks are surrogates
         return text
+    if text == _NULL:
+        return ""
+
     if _SPARK_ESCAPE in text and not _HAS_QUOTED_TEXT.match(text):
-        text = text.replace(_SPARK_ESCAPE, "\\")
-    return "" if text == _NULL else _MASK.sub(lambda mask: _MASKS.get(mask[0], ""), text)
+        text = text.replace(_SPARK_ESCAPE, "\\")  # outside quotes, Spark has no escapes
+    return _MASK.sub(lambda mask: _MASKS.get(mask[0], ""), text)
 
 
 def _dialect(begin: str, rules: int, column: str, quoting: str) -> _Dialect:
+    """Find the header at the start of a file. Raises ValueError if ``column`` is missing."""
     csv.field_size_limit(sys.maxsize)
-    mark = int(begin.startswith("\ufeff"))
-    if rules > 1:
-        dialect = _detect(begin[mark:], column, rules)
-        if quoting == "escaped" and dialect.width == 1:
-            dialect = dialect._replace(separator="\t")
-        return dialect._replace(start=mark + dialect.start, marks_quotes=quoting == "spark")
-    header = next((fields for _, fields in _rows([begin[mark:]], _Dialect())), [])
+    text = begin.removeprefix("\ufeff")
+    mark_length = len(begin) - len(text)
+    if rules <= 1:
+        return _plain_dialect(text, column)._replace(start=mark_length)
+
+    dialect = _detect(text, column, rules)
+    if quoting == "escaped" and dialect.width == 1:  # TSV, whose commas are not escaped
+        dialect = dialect._replace(separator="\t")
+    return dialect._replace(start=mark_length + dialect.start, marks_quotes=quoting == "spark")
+
+
+def _plain_dialect(begin: str, column: str) -> _Dialect:
+    """Read the header as version 1 does, assuming commas and LF line endings."""
+    rows = (fields for _, fields in _rows([begin], _Dialect()))
+    header = next(rows, [])
     if column not in header:
         raise ValueError(f"The header has no {column!r} column: {header!r:.200}")
-    return _Dialect(start=mark, column=header.index(column), width=len(header))
+    return _Dialect(column=header.index(column), width=len(header))
 
 
 def _detect(begin: str, column: str, rules: int) -> _Dialect:
     """Detect the dialect from the start of a file. Raises ValueError if ``column`` is missing."""
-    named = re.match(r'"?sep=([,;\t|])"?(\r*\n|\r)', begin)
-    start, separators = (named.end(), named[1]) if named else (0, SEPARATORS)
-    for _ in range(1 if rules < 4 else TITLES + 1):
-        while (line := _LINE.match(begin, start)) and not line[0].strip(" \t\r\n"):
-            start = line.end()
+    start = 0
+    separators = SEPARATORS
+    if separator_line := re.match(r'"?sep=([,;\t|])"?(\r*\n|\r)', begin):  # as in "sep=;"
+        start = separator_line.end()
+        separators = separator_line[1]
+
+    allowed_titles = TITLES if rules >= 4 else 0
+    for _ in range(allowed_titles + 1):
+        start = _skip_blank_lines(begin, start)
         if dialect := _as_header(begin, start, separators, column):
             return dialect
         start = _end_of_title(begin, start)
     raise ValueError(f"The header has no {column!r} column. The file starts with {begin[:200]!r}.")
 
 
+def _skip_blank_lines(text: str, start: int) -> int:
+    for line in _LINE.finditer(text, start):
+        if line.group().strip(" \t\r\n"):
+            break
+        start = line.end()
+    return start
+
+
 def _as_header(begin: str, start: int, separators: str, column: str) -> _Dialect | None:
-    """Return the dialect of the row at offset ``start``, or None if it does not name the column."""
-    last = ""
+    """Return the dialect of the row at offset ``start``, or None if it does not name the column.
 
-    def lines() -> Iterator[str]:
-        nonlocal last
-        for line in _LINE.finditer(begin, start):
-            yield (last := line[0])
-
+    An exact match with any separator wins. Otherwise, the first separator that gives any similar
+    names must give exactly one.
+    """
+    wanted = column.strip().lower()
     similar: list[_Dialect] = []
     for separator in separators:
-        names = next(csv.reader(lines(), delimiter=separator), [])
-        padded = len(names) > 1 and all(name[:1] == " " for name in names[1:])
-        if padded:
-            names[1:] = next(csv.reader(lines(), delimiter=separator, skipinitialspace=True))[1:]
-        names = [*map(_unmasked, names)]
-        line_end = "\r\n" if last.endswith("\r\n") else "\r" if last.endswith("\r") else "\n"
-        dialect = _Dialect(separator, line_end, padded, start, width=len(names))
+        names, dialect = _read_names(begin, start, separator)
         if column in names:
             return dialect._replace(column=names.index(column))
-        loose = column.strip().lower()
-        alike = [n for n, name in enumerate(names) if name.strip().lower() == loose]
-        similar = similar or [dialect._replace(column=n) for n in alike]
+
+        if not similar:
+            indexes = [index for index, name in enumerate(names) if name.strip().lower() == wanted]
+            similar = [dialect._replace(column=index) for index in indexes]
     return similar[0] if len(similar) == 1 else None
+
+
+def _read_names(begin: str, start: int, separator: str) -> tuple[list[str], _Dialect]:
+    """Read the row at offset ``start`` as a header, and return its names and dialect."""
+    names, line_end = _read_row(begin, start, separator, skip_spaces=False)
+
+    padded = len(names) > 1 and all(name.startswith(" ") for name in names[1:])
+    if padded:  # Only spaces after a separator are padding, so the first name stays as it is.
+        unpadded_names, line_end = _read_row(begin, start, separator, skip_spaces=True)
+        names[1:] = unpadded_names[1:]
+
+    dialect = _Dialect(separator, line_end, padded, start, width=len(names))
+    return [_unmasked(name) for name in names], dialect
+
+
+def _read_row(text: str, start: int, separator: str, *, skip_spaces: bool) -> tuple[list[str], str]:
+    """Return the fields and the line ending of the row at offset ``start``."""
+    last_line = ""
+
+    def lines() -> Iterator[str]:
+        nonlocal last_line
+        for match in _LINE.finditer(text, start):
+            last_line = match.group()
+            yield last_line
+
+    fields = next(csv.reader(lines(), delimiter=separator, skipinitialspace=skip_spaces), [])
+
+    for line_end in ("\r\n", "\r"):
+        if last_line.endswith(line_end):
+            return fields, line_end
+    return fields, "\n"
 
 
 def _end_of_title(begin: str, start: int) -> int:
     """Return the offset of a title row's line ending. The row may use any separator."""
-    state = "quote opens"
+    in_quotes = False
+    in_unquoted_text = False  # where a quote is an ordinary character
+    after_separator = False  # where spaces are padding
+
     for offset in range(start, len(begin)):
         character = begin[offset]
-        if state == "quoted":
-            state = "quote opens" if character == '"' else state
+        if in_quotes:
+            in_quotes = character != '"'
         elif character in "\r\n":
             return offset
-        elif character == '"' and state != "text":
-            state = "quoted"
-        elif character in SEPARATORS or (character == " " and state == "after separator"):
-            state = "after separator"
+        elif character == '"' and not in_unquoted_text:
+            in_quotes = True
+            after_separator = False
         else:
-            state = "text"
+            is_padding = character == " " and after_separator
+            after_separator = character in SEPARATORS or is_padding
+            in_unquoted_text = not after_separator
     return len(begin)
 
 
 def _rows(chunks: Iterable[str], dialect: _Dialect) -> Iterator[tuple[int, list[str]]]:
     """Yield the number of the last line, and the fields, of every row that is not blank."""
-    newline = dialect.line_end[-1]
-    returns = "\r" if dialect.line_end == "\r\n" else ""
-    blank = f" \t{_LF}{_SPACE}".replace(dialect.separator, "")
-    lines: list[str] = []  # of the current block
-    before = 0  # the number of lines in the earlier blocks
+    whitespace = f" \t{_LF}{_SPACE}".replace(dialect.separator, "")
+    lines = _Lines(chunks, dialect)
+    rows = csv.reader(lines, delimiter=dialect.separator, skipinitialspace=dialect.padded)
 
-    def masked_blocks() -> Iterator[list[str]]:
-        nonlocal lines, before
-        for block in _blocks(chunks, newline):
-            if returns:
-                text = re.sub(r"\r(?<!\r\r)\r*+(?=[^\n])", lambda run: _CR * len(run[0]), block)
-            else:
-                text = block.replace("\r", _CR) if newline == "\n" else block.replace("\n", _LF)
-            if dialect.padded:
-                text = (newline + text).replace(f"{newline} ", newline + _SPACE)[1:]
-            if dialect.marks_quotes:
-                text = re.sub('"(?!")', f'"{_AFTER_QUOTE}', text)
-            before += len(lines)
-            yield (lines := [line + newline for line in text.split(newline)])
-        lines = []
-
-    masked = chain.from_iterable(masked_blocks())
-    rows = csv.reader(masked, delimiter=dialect.separator, skipinitialspace=dialect.padded)
     for fields in rows:
-        if not lines:
+        # The csv module only asks for a line beyond the last if it is still looking for a quote.
+        if lines.is_exhausted:
             raise ValueError("The file ends inside a quoted field.")
-        if len(fields) > 1 or lines[rows.line_num - before - 1].rstrip("\r\n").lstrip(blank):
+
+        # Look at the line itself, because a blank line and "" give the same fields.
+        if len(fields) > 1 or lines.line(rows.line_num).rstrip("\r\n").lstrip(whitespace):
             yield rows.line_num, fields
+
+
+class _Lines:
+    """Prepares lines for the csv module, a block at a time, and remembers the current block."""
+
+    def __init__(self, chunks: Iterable[str], dialect: _Dialect) -> None:
+        self.is_exhausted = False
+        self._chunks = chunks
+        self._dialect = dialect
+        self._block: list[str] = []
+        self._first_number = 1  # of the first line in the block
+
+    def __iter__(self) -> Iterator[str]:
+        return chain.from_iterable(self._read_blocks())
+
+    def line(self, number: int) -> str:
+        """Return a line of the current block, by its number in the whole text."""
+        return self._block[number - self._first_number]
+
+    def _read_blocks(self) -> Iterator[list[str]]:
+        newline = self._dialect.newline
+        for block in _blocks(self._chunks, newline):
+            text = _masked_for_csv_module(block, self._dialect)
+            self._first_number += len(self._block)
+            self._block = [line + newline for line in text.split(newline)]
+            yield self._block
+        self.is_exhausted = True
+
+
+def _masked_for_csv_module(text: str, dialect: _Dialect) -> str:
+    """Hide the line breaks and spaces that are text, because the csv module would drop them."""
+    if dialect.line_end == "\r\n":
+        text = _STRAY_RETURNS.sub(lambda run: run.group().replace("\r", _CR), text)
+    elif dialect.line_end == "\n":
+        text = text.replace("\r", _CR)
+    else:
+        text = text.replace("\n", _LF)
+
+    if dialect.padded:  # A space at the start of a line is not padding.
+        text = text.replace(dialect.newline + " ", dialect.newline + _SPACE)
+        if text.startswith(" "):
+            text = _SPACE + text[1:]
+
+    if dialect.marks_quotes:  # The mark survives parsing, and shows that a field was quoted.
+        text = re.sub('"(?!")', f'"{_AFTER_QUOTE}', text)
+    return text
 
 
 def _ends(text: str, dialect: _Dialect) -> Iterator[int]:
     """Yield the end offset of every row in a file, starting with the header."""
     table = text[dialect.start :]
-    lengths = (len(line) + 1 for line in table.split(dialect.line_end[-1]))
-    offsets = list(accumulate(lengths, initial=dialect.start))
-    return (offsets[line] for line, _ in _rows([table], dialect))
+    line_lengths = (len(line) + 1 for line in table.split(dialect.newline))
+    line_ends = list(accumulate(line_lengths, initial=dialect.start))  # by line number, from 1
+    return (line_ends[line_number] for line_number, _ in _rows([table], dialect))
 
 
 def _blocks(chunks: Iterable[str], newline: str) -> Iterator[str]:
     """Yield blocks of whole lines, each without its last ``newline`` character."""
-    begun: list[str] = []
+    pending: list[str] = []  # the text since the last block
     for chunk in chunks:
-        lines, found, rest = chunk.rpartition(newline)
-        if found:
-            block, begun = "".join([*begun, lines]), []
-            yield block
-        begun.append(rest)
-    block, begun = "".join(begun), []
-    yield block
+        lines, has_newline, unfinished_line = chunk.rpartition(newline)
+        if has_newline:
+            pending.append(lines)
+            yield _take_all(pending)
+        pending.append(unfinished_line)
+    yield _take_all(pending)
+
+
+def _take_all(pieces: list[str]) -> str:
+    """Join some pieces and empty their list, so that a long line is not in memory twice."""
+    text = "".join(pieces)
+    pieces.clear()
+    return text

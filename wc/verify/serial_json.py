@@ -4,9 +4,11 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import Any
 
 from wc.verify.file_text import CHUNK
+
+#: Decoded JSON. Numbers are kept as the strings that they were written as.
+Json = str | bool | list["Json"] | dict[str, "Json"] | None
 
 _CONSTANTS = {"NaN": None, "Infinity": "Infinity", "-Infinity": "-Infinity"}
 _DECODER = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=_CONSTANTS.get)
@@ -17,12 +19,19 @@ def is_json(begin: str, *, has_titles: bool) -> bool:
 
     If ``has_titles`` is set, an object that is followed by something else is a CSV file's title.
     """
-    lines = re.split("[\r\n]", begin.lstrip("\ufeff \t\r\n")[:4096])
-    stripped = (line.strip("\ufeff \t\v\f") for line in lines)
-    first, *others = [line for line in stripped if line] or [""]
-    if has_titles and "}" in first and others and not others[0].startswith("{"):
+    head = begin.lstrip("\ufeff \t\r\n")[:4096]
+    lines = (line.strip("\ufeff \t\v\f") for line in re.split("[\r\n]", head))
+    non_blank_lines = (line for line in lines if line)
+    first = next(non_blank_lines, "")
+    second = next(non_blank_lines, "")
+
+    second_is_not_json = bool(second) and not second.startswith("{")
+    if has_titles and "}" in first and second_is_not_json:
         return False
-    return re.sub(r"[ \t]", "", "".join([first, *others[:1]]))[:2] in ('{"', "{}")
+
+    # In pretty-printed JSON, the first key is on the second line.
+    without_spaces = re.sub(r"[ \t]", "", first + second)
+    return without_spaces.startswith(('{"', "{}"))
 
 
 def values(blocks: Iterable[str], name: str) -> Iterator[list[str]]:
@@ -30,38 +39,52 @@ def values(blocks: Iterable[str], name: str) -> Iterator[list[str]]:
 
     Raises ValueError if a line is malformed.
     """
-    number, keys = 1, name.split(".")
+    line_number = 1
     for block in blocks:
-        lines, found = block.split("\n"), []
-        for line, decoded in zip(lines, _decode_all(lines), strict=True):
-            try:
-                for record in decoded if len(decoded) == 1 else _decode(line):
-                    if not isinstance(record, dict):
-                        raise ValueError("It is not an object.")
-                    if not isinstance(text := record.get(name), str):
-                        text = " ".join(_items(_matches(record, keys)))
-                    found.append(text if text.isascii() else _without_surrogates(text))
-            except (ValueError, RecursionError) as error:
-                raise ValueError(f"The record on line {number} is invalid: {error}") from None
-            number += 1
-        if found:
-            yield found
+        lines = block.split("\n")
+        if texts := _texts(lines, name, line_number):
+            yield texts
+        line_number += len(lines)
 
 
-def _decode_all(lines: list[str]) -> list[list[Any]]:
+def _texts(lines: list[str], name: str, first_number: int) -> list[str]:
+    """Return the field's text on each line that is not blank. Raises ValueError like `values`."""
+    keys = name.split(".")
+    texts = []
+    for index, decoded in enumerate(_decode_all(lines)):
+        try:
+            # Unless decoding all lines at once gave one value for this line, decode it by itself.
+            records = decoded if len(decoded) == 1 else _decode(lines[index])
+            for record in records:
+                if not isinstance(record, dict):
+                    raise ValueError("It is not an object.")
+
+                text = record.get(name)
+                if not isinstance(text, str):
+                    text = " ".join(_items(_matches(record, keys)))
+                texts.append(text if text.isascii() else _without_surrogates(text))
+        except (ValueError, RecursionError) as error:
+            number = first_number + index
+            raise ValueError(f"The record on line {number} is invalid: {error}") from None
+    return texts
+
+
+def _decode_all(lines: list[str]) -> list[list[Json]]:
     """Return a list of the values on each line, or only empty lists if that is not possible.
 
     Short lines take half as long to decode in a single call.
     """
-    with suppress(ValueError, RecursionError):
-        if len(lines[0]) < CHUNK:  # Only a block's first line can be longer.
-            decoded: list[list[Any]] = _DECODER.decode("[[" + "],\n[".join(lines) + "]]")
-            if len(decoded) == len(lines):
-                return decoded
+    if len(lines[0]) < CHUNK:  # Only a block's first line can be longer.
+        with suppress(ValueError, RecursionError):
+            # Turn each line into an array, and put them all in one outer array.
+            arrays: list[list[Json]] = _DECODER.decode("[[" + "],\n[".join(lines) + "]]")
+            if len(arrays) == len(lines):
+                return arrays
     return [[]] * len(lines)
 
 
-def _decode(line: str) -> list[Any]:
+def _decode(line: str) -> list[Json]:
+    """Return a list with the line's value, which is empty if the line is blank."""
     content = line.lstrip("\ufeff \t\r\v\f")
     return [_DECODER.decode(content)] if content else []
 
@@ -74,26 +97,33 @@ def _without_surrogates(text: str) -> str:
     return text
 
 
-def _matches(node: Any, keys: list[str]) -> list[Any]:
-    """Return the values that ``keys`` lead to. Several keys can form one key with dots."""
+def _matches(node: Json, keys: list[str]) -> list[Json]:
+    """Return the values that ``keys`` lead to, looking inside every element of any list."""
     if not keys:
         return [] if node is None else [node]
+
     if isinstance(node, list):
-        return [value for item in node for value in _matches(item, keys)]
+        matches = []
+        for element in node:
+            matches += _matches(element, keys)
+        return matches
+
     if isinstance(node, dict):
-        for taken in (len(keys), *range(1, len(keys))):
-            key = ".".join(keys[:taken])
-            if key in node and (found := _matches(node[key], keys[taken:])):
-                return found
+        # A key can contain dots. Try all of the keys as one, then the first, the first two, etc.
+        for length in (len(keys), *range(1, len(keys))):
+            key = ".".join(keys[:length])
+            if key in node and (matches := _matches(node[key], keys[length:])):
+                return matches
     return []
 
 
-def _items(value: Any) -> list[str]:
+def _items(value: Json) -> list[str]:
+    """Return the text of a value, or of each element of a list. Raises ValueError for an object."""
     match value:
         case bool():
             return ["true" if value else "false"]
         case str():
             return [value]
         case list():
-            return [" ".join(_items(item)) for item in value if item is not None]
+            return [" ".join(_items(element)) for element in value if element is not None]
     raise ValueError("The field holds an object.")

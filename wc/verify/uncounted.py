@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatchcase
 from functools import cache, partial
@@ -21,8 +22,10 @@ from wc.protocol.replies import Uncounted
 
 #: Wildcards do not lead into these directories.
 WORKING_DIRECTORIES = ("_temporary", "_spark_metadata")
-#: How far a timestamp can lag behind the clock, in seconds, with and without a fractional part.
-TICK, COARSE_TICK = 0.02, 2.0
+#: How far a file's timestamp can lag behind the clock, in seconds.
+TICK = 0.02
+#: The same, on a file system whose timestamps have no fractional part.
+COARSE_TICK = 2.0
 #: How many remote files to look up at once.
 CONNECTIONS = 32
 
@@ -37,120 +40,225 @@ def find(patterns: str, counted: Iterable[str], listed: float) -> dict[str, Unco
 
     ``listed`` is the Unix time at which planning began. Raises OSError if a listing fails.
     """
-    known = set(map(_normalized, counted))
-    others: set[str] = set()
+    counted_paths = {_normalized(path) for path in counted}
+    uncounted: set[str] = set()
     for pattern in map(_normalized, patterns.split("\n")):
         # A file's name takes precedence, even if it looks like a glob.
-        if pattern not in known:
-            others.update(path for path in _expand(pattern) if path not in known)
-    if not others:
+        if pattern not in counted_paths:
+            uncounted.update(path for path in _expand(pattern) if path not in counted_paths)
+    if not uncounted:
         return {}
-    # A directory with several names is only counted under one of them.
-    real, aliases = cache(os.path.realpath), dict[str, list[str]]()
-    directories = {os.path.dirname(path) for path in known if "://" not in path}
-    for directory in directories:
-        aliases.setdefault(real(directory), []).append(directory)
-    planned = {str(parent) for one in directories for parent in PurePath(one, "file").parents}
-    urls = [path for path in others if "://" in path]
+
+    urls = {path for path in uncounted if storage.is_url(path)}
+    return _judge_remote(urls, listed) | _judge_local(uncounted - urls, counted_paths, listed)
+
+
+def _judge_remote(urls: Collection[str], listed: float) -> dict[str, Uncounted]:
     with ThreadPoolExecutor(CONNECTIONS) as pool:
-        found = dict(zip(urls, pool.map(partial(_remote_age, listed=listed), urls), strict=True))
-    for path in others - found.keys():
+        reasons = pool.map(partial(_remote_age, listed=listed), urls)
+        return dict(zip(urls, reasons, strict=True))
+
+
+def _judge_local(paths: set[str], counted: set[str], listed: float) -> dict[str, Uncounted]:
+    """Say why each path is not among the ``counted``, unless it was counted by another name."""
+    directories = {os.path.dirname(path) for path in counted if not storage.is_url(path)}
+    planned = _with_ancestors(directories)
+
+    # A directory with several names is only counted under one of them.
+    real_path = cache(os.path.realpath)
+    aliases: defaultdict[str, list[str]] = defaultdict(list)
+    for directory in directories:
+        aliases[real_path(directory)].append(directory)
+
+    reasons: dict[str, Uncounted] = {}
+    for path in paths:
         directory, name = os.path.split(path)
-        if not any(f"{alias}/{name}" in known for alias in aliases.get(real(directory), ())):
-            found[path] = "missed" if _was_there(path, listed, planned) else "later"
-    return found
+        other_paths = (f"{alias}/{name}" for alias in aliases[real_path(directory)])
+        if counted.isdisjoint(other_paths):
+            reasons[path] = "missed" if _was_there(path, listed, planned) else "later"
+    return reasons
+
+
+def _with_ancestors(directories: Iterable[str]) -> set[str]:
+    ancestors = set()
+    for directory in map(PurePath, directories):
+        ancestors.add(str(directory))
+        ancestors.update(str(parent) for parent in directory.parents)
+    return ancestors
 
 
 def _normalized(path: str) -> str:
+    """Remove the scheme from a file:// URL, and a doubled slash after the bucket in other URLs."""
     path = path.removeprefix("file://")
-    return re.sub("^([^/]+//[^/]+)//", r"\1/", path) if "://" in path else path
+    if not storage.is_url(path):
+        return path
+    return re.sub("^([^/]+//[^/]+)//", r"\1/", path)
 
 
 def _expand(pattern: str) -> Iterator[str]:
     """Yield the matching files, and any directory that may hold some but cannot be read."""
-    root, *parts = pattern.split("/")
-    if "://" in pattern:
-        if not any(map(_has_wildcard, parts)) or re.match(r"https?:.*\?", pattern):
-            return
-        root, parts = f"{root}//{parts[1]}", parts[2:]
-    parts += ["*"] * (parts[-1:] == ["**"])
+    root, parts = _root_and_parts(pattern)
+    if not parts:
+        return
+    if parts[-1] == "**":
+        parts.append("*")
+
     skipped = tuple(f"/{name}" for name in WORKING_DIRECTORIES if name not in parts)
-    pending = [(root, parts)] if parts else []
+    yield from _walk(root, parts, skipped)
+
+
+def _root_and_parts(pattern: str) -> tuple[str, list[str]]:
+    """Split a pattern into the place to start from, and the components to match below it.
+
+    There are no components if the pattern is the URL of a single file, which needs no listing.
+    """
+    root, *parts = pattern.split("/")
+    if not storage.is_url(pattern):
+        return root, parts
+
+    has_query = re.match(r"https?:.*\?", pattern)
+    if has_query or not any(_has_wildcard(part) for part in parts):
+        return pattern, []
+
+    _, bucket, *key_parts = parts
+    return f"{root}//{bucket}", key_parts
+
+
+def _walk(root: str, parts: list[str], skipped: tuple[str, ...]) -> Iterator[str]:
+    """Yield the files below ``root`` that match ``parts``, and any unreadable directories.
+
+    Directories whose paths end with one of the ``skipped`` suffixes are not entered.
+    """
+    pending = [(root, parts)]
     while pending:
-        directory, (part, *rest) = pending.pop()
-        if part == "**":
-            pending.append((directory, rest))
+        directory, remaining_parts = pending.pop()
+        part, *later_parts = remaining_parts
+        if part == "**":  # it can match zero directories
+            pending.append((directory, later_parts))
+
         try:
-            entries = _matches(directory, part, is_last=not rest)
+            entries = _matches(directory, part, is_last=not later_parts)
         except PermissionError:
             yield directory
             continue
+
+        if not later_parts:
+            yield from (entry.path for entry in entries if not entry.is_directory)
+            continue
+
+        parts_below = remaining_parts if part == "**" else later_parts
         for entry in entries:
-            if not rest and not entry.is_directory:
-                yield entry.path
-            elif rest and entry.is_directory and not entry.path.endswith(skipped):
-                pending.append((entry.path, [part, *rest] if part == "**" else rest))
+            if entry.is_directory and not entry.path.endswith(skipped):
+                pending.append((entry.path, parts_below))
 
 
 def _has_wildcard(part: str) -> bool:
-    return bool(re.search(r"[*?]|\[.*\]", re.sub(r"\[[*?[{]\]", "", part)))
+    without_escapes = re.sub(r"\[[*?[{]\]", "", part)  # for example, [*] is a literal *
+    return bool(re.search(r"[*?]|\[.*\]", without_escapes))
 
 
 def _matches(directory: str, part: str, *, is_last: bool) -> list[_Entry]:
     """Return the entries of a directory that match one component of a pattern."""
-    is_remote, glob = "://" in directory, part.replace("[^", "[!")
-    if not (_has_wildcard(part) or (is_remote and is_last)):  # It may not be possible to list it.
-        path = f"{directory}/" + re.sub(r"\[(.)\]", r"\1", part)
-        return [_Entry(path, not (is_last and os.path.isfile(path)))]
+    is_remote = storage.is_url(directory)
+    # Avoid listing where we can, since that may be forbidden. Only a listing can tell us whether a
+    # remote file exists, though.
+    needs_listing = _has_wildcard(part) or (is_remote and is_last)
+    if needs_listing:
+        return _remote_matches(directory, part) if is_remote else _local_matches(directory, part)
 
-    def is_match(name: str) -> bool:
-        return fnmatchcase(name, glob) and (part.startswith(".") or not name.startswith("."))
+    name = re.sub(r"\[(.)\]", r"\1", part)  # remove the escapes
+    path = f"{directory}/{name}"
+    is_file = is_last and os.path.isfile(path)
+    return [_Entry(path, is_directory=not is_file)]
 
-    if is_remote:
-        return [
-            _Entry(f"{directory}/{name}", info["type"] == "directory")
-            for name, info in listing.list_directory(directory)
-            if name and is_match(name)
-        ]
+
+def _remote_matches(directory: str, part: str) -> list[_Entry]:
+    is_match = _name_matcher(part)
+    return [
+        _Entry(f"{directory}/{name}", is_directory=info["type"] == "directory")
+        for name, info in listing.list_directory(directory)
+        if name and is_match(name)
+    ]
+
+
+def _local_matches(directory: str, part: str) -> list[_Entry]:
+    """List the entries that match. `**` only matches real directories, and not symlinks to them."""
     if not os.path.isdir(f"{directory}/"):
         return []
+
+    is_match = _name_matcher(part)
+    matches = []
     with os.scandir(f"{directory}/") as entries:
-        return [
-            _Entry(one.path, os.path.isdir(one) if one.is_symlink() else one.is_dir())
-            for one in entries
-            if (one.is_dir(follow_symlinks=False) or part != "**") and is_match(one.name)
-        ]
+        for entry in entries:
+            if part == "**" and not entry.is_dir(follow_symlinks=False):
+                continue
+            if is_match(entry.name):
+                # Unlike `is_dir`, `isdir` does not raise if the link's target is inaccessible.
+                is_directory = os.path.isdir(entry) if entry.is_symlink() else entry.is_dir()
+                matches.append(_Entry(entry.path, is_directory))
+    return matches
+
+
+def _name_matcher(part: str) -> Callable[[str], bool]:
+    """Return a test for the names that match one component of a pattern."""
+    glob = part.replace("[^", "[!")  # fnmatch only knows this way to negate a class
+    includes_hidden = part.startswith(".")
+
+    def is_match(name: str) -> bool:
+        if name.startswith(".") and not includes_hidden:
+            return False
+        return fnmatchcase(name, glob)
+
+    return is_match
 
 
 def _was_there(path: str, listed: float, planned: Collection[str]) -> bool:
-    """Return True if a file has had this path since before ``listed``.
+    """Return True if a file has had this path since before the time ``listed``.
 
     ``planned`` has the directories that lead to a counted file, and so were there too.
     """
-
-    def is_new(name: str | PurePath) -> bool:
-        return any(_is_after(stat(name).st_ctime, listed) for stat in (os.lstat, os.stat))
-
     try:
-        # Moving a directory into place changes it and its new parent, but not the files in it.
-        return not is_new(path) and not any(
-            is_new(one) and (os.path.islink(one) or is_new(one.parent))
-            for one in PurePath(path).parents
-            if str(one) not in planned or os.path.islink(one)
-        )
+        if _changed_after(path, listed):
+            return False
+        return not any(_may_be_new(parent, listed, planned) for parent in PurePath(path).parents)
     except OSError:  # It has just been removed, or is a broken link.
         return False
 
 
+def _may_be_new(directory: PurePath, listed: float, planned: Collection[str]) -> bool:
+    """Return True if a directory may have been moved or linked into place since ``listed``."""
+    if os.path.islink(directory):
+        return _changed_after(directory, listed)
+    if str(directory) in planned:
+        return False
+
+    # Moving a directory into place changes it and its new parent, but not the files in it.
+    return _changed_after(directory, listed) and _changed_after(directory.parent, listed)
+
+
+def _changed_after(path: str | PurePath, listed: float) -> bool:
+    """Return True if the ctime of a file, or of a link or its target, may be after ``listed``."""
+    return _is_after(os.lstat(path).st_ctime, listed) or _is_after(os.stat(path).st_ctime, listed)
+
+
 def _remote_age(url: str, listed: float) -> Uncounted:
-    """A store has its own clock and dates a large upload by its start, so it can prove no miss."""
+    """Return "later" if a remote file was written after the time ``listed``, or else "unclear".
+
+    An earlier time does not prove that the file was missed, because a store has its own clock, and
+    dates a large upload by its start.
+    """
     system, name = storage.source(url)
     with storage.translate_errors(url):
         info = system.info(name)
-    time = info.get("last_modified")
-    seconds = time.timestamp() if time else info.get("modificationTime", 0) / 1000  # HDFS
-    return "later" if _is_after(seconds, listed) else "unclear"
+
+    if last_modified := info.get("last_modified"):
+        timestamp = last_modified.timestamp()
+    else:
+        timestamp = info.get("modificationTime", 0) / 1000  # HDFS uses milliseconds
+    return "later" if _is_after(timestamp, listed) else "unclear"
 
 
 def _is_after(timestamp: float, listed: float) -> bool:
-    return timestamp + (TICK if timestamp % 1 else COARSE_TICK) >= listed
+    """Return True if a timestamp may be after ``listed``, allowing for how far it can lag."""
+    lag = COARSE_TICK if timestamp % 1 == 0 else TICK
+    return timestamp + lag >= listed

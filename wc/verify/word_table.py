@@ -51,38 +51,59 @@ class Table:
 
 def summed(rows: Iterable[Columns] = ()) -> Table:
     """Return a new table with the sum of some counts."""
-    table: Table = _extension.Table(int.from_bytes(os.urandom(8))) if _extension else Table()
+    table = _new_table()
     for words, counts in rows:
         table.add(words, counts)
     return table
 
 
+def _new_table() -> Table:
+    if _extension is None:
+        return Table()
+
+    hash_seed = int.from_bytes(os.urandom(8))
+    table: Table = _extension.Table(hash_seed)
+    return table
+
+
 def drain(table: Table) -> Iterator[Columns]:
     """Yield each of a table's words once. The table cannot be used afterwards."""
-    while (some := table.take(LINE_WORDS))[0]:
-        yield some
+    while True:
+        words, counts = table.take(LINE_WORDS)
+        if not words:
+            return
+        yield words, counts
 
 
 def count_words(texts: Iterable[str], separator: str | None = None) -> Iterator[Columns]:
     """Count the items of `text.split(separator)` in all texts. The separator is a space or None."""
-    table, separators = summed(), _separators(separator)
+    table = _new_table()
+    separator_flags = _separator_flags(separator)
+    keeps_empty_words = separator is not None
+
     for piece in _pieces(texts, re.compile(separator or r"\s")):
-        table.add_text(piece, separators, separator is not None)
+        table.add_text(piece, separator_flags, keeps_empty_words)
     return drain(table)
 
 
 @cache
-def _separators(separator: str | None) -> bytes:
+def _separator_flags(separator: str | None) -> bytes:
     """Return one byte for each code point, which is 1 if it separates words."""
-    flags = (len(f"a{chr(point)}b".split(separator)) - 1 for point in range(LAST_SPACE + 1))
-    return bytes(flags).ljust(sys.maxunicode + 1, b"\0")
+    flags = bytearray(sys.maxunicode + 1)
+    for code_point in range(LAST_SPACE + 1):
+        if len(f"a{chr(code_point)}b".split(separator)) > 1:
+            flags[code_point] = 1
+    return bytes(flags)
 
 
 def _pieces(texts: Iterable[str], separator: re.Pattern[str]) -> Iterator[str]:
     """Divide long texts at separators, so that their words are never all in memory at once."""
     for text in texts:
         start = 0
-        while len(text) > start + 2 * CHUNK and (cut := separator.search(text, start + CHUNK)):
+        while len(text) - start > 2 * CHUNK:
+            cut = separator.search(text, start + CHUNK)
+            if not cut:
+                break
             yield text[start : cut.start()]
             start = cut.end()
         yield text[start:]
