@@ -37,36 +37,47 @@ class Shipment:
 
     def bundle(self, python: Sequence[int], machine: str) -> Path:
         """Return the path of the packages for a Python version and an architecture."""
-        return self.path / f"{python[0]}.{python[1]}-{machine}.pyz"
+        major, minor = python[:2]
+        return self.path / f"{major}.{minor}-{machine}.pyz"
 
     @property
-    def _own_bundle(self) -> Path:
+    def _local_bundle(self) -> Path:
         return self.bundle(sys.version_info[:2], os.uname().machine)
+
+    @property
+    def _local_environment(self) -> Path:
+        return self._local_bundle.with_suffix("")
 
     def locate(self, workspace: Workspace) -> Workspace:
         """Return ``workspace`` with the paths of the files and packages for this host."""
         if workspace.is_copy:
             workspace = replace(workspace, directory=str(self.path / "files"))
-        packages = self._own_bundle.with_suffix("").glob("lib/*/site-packages")
-        return replace(workspace, packages=str(next(packages, "")))
+
+        site_packages = self._local_environment.glob("lib/*/site-packages")
+        return replace(workspace, packages=str(next(site_packages, "")))
 
     def install(self) -> None:
         """Unpack the files and install the packages for this host's platform.
 
         Raises OSError on failure.
         """
-        files, bundle = self.path / "files", self._own_bundle
+        files = self.path / "files"
         if self.archive.exists() and not files.exists():
             unfinished = self.path / f"files-{os.urandom(4).hex()}"
             unfinished.mkdir()
             unpack(self.archive.read_bytes(), unfinished)
             unfinished.rename(files)
-        if bundle.exists():
-            command = [sys.executable, "-I", str(bundle), str(bundle.with_suffix(""))]
-            done = subprocess.run(command, capture_output=True, text=True, check=False)
-            if done.returncode:
-                reason = done.stderr.strip().rpartition("\n")[2]
-                raise OSError(f"Cannot install the app's packages in {self.path}: {reason}")
+
+        if self._local_bundle.exists():
+            self._install_packages()
+
+    def _install_packages(self) -> None:
+        """Run the bundle, which is a program that installs its packages in a given directory."""
+        command = [sys.executable, "-I", str(self._local_bundle), str(self._local_environment)]
+        installer = subprocess.run(command, capture_output=True, text=True, check=False)
+        if installer.returncode != 0:
+            last_line = installer.stderr.strip().split("\n")[-1]
+            raise OSError(f"Cannot install the app's packages in {self.path}: {last_line}")
 
     def sync(self) -> None:
         """Flush everything to disk, so that no task reads a truncated file after a power cut."""
@@ -76,7 +87,7 @@ class Shipment:
 
     def copy_to(self, target: Shipment) -> None:
         """Copy the uploads that this host can install. Raises OSError on failure."""
-        uploads = {self.archive, self._own_bundle}.intersection(self.path.iterdir())
+        uploads = {self.archive, self._local_bundle}.intersection(self.path.iterdir())
         atomic_file.make_folder(target.path)
         for path in uploads:
             with path.open("rb") as source, atomic_file.replacing(target.path / path.name) as copy:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import shutil
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, TypedDict
 
 import msgspec
 
@@ -97,7 +97,30 @@ class Tasks(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def remove_files(self) -> None:
         """Remove the intermediate files, and prevent running tasks from creating more."""
         folder = Path(self.folder)
-        gone = folder.with_name(f"{folder.name}.deleted")
+        renamed = folder.with_name(f"{folder.name}.deleted")
         with suppress(OSError):  # already removed, possibly by another host
-            folder.rename(gone)
-        shutil.rmtree(gone, ignore_errors=True)
+            folder.rename(renamed)
+        shutil.rmtree(renamed, ignore_errors=True)
+
+
+class TaskFigures(TypedDict):
+    """The statistics of a finished map-reduce job (wc/mapreduce/job_summary.py).
+
+    - ``lines``: the number of lines written.
+    - ``records``: the number of records read.
+    - ``shuffled``: the number of bytes passed from map tasks to reduce tasks.
+    - ``skipped``: the error message for each skipped record.
+    - ``slowest``: the slowest reduce task, as [name, seconds, median seconds].
+    - ``differ``: tasks that produced different results when rerun.
+    - ``again``: tasks that were rerun because their output was missing or corrupt.
+    - ``warnings``: the messages for the user about all of this, and about the app.
+    """
+
+    lines: int
+    records: int
+    shuffled: int
+    skipped: list[str]
+    slowest: list[str | float] | None
+    differ: list[str]
+    again: list[str]
+    warnings: list[str]

@@ -20,11 +20,10 @@ import time
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import replace
-from itertools import islice
 from pathlib import Path
-from typing import Any, BinaryIO, ClassVar, Self, cast
+from typing import Any, BinaryIO, ClassVar, Protocol, Self, TypedDict, cast
 
 from faultline_common.files import atomic_file, json_lines
 from faultline_common.wording import sentence
@@ -40,6 +39,26 @@ WARNING_PREFIX = "warning: "
 MAX_RERUNS = 1000
 
 
+class Attempt(TypedDict):
+    """The note that each attempt at a task leaves behind.
+
+    - ``seconds``: how long it took.
+    - ``same``: False if its output differed from the first attempt's.
+    - ``again``: True if it replaced a missing or corrupt file.
+    """
+
+    seconds: float
+    same: bool
+    again: bool
+
+
+class TaskInput(Protocol):
+    """What one map task reads: a split, or a batch of splits."""
+
+    def describe(self) -> str:
+        """Name the input, for use in messages."""
+
+
 class Job(ABC):
     """Everything an engine needs to run a job's tasks. Subclasses are frozen dataclasses.
 
@@ -50,7 +69,7 @@ class Job(ABC):
     - ``url``: where the tasks keep their files instead, if the workers do not share ``folder``.
     """
 
-    splits: Mapping[str, Any]
+    splits: Mapping[str, TaskInput]
     reduces: int
     folder: Path
     url: str
@@ -80,6 +99,10 @@ class Job(ABC):
     def shipped_files(self) -> dict[str, Path]:
         """Return the files and directories to send to remote workers, by name in the archive."""
 
+    def check_combiner(self) -> list[str]:
+        """Return any warning about the job's combine function. Only an app can have one."""
+        return []
+
     def unpacked_in(self, directory: str) -> Self:  # noqa: ARG002
         """Return the job as a remote worker must run it, with its archive in ``directory``."""
         return self
@@ -89,6 +112,7 @@ class Job(ABC):
         return self.replace(folder=folder)
 
     def replace(self, **changes: object) -> Self:
+        """Return a copy with different values for some fields."""
         return cast(Self, replace(cast(Any, self), **changes))
 
     def __getstate__(self) -> dict[str, object]:
@@ -121,8 +145,9 @@ class Job(ABC):
     def problem(self) -> str:
         """Explain why this machine cannot run the job's tasks, or return ""."""
         try:
-            for path in islice(self.paths(), 1):
-                storage.status(path)
+            first_path = next(self.paths(), None)
+            if first_path is not None:
+                storage.status(first_path)
         except OSError as error:
             return (
                 f"Cannot read the input: {sentence(error)} Put it on a shared file system or in an "
@@ -133,8 +158,10 @@ class Job(ABC):
     def paths(self) -> Iterator[str]:
         """Yield the paths of the input files, once for each split that reads from them."""
         for split in self.all_splits():
-            files = split.files if isinstance(split, SharedSplit) else [split]
-            yield from (file.path for file in files)
+            if isinstance(split, SharedSplit):
+                yield from (file.path for file in split.files)
+            else:
+                yield split.path
 
     def reduce(self, number: int) -> Counters:
         """Run a reduce task and return its counters, including the number of lines written.
@@ -146,52 +173,66 @@ class Job(ABC):
             try:
                 return self._reduce(number)
             except DamagedRun as error:
-                if not self.splits.get(error.path.name):
+                map_task = error.path.name
+                can_rerun = bool(self.splits.get(map_task))
+                if not can_rerun:
                     raise
-                self.map(error.path.name, again=True)
+                self.map(map_task, again=True)
+
         raise OSError(
             f"The map output in {self.folder} keeps disappearing. Check the shared file system."
         )
 
     @contextmanager
-    def _task(
+    def _attempt(
         self, name: str, path: Path, *, again: bool = False
     ) -> Iterator[tuple[BinaryIO, Path]]:
         """Yield an output file and a scratch directory for one attempt at a task.
 
-        On success, the file is moved to ``path`` unless another attempt finished first.
+        On success, the file is moved to ``path`` unless another attempt finished first. Set
+        ``again`` to replace that attempt's file.
         """
         # Only final output needs syncing. Map output can be regenerated.
-        is_output = path.parent == self.output
-        began, scratch = time.monotonic(), self.folder / f"scratch-{secrets.token_hex(8)}"
+        is_final = path.parent == self.output
+        began = time.monotonic()
+        scratch = self.folder / f"scratch-{secrets.token_hex(8)}"
         scratch.mkdir()
         try:
-            with atomic_file.replacing(scratch / name, durable=is_output) as file:
+            new_file = scratch / name
+            with atomic_file.replacing(new_file, durable=is_final) as file:
                 yield file, scratch
-            same = True
-            if path.exists() and not again:
-                same = filecmp.cmp(scratch / name, path, shallow=False)
-                again = not (same or is_output or self._is_intact(path))
+
+            matches = again or _matches_earlier_attempt(new_file, path)
+            if not matches and not is_final:
+                # The earlier file may only differ because it is corrupt. If so, replace it.
+                again = not self._is_intact(path)
+
             if again or not path.exists():
-                (scratch / name).rename(path)
-            if is_output:
+                new_file.rename(path)
+            if is_final:
                 atomic_file.sync(self.output)
+
             seconds = round(time.monotonic() - began, 3)
-            note = {"seconds": seconds, "same": same or again, "again": again}
+            note = Attempt(seconds=seconds, same=matches or again, again=again)
             json_lines.append(self.folder / "notes" / name, [note], durable=False)
         finally:
             shutil.rmtree(scratch, ignore_errors=True)
 
-    def notes(self) -> dict[str, list[dict[str, float]]]:
-        """Return the recorded attempts for each task.
+    def notes(self) -> dict[str, list[Attempt]]:
+        """Return the recorded attempts at each task, by task name."""
+        try:
+            paths = sorted((self.folder / "notes").iterdir())
+        except FileNotFoundError:
+            return {}
 
-        Each attempt has the keys ``seconds`` (its duration), ``same`` (whether its output matched
-        the first attempt's) and ``again`` (whether it replaced a missing or corrupt file).
-        """
-        with suppress(FileNotFoundError):
-            return {
-                path.name: notes
-                for path in sorted((self.folder / "notes").iterdir())
-                if (notes := list(json_lines.read(path)))  # may be empty after a power cut
-            }
-        return {}
+        notes = {}
+        for path in paths:
+            attempts = list(json_lines.read(path))
+            if attempts:  # A power cut can leave the file empty.
+                notes[path.name] = attempts
+        return notes
+
+
+def _matches_earlier_attempt(new_file: Path, earlier_file: Path) -> bool:
+    """Return True if the files have the same contents, or if there is no earlier file."""
+    return not earlier_file.exists() or filecmp.cmp(new_file, earlier_file, shallow=False)

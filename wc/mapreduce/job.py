@@ -10,7 +10,7 @@ from functools import cached_property, partial
 from itertools import chain, groupby
 from operator import itemgetter
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, BinaryIO, Self
 
 from msgspec import structs
 
@@ -28,15 +28,32 @@ from wc.mapreduce.apps.reduce_values import stored
 from wc.mapreduce.base_job import WARNING_PREFIX, Counters, Job
 from wc.mapreduce.engines.child import APP
 from wc.mapreduce.formats.output_directory import PART
-from wc.mapreduce.formats.readers import ReadOptions, place, records
+from wc.mapreduce.formats.readers import ReadOptions, Record, place, records
 from wc.mapreduce.formats.rows import line, raw_line, repeats_key
 from wc.mapreduce.map_output import MAX_BYTES, TYPED_KEY, MapOutput, integer, require_pair
-from wc.mapreduce.ordered_encoding import decode, decode_cached, require_encodable
+from wc.mapreduce.ordered_encoding import KeyValue, Value, decode, decode_cached, require_encodable
 
 #: The counter name prefix for skipped records. The rest of the name is the error message.
 SKIPPED_PREFIX = "left out: "
 #: How many of a reduce task's lines must contain their key twice before we assume that all do.
 CHECKED_LINES = 1000
+#: A key and all of its values.
+Group = tuple[Value, Iterable[Value]]
+
+
+class _BadRecords:
+    """Counts the records that a map task skips, up to a limit."""
+
+    def __init__(self, limit: int) -> None:
+        self.counters: Counters = Counter()
+        self._limit = limit
+        self._skipped = 0
+
+    def skip(self, reason: str) -> bool:
+        """Count a bad record. Returns True if it may be skipped, or False if the task must fail."""
+        self._skipped += 1
+        self.counters[f"{SKIPPED_PREFIX}{reason}"] += 1
+        return self._skipped <= self._limit
 
 
 @dataclass(frozen=True)
@@ -79,13 +96,16 @@ class MapReduceJob(Job):
         return iter(self.splits.values())
 
     def shipped_files(self) -> dict[str, Path]:
-        return {APP: Path(self.workspace.directory)} if self.workspace.is_copy else {}
+        if not self.workspace.is_copy:
+            return {}
+        return {APP: Path(self.workspace.directory)}
 
     def unpacked_in(self, directory: str) -> Self:
-        changes = {"packages": ""}  # They were installed for the controller's Python.
-        if self.workspace.is_copy:
-            changes["directory"] = os.path.join(directory, APP)
-        return self.replace(workspace=structs.replace(self.workspace, **changes))
+        # The packages were installed for the controller's Python, so the worker cannot use them.
+        workspace = structs.replace(self.workspace, packages="")
+        if workspace.is_copy:
+            workspace = structs.replace(workspace, directory=os.path.join(directory, APP))
+        return self.replace(workspace=workspace)
 
     def moved_to(self, folder: Path) -> Self:
         job = super().moved_to(folder)
@@ -99,13 +119,13 @@ class MapReduceJob(Job):
             return str(error)
         return super().problem()
 
-    def check_combiner(self, _: object = None) -> list[str]:
+    def check_combiner(self) -> list[str]:
         """Try the combine function on this job's splits, and return any warning.
 
         This changes the app's state, so no task may use this copy of it. May raise AppError.
         """
         with discard_output():
-            return combiner_check.check(self.app, [*self.splits.values()], self.encoding)
+            return combiner_check.check(self.app, list(self.splits.values()), self.encoding)
 
     def map(
         self, name: str, *, again: bool = False, on_file: Callable[[str], object] = lambda _: None
@@ -116,89 +136,133 @@ class MapReduceJob(Job):
         reduce task. Set ``again`` to replace a missing or corrupt output file. ``on_file`` is
         passed to ``records``. May raise AppError, OSError or BadInput.
         """
-        counted: Counters = Counter()
-        app, number, skipped = self.app, 0, 0
+        app = self.app
+        bad_records = _BadRecords(self.most_bad)
+        options = ReadOptions(self.errors, bad_records.skip, app.noticed.add, self.version)
 
-        def skip(reason: str) -> bool:
-            nonlocal skipped
-            skipped += 1
-            counted[f"{SKIPPED_PREFIX}{reason}"] += 1
-            return skipped <= self.most_bad
-
-        options = ReadOptions(self.errors, skip, app.noticed.add, self.version)
-        with self._task(name, self.folder / name, again=again) as (file, scratch):
-            made = MapOutput(app, self.reduces, scratch, typed=self.version == 1)
+        with self._attempt(name, self.folder / name, again=again) as (file, scratch):
+            output = MapOutput(app, self.reduces, scratch, typed=self.version == 1)
             inputs = records(self.splits[name], app.reader, on_file, self.encoding, options)
-            for number, (key, value) in enumerate(inputs, 1):  # noqa: B007
-                try:
-                    pairs = app.map(key, value)
-                    made.add(_checked(pairs, app) if self.most_bad else pairs)
-                except AppError:  # The app is at fault, so the record must not be skipped.
-                    raise
-                except FAILURES as error:
-                    failure = app.failure("map", error, f"the record at {place(key, app.reader)}")
-                    lost = " The whole chunk was skipped." if app.reader == "chunk" else ""
-                    if not skip(f"{sentence(failure)}{lost}" if lost else str(failure)):
-                        raise failure from error
-                    counted["failed"] += self.version >= 3
-                if made.size > MAX_BYTES:
-                    made.limit()
-            counted["records"] = number
-            for number, size in enumerate(made.write(file)):
-                counted[PART.format(number)] = size
-        return counted + self._warnings()
+            record_count = self._map_records(inputs, output, bad_records)
+            part_sizes = output.write(file)
+
+        counters = bad_records.counters
+        counters["records"] = record_count
+        for number, size in enumerate(part_sizes):
+            counters[PART.format(number)] = size
+        return counters + self._warnings()
+
+    def _map_records(
+        self, inputs: Iterable[Record], output: MapOutput, bad_records: _BadRecords
+    ) -> int:
+        """Add the app's pairs for each record to ``output``, and return the number of records."""
+        app = self.app
+        record_count = 0
+        for key, value in inputs:
+            record_count += 1
+            try:
+                pairs = app.map(key, value)
+                if self.most_bad:  # A record that is skipped must not leave partial output.
+                    pairs = _validated(pairs, app)
+                output.add(pairs)
+            except AppError:  # The app is at fault, so the record must not be skipped.
+                raise
+            except FAILURES as error:
+                failure = app.failure("map", error, f"the record at {place(key, app.reader)}")
+                if not self._skip_failed_record(failure, bad_records):
+                    raise failure from error
+
+            if output.size > MAX_BYTES:
+                output.limit()
+        return record_count
+
+    def _skip_failed_record(self, failure: AppError, bad_records: _BadRecords) -> bool:
+        """Count a record on which map() failed. Returns False if it may not be skipped."""
+        reason = str(failure)
+        if self.app.reader == "chunk":
+            reason = f"{sentence(failure)} The whole chunk was skipped."
+        if not bad_records.skip(reason):
+            return False
+
+        if self.version >= 3:  # Earlier versions do not have this counter.
+            bad_records.counters["failed"] += 1
+        return True
 
     def _warnings(self) -> Counters:
-        messages = self.app.warnings if self.version >= 3 else ()
-        return Counter(f"{WARNING_PREFIX}{message}" for message in messages)
+        """Return the warnings about the app as counters, which is how tasks report them."""
+        if self.version < 3:
+            return Counter()
+        return Counter(f"{WARNING_PREFIX}{message}" for message in self.app.warnings)
 
     def _reduce(self, number: int) -> Counters:
-        name, lines = PART.format(number), 0
-        unescaped = partial(raw_line, warn=self.app.noticed.add)
-        format_line = line if self.app.escapes and self.version > 1 else unescaped
-        repeats = self.version >= 3 and self.app.reduce_uses_key
-        with self._task(name, self.output / name) as (file, scratch):
-            made = [sorted_runs.read(self.folder / task, number) for task in self.splits]
-            kept_in = scratch if "reduce" in self.app.rereads else None
-            for key, values in groups(sorted_runs.merge(made, scratch), kept_in):
-                for value in self.app.reduce(key, values):
-                    try:
-                        file.write(format_line(key, value))
-                    except ValueError as error:  # a lone surrogate, or an int with too many digits
-                        raise self.app.failure("reduce", error, f"key {key!r}") from error
-                    lines += 1
-                    if repeats and lines <= CHECKED_LINES:
-                        repeats = repeats_key(key, value)
-        return Counter(lines=lines, repeats=lines * repeats) + self._warnings()
+        name = PART.format(number)
+        needs_several_passes = "reduce" in self.app.rereads
+
+        with self._attempt(name, self.output / name) as (file, scratch):
+            runs = [sorted_runs.read(self.folder / map_task, number) for map_task in self.splits]
+            pairs = sorted_runs.merge(runs, scratch)
+            spool_folder = scratch if needs_several_passes else None
+            counters = self._reduce_groups(groups(pairs, spool_folder), file)
+        return counters + self._warnings()
+
+    def _reduce_groups(self, key_groups: Iterable[Group], file: BinaryIO) -> Counters:
+        """Write a line for each result of the app's reduce function, and count the lines.
+
+        Yielding the key as part of each result is a common mistake. If the app seems to do that,
+        every line is also counted under "repeats".
+        """
+        app = self.app
+        format_line = self._line_formatter()
+        always_repeats_key = self.version >= 3 and app.reduce_uses_key
+        line_count = 0
+        for key, values in key_groups:
+            for result in app.reduce(key, values):
+                try:
+                    file.write(format_line(key, result))
+                except ValueError as error:  # a lone surrogate, or an int with too many digits
+                    raise app.failure("reduce", error, f"key {key!r}") from error
+
+                line_count += 1
+                if always_repeats_key and line_count <= CHECKED_LINES:
+                    always_repeats_key = repeats_key(key, result)
+
+        return Counter(lines=line_count, repeats=line_count if always_repeats_key else 0)
+
+    def _line_formatter(self) -> Callable[[Value, Value], bytes]:
+        """Return the function that turns a key and a result into a line of output."""
+        if self.app.escapes and self.version > 1:
+            return line
+        return partial(raw_line, warn=self.app.noticed.add)
 
     def _is_intact(self, path: Path) -> bool:
         return sorted_runs.is_intact(path, self.reduces)
 
 
-def groups(
-    pairs: Iterable[sorted_runs.Pair], scratch: Path | None = None
-) -> Iterator[tuple[Any, Iterable[Any]]]:
+def groups(pairs: Iterable[sorted_runs.Pair], scratch: Path | None = None) -> Iterator[Group]:
     """Decode sorted pairs, and yield each key with its values.
 
     The values can only be read once, unless there is a ``scratch`` directory to keep them in.
     """
-    for encoded, group in groupby(pairs, key=itemgetter(0)):
-        key = decode(encoded)
-        values: Iterator[bytes] = map(itemgetter(1), group)
+    for encoded_key, pairs_of_key in groupby(pairs, key=itemgetter(0)):
+        key = decode(encoded_key)
+        encoded_values: Iterator[bytes] = map(itemgetter(1), pairs_of_key)
+
         if type(key) is not str:
-            while (first := next(values)).startswith(TYPED_KEY):
+            # Sorting stores a key such as 4.0 as 4. Its original form precedes the real values.
+            while (first := next(encoded_values)).startswith(TYPED_KEY):
                 key = decode(first.removeprefix(TYPED_KEY))
-            values = chain((first,), values)
-        yield key, stored(values, scratch) if scratch else map(decode_cached, values)
+            encoded_values = chain((first,), encoded_values)
+
+        if scratch:
+            yield key, stored(encoded_values, scratch)
+        else:
+            yield key, map(decode_cached, encoded_values)
 
 
-def _checked(pairs: Iterable[Any], app: App) -> list[tuple[Any, Any]]:
-    """Validate all the (key, value) pairs produced for a record before any of them are used.
-
-    This ensures that a skipped record leaves no partial output.
-    """
-    checked = [(key, value) for key, value in map(require_pair, pairs)]
-    for key, value in checked:
+def _validated(pairs: Iterable[KeyValue], app: App) -> list[KeyValue]:
+    """Return all the pairs that map() produced for a record, or raise if any of them is invalid."""
+    collected = [(key, value) for key, value in map(require_pair, pairs)]
+    for key, value in collected:
         require_encodable(key)
         require_encodable(integer(value) if app.adds else value)
-    return checked
+    return collected

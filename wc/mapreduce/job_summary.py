@@ -2,62 +2,122 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from statistics import median
-from typing import Any
+from typing import NamedTuple
 
 from faultline_common.wording import plural
 from wc.errors import AppError
 from wc.jobs.manifests.manifest import InputFile
-from wc.mapreduce.base_job import WARNING_PREFIX, Counters
+from wc.jobs.tasks import TaskFigures
+from wc.mapreduce.base_job import WARNING_PREFIX, Attempt, Counters
 from wc.mapreduce.job import SKIPPED_PREFIX
 
-#: Warn if a reduce task takes longer than both SLOW times the median and SLOW_SECONDS.
-SLOW, SLOW_SECONDS = 2.0, 1.0
+#: Warn if a reduce task takes longer than both SLOW_FACTOR times the median and SLOW_SECONDS.
+SLOW_FACTOR = 2.0
+SLOW_SECONDS = 1.0
 
 
-def figures(
-    counted: Counters, notes: Mapping[str, Sequence[Mapping[str, float]]]
-) -> dict[str, Any]:
-    """Compute a job's statistics from its counters and task attempts.
+class Summary(TaskFigures):
+    """The result of a map-reduce command. ``maps`` and ``reduces`` are the numbers of tasks."""
 
-    - ``lines``: the number of lines written.
-    - ``records``: the number of records read.
-    - ``shuffled``: the number of bytes passed from map tasks to reduce tasks.
-    - ``skipped``: the error message for each skipped record.
-    - ``slowest``: the slowest reduce task, as [name, seconds, median seconds].
-    - ``differ``: tasks that produced different results when rerun.
-    - ``again``: tasks that were rerun because their output was missing or corrupt.
-    - ``warnings``: the messages for the user about all of this, and about the app.
-    """
-    times = {name: min(float(run["seconds"]) for run in runs) for name, runs in notes.items()}
-    reduces = {name: seconds for name, seconds in times.items() if name.startswith("part-")}
-    slowest = max(reduces, key=reduces.__getitem__, default=None)
-    found = {
-        "lines": counted["lines"],
-        "records": counted["records"],
-        "shuffled": _shuffled(counted),
-        "skipped": _messages(counted, SKIPPED_PREFIX),
-        "slowest": slowest and [slowest, reduces[slowest], round(median(reduces.values()), 3)],
-        "differ": [name for name, runs in notes.items() if not all(run["same"] for run in runs)],
-        "again": [name for name, runs in notes.items() if any(run["again"] for run in runs)],
-    }
-    about_app = sorted(_messages(counted, WARNING_PREFIX))
-    if 0 < counted["repeats"] == counted["lines"]:
-        about_app.append(
+    output: str
+    maps: int
+    reduces: int
+    seconds: float
+
+
+class _SlowestTask(NamedTuple):
+    """The slowest reduce task, and the median time of all reduce tasks."""
+
+    name: str
+    seconds: float
+    median_seconds: float
+
+    @property
+    def is_straggler(self) -> bool:
+        return self.seconds > max(SLOW_SECONDS, SLOW_FACTOR * self.median_seconds)
+
+
+def figures(counters: Counters, notes: Mapping[str, Sequence[Attempt]]) -> TaskFigures:
+    """Compute a job's statistics and warnings from its counters and the attempts at each task."""
+    skipped = _messages(counters, SKIPPED_PREFIX)
+    slowest = _slowest_reduce_task(notes)
+
+    nondeterministic = []
+    rerun = []
+    for task, attempts in notes.items():
+        if not all(attempt["same"] for attempt in attempts):
+            nondeterministic.append(task)
+        if any(attempt["again"] for attempt in attempts):
+            rerun.append(task)
+
+    return TaskFigures(
+        lines=counters["lines"],
+        records=counters["records"],
+        shuffled=_shuffled_bytes(counters),
+        skipped=skipped,
+        slowest=[slowest.name, slowest.seconds, slowest.median_seconds] if slowest else None,
+        differ=nondeterministic,
+        again=rerun,
+        warnings=_task_warnings(skipped, slowest, nondeterministic) + _app_warnings(counters),
+    )
+
+
+def _slowest_reduce_task(notes: Mapping[str, Sequence[Attempt]]) -> _SlowestTask | None:
+    """Return the reduce task whose fastest attempt took the longest, or None if none has run."""
+    seconds_by_task = {}
+    for task, attempts in notes.items():
+        if task.startswith("part-"):  # Reduce tasks are named after their output files.
+            seconds_by_task[task] = min(float(attempt["seconds"]) for attempt in attempts)
+    if not seconds_by_task:
+        return None
+
+    slowest = max(seconds_by_task, key=lambda task: seconds_by_task[task])
+    median_seconds = round(median(seconds_by_task.values()), 3)
+    return _SlowestTask(slowest, seconds_by_task[slowest], median_seconds)
+
+
+def _task_warnings(
+    skipped: list[str], slowest: _SlowestTask | None, nondeterministic: list[str]
+) -> list[str]:
+    """Return the warnings about skipped records, a slow task, and tasks whose reruns differed."""
+    warnings = [f"Skipped a bad record. {reason}" for reason in skipped]
+    if slowest and slowest.is_straggler:
+        warnings.append(
+            f"Reduce task {slowest.name} took {slowest.seconds:.1f} s, while the median was "
+            f"{slowest.median_seconds:.1f} s. Some of its keys probably have many values. Add a "
+            "combine function or choose keys that are more evenly distributed."
+        )
+    for task in nondeterministic:
+        warnings.append(
+            f"Task {task} ran twice and produced different results. The app is not deterministic, "
+            "so its output may vary from run to run."
+        )
+    return warnings
+
+
+def _app_warnings(counters: Counters) -> list[str]:
+    """Return the warnings about the app's code that the tasks reported in their counters."""
+    warnings = sorted(_messages(counters, WARNING_PREFIX))
+    every_line_repeats_key = counters["lines"] > 0 and counters["repeats"] == counters["lines"]
+    if every_line_repeats_key:
+        warnings.append(
             "reduce() yields its key, so each line of the output has the key twice. The key is "
             "written for you, so use `yield total` instead of `yield key, total`."
         )
-    return {**found, "warnings": [*_warnings(found), *about_app]}
+    return warnings
 
 
-def require_usable_records(counted: Counters) -> None:
-    """Raise AppError if the map tasks produced nothing because they skipped their records.
+def require_usable_records(counters: Counters) -> None:
+    """Raise AppError if the map tasks produced nothing because they skipped their records."""
+    skipped = _messages(counters, SKIPPED_PREFIX)
+    if not skipped or _shuffled_bytes(counters) > 0:
+        return
 
-    A header or an empty line may still pass, so it is enough if map() failed on half of them.
-    """
-    skipped = _messages(counted, SKIPPED_PREFIX)
-    if skipped and not _shuffled(counted) and 2 * counted["failed"] >= counted["records"]:
+    # Even a broken app may accept a header or an empty line, so do not expect every record to fail.
+    at_least_half_failed = 2 * counters["failed"] >= counters["records"]
+    if at_least_half_failed:
         raise AppError(
             f"--skip-bad-records skipped {plural(len(skipped), 'record')}, which left nothing to "
             f"reduce. Fix the app or the input. The first error was: {skipped[0]}"
@@ -66,9 +126,16 @@ def require_usable_records(counted: Counters) -> None:
 
 def maps_warning(maps: int | None, files: Sequence[InputFile]) -> list[str]:
     """Return a warning if files that cannot be split leave far fewer map tasks than requested."""
-    size = sum(file.size for file in files) // (maps or 1) + 1
-    tasks = sum(1 if file.whole else file.size // size + 1 for file in files)
-    if not maps or 2 * tasks > maps or not any(file.whole and file.size > size for file in files):
+    if not maps:
+        return []
+
+    split_size = sum(file.size for file in files) // maps + 1
+    has_oversized_file = any(file.whole and file.size > split_size for file in files)
+    if not has_oversized_file:
+        return []
+
+    task_count = sum(1 if file.whole else file.size // split_size + 1 for file in files)
+    if task_count > maps / 2:
         return []
     return [
         f"--maps {maps} has little effect, because the input cannot be split. A compressed file is "
@@ -76,34 +143,17 @@ def maps_warning(maps: int | None, files: Sequence[InputFile]) -> list[str]:
     ]
 
 
-def _shuffled(counted: Counters) -> int:
-    return sum(size for name, size in counted.items() if name.startswith("part-"))
+def _shuffled_bytes(counters: Counters) -> int:
+    return sum(size for name, size in counters.items() if name.startswith("part-"))
 
 
-def _messages(counted: Counters, prefix: str) -> list[str]:
-    return [name.removeprefix(prefix) for name in counted if name.startswith(prefix)]
+def _messages(counters: Counters, prefix: str) -> list[str]:
+    return [name.removeprefix(prefix) for name in counters if name.startswith(prefix)]
 
 
-def line(figures: Mapping[str, Any]) -> str:
+def line(summary: Summary) -> str:
+    """Describe a finished job in one line."""
     return (
-        f"{figures['output']}: {plural(figures['lines'], 'line')} in {figures['seconds']:.1f} s "
-        f"({plural(figures['maps'], 'map task')}, {plural(figures['reduces'], 'reduce task')})"
+        f"{summary['output']}: {plural(summary['lines'], 'line')} in {summary['seconds']:.1f} s "
+        f"({plural(summary['maps'], 'map task')}, {plural(summary['reduces'], 'reduce task')})"
     )
-
-
-def _warnings(figures: Mapping[str, Any]) -> Iterator[str]:
-    for reason in figures["skipped"]:
-        yield f"Skipped a bad record. {reason}"
-    if figures["slowest"]:
-        name, seconds, median_seconds = figures["slowest"]
-        if seconds > max(SLOW_SECONDS, SLOW * median_seconds):
-            yield (
-                f"Reduce task {name} took {seconds:.1f} s, while the median was "
-                f"{median_seconds:.1f} s. Some of its keys probably have many values. Add a "
-                "combine function or choose keys that are more evenly distributed."
-            )
-    for name in figures["differ"]:
-        yield (
-            f"Task {name} ran twice and produced different results. The app is not deterministic, "
-            "so its output may vary from run to run."
-        )

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from operator import itemgetter
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, TypeVar
 from zlib import crc32
 
 from wc.mapreduce import sorted_runs
@@ -19,7 +19,9 @@ from wc.mapreduce.apps.loaded_app import App
 from wc.mapreduce.ordered_encoding import (
     FLOAT,
     NAMED,
+    KeyValue,
     NotEncodable,
+    Value,
     comparable,
     decode,
     encode,
@@ -32,13 +34,21 @@ from wc.mapreduce.sorted_runs import Blocks, Pair
 #: The approximate memory limit for buffered pairs, in bytes. It is checked after each record.
 MAX_BYTES = 96 << 20
 #: Estimated memory use, in bytes, of a list item, an object, and a dict key with its list.
-ITEM, OBJECT, KEY = 8, 60, 250
+ITEM_BYTES = 8
+OBJECT_BYTES = 60
+KEY_BYTES = 250
 #: A list that contains just one of these types can be sorted without encoding its values.
-ORDERED = ({int}, {str}, {bytes})
+SORTABLE_TYPES = ({int}, {str}, {bytes})
 #: The key 4.0 is stored as 4, so that the two are grouped together. To restore the float, the group
 #: starts with an extra value that consists of this prefix and the key's typed form. The same goes
 #: for named tuples. A key that occurs as both 4 and 4.0 therefore reaches reduce() as 4.0.
 TYPED_KEY = b"\0"
+
+#: What a key's values are buffered under: the key itself if it is a string, or else its encoding.
+GroupName = str | bytes
+T = TypeVar("T")
+#: A placeholder that is not identical to any of an app's values.
+_NO_VALUE = object()
 
 
 class MapOutput:
@@ -46,75 +56,100 @@ class MapOutput:
 
     def __init__(self, app: App, reduces: int, folder: Path, *, typed: bool = False) -> None:
         """Set ``typed`` to keep ints and floats apart, as version 1 jobs do."""
-        self._is_typed = typed
-        self._encode = encode_typed if typed else encode
-        self._typed_keys: dict[bytes, bytes] = {}
         self._app = app
+        self._adds = app.adds
         self._reduces = reduces
         self._folder = folder
-        self._groups: dict[str | bytes, list[Any]] = {}
-        """Values grouped by key. Keys other than strings are encoded."""
-        self._sums: defaultdict[str | bytes, int] = defaultdict(int)
-        """The running total for each key. Replaces ``_groups`` if the app uses `combine = sum`."""
-        self.size = 0
-        """Approximate size of the pairs in memory, in bytes."""
-        self._spilled: list[Path] = []
+        self._is_typed = typed
+        self._encode = encode_typed if typed else encode
 
-    def add(self, pairs: Iterable[tuple[Any, Any]]) -> None:
+        #: The values of each key.
+        self._groups: dict[GroupName, list[Value]] = {}
+        #: The running total of each key. Replaces ``_groups`` if the app uses `combine = sum`.
+        self._sums: defaultdict[GroupName, int] = defaultdict(int)
+        #: The typed form of each key that cannot be restored from its group name.
+        self._typed_keys: dict[bytes, bytes] = {}
+        #: The approximate size of the pairs in memory, in bytes.
+        self.size = 0
+        self._spill_files: list[Path] = []
+
+    def add(self, pairs: Iterable[KeyValue]) -> None:
         """Buffer the pairs produced for one record.
 
         Raises NotEncodable for an unsupported key or value. Exceptions from ``pairs`` propagate.
         """
-        if self._app.adds:
-            self._add_up(pairs)
-            return
-        groups, size = self._groups, self.size  # Use locals, because this is the task's hot loop.
-        last: Any = pairs  # A sentinel. Consecutive pairs often share the same value object.
+        if self._adds:
+            self._add_to_sums(pairs)
+        else:
+            self._add_to_groups(pairs)
+
+    def _add_to_groups(self, pairs: Iterable[tuple[Value, Any]]) -> None:
+        """Append each value to the list for its key, and add its estimated memory use to ``size``.
+
+        This is the task's hot loop, so it uses local variables and avoids function calls.
+        """
+        groups = self._groups
+        size = self.size
+        previous_value: object = _NO_VALUE
         for pair in pairs:
             key, value = pair
-            if value is not last:
+
+            # Consecutive pairs often share one value object, which only needs inspecting once.
+            if value is not previous_value:
                 if type(pair) is not tuple:
                     require_pair(pair)
-                last, item = value, value
+                previous_value = plain_value = value
                 kind = type(value)
                 if kind is int:
-                    cost = ITEM
+                    value_bytes = ITEM_BYTES
                 elif kind is str or kind is bytes:
-                    cost = OBJECT + len(value)
+                    value_bytes = OBJECT_BYTES + len(value)
                 else:
-                    if kind is not tuple and kind is not float and not is_named(value):
-                        item = plain(value)  # combine gets the same types as reduce
-                    cost = OBJECT + 2 * len(encode_typed(item))
-            size += cost
-            name = key if type(key) is str else self._name(key)
+                    is_supported = kind is tuple or kind is float or is_named(value)
+                    if not is_supported:
+                        plain_value = plain(value)  # combine() must get the same types as reduce().
+                    value_bytes = OBJECT_BYTES + 2 * len(encode_typed(plain_value))
+            size += value_bytes
+
+            name = key if type(key) is str else self._group_name(key)
             try:
-                groups[name].append(item)
+                groups[name].append(plain_value)
             except KeyError:
-                groups[name] = [item]
-                size += KEY + len(name)
+                groups[name] = [plain_value]
+                size += KEY_BYTES + len(name)
         self.size = size
 
-    def _add_up(self, pairs: Iterable[tuple[Any, int]]) -> None:
+    def _add_to_sums(self, pairs: Iterable[KeyValue]) -> None:
         """Add each value to the running total for its key."""
-        sums, before = self._sums, len(self._sums)
+        sums = self._sums
+        keys_before = len(sums)
         for key, value in pairs:
             if type(value) is not int:
                 value = integer(value)  # noqa: PLW2901
-            sums[key if type(key) is str else self._name(key)] += value
-        if new := len(sums) - before:
-            self.size += new * (KEY + ITEM) + sum(map(len, islice(reversed(sums), new)))
+            sums[key if type(key) is str else self._group_name(key)] += value
 
-    def _name(self, key: Any) -> str | bytes:
-        """Return the name to group a key under. Equal keys get the same name."""
-        name = encode_typed(key)
+        new_key_count = len(sums) - keys_before
+        if new_key_count:
+            # A dict keeps its keys in the order of insertion, so the new ones are at the end.
+            new_names = islice(reversed(sums), new_key_count)
+            self.size += new_key_count * (KEY_BYTES + ITEM_BYTES) + sum(map(len, new_names))
+
+    def _group_name(self, key: Value) -> GroupName:
+        """Return the name to group a key under. Equal keys, such as 4 and 4.0, share a name."""
+        typed = encode_typed(key)
         if self._is_typed:
-            return name
-        if isinstance(key, str):  # a subclass, such as NumPy's
-            return str.__str__(key)
-        if FLOAT in name or NAMED in name:
-            name, typed = comparable(key, name)
-            if typed > self._typed_keys.get(name, b""):
-                self._typed_keys[name] = typed
+            return typed
+        if isinstance(key, str):
+            return str.__str__(key)  # Convert a subclass, such as NumPy's, to a plain string.
+
+        # This quick test for floats and named tuples may have false positives, which are harmless.
+        if FLOAT not in typed and NAMED not in typed:
+            return typed
+
+        name, original = comparable(key, typed)
+        # If the key occurs in several forms, keep the greatest, whichever of them comes first.
+        if original > self._typed_keys.get(name, b""):
+            self._typed_keys[name] = original
         return name
 
     def limit(self) -> None:
@@ -122,68 +157,85 @@ class MapOutput:
 
         Call this between records once ``size`` exceeds MAX_BYTES. May raise AppError or OSError.
         """
-        self._combine()
-        if self._app.combines and not self._app.adds:
-            self.size = sum(
-                KEY + len(name) + sum(map(_size_of, values))
-                for name, values in self._groups.items()
-            )
+        if self._needs_combining:
+            self._combine()
+            self.size = sum(_group_bytes(name, values) for name, values in self._groups.items())
         if self.size > MAX_BYTES // 2:
-            self._spilled.append(self._folder / f"spilled-{len(self._spilled)}")
-            with self._spilled[-1].open("wb") as file:
-                sorted_runs.write(file, self._parts())
-            self._groups, self.size = {}, 0
-            self._sums.clear()
-            self._typed_keys.clear()
+            self._spill()
+
+    def _spill(self) -> None:
+        """Move the buffered pairs to a new file of sorted runs."""
+        path = self._folder / f"spilled-{len(self._spill_files)}"
+        self._spill_files.append(path)
+        with path.open("wb") as file:
+            sorted_runs.write(file, self._parts())
+
+        self._groups = {}
+        self._sums.clear()
+        self._typed_keys.clear()
+        self.size = 0
+
+    @property
+    def _needs_combining(self) -> bool:
+        """Whether the app has a combine function to call. `sum` is applied as the pairs arrive."""
+        return self._app.combines and not self._adds
 
     def _combine(self) -> None:
-        if not self._app.combines or self._app.adds:
-            return
+        """Replace each key's values with the results of the app's combine function."""
         for name, values in self._groups.items():
             key = name if isinstance(name, str) else decode(self._typed_keys.get(name, name))
             values[:] = self._app.combine(key, self._in_order(values))
-        # A key that is left without values must not be combined again.
-        self._groups = {name: values for name, values in self._groups.items() if values}
-        self._typed_keys = {n: key for n, key in self._typed_keys.items() if n in self._groups}
 
-    def _in_order(self, values: list[Any]) -> list[Any]:
+        # Drop the keys that have no values left, so that they are not combined again.
+        self._groups = {name: values for name, values in self._groups.items() if values}
+        self._typed_keys = {
+            name: typed for name, typed in self._typed_keys.items() if name in self._groups
+        }
+
+    def _in_order(self, values: list[Any]) -> list[Value]:
+        """Return the values in the order in which reduce() would get them."""
         if len(values) == 1:
             return values
-        return sorted(values, key=None if set(map(type, values)) in ORDERED else self._encode)
+        if set(map(type, values)) in SORTABLE_TYPES:
+            return sorted(values)
+        return sorted(values, key=self._encode)
 
     def _parts(self) -> Iterator[Iterable[Pair]]:
-        """Yield the sorted pairs for each reduce task in turn."""
-        parts: list[list[tuple[bytes, Any]]] = [[] for _ in range(self._reduces)]
-        pairs: Mapping[str | bytes, Any] = self._sums if self._app.adds else self._groups
-        reduces = self._reduces
-        for name, values in pairs.items():
-            key = encode_typed(name) if isinstance(name, str) else name
-            parts[crc32(key) % reduces].append((key, values))  # stable across processes
-        for part in parts:
-            part.sort(key=itemgetter(0))
-            yield self._encoded(part)
+        """Yield the sorted and encoded pairs for each reduce task in turn."""
+        if self._adds:
+            return map(self._encode_sums, _partition(self._sums, self._reduces))
+        return map(self._encode_groups, _partition(self._groups, self._reduces))
 
-    def _encoded(self, part: Iterable[tuple[bytes, Any]]) -> Iterator[Pair]:
-        """Encode the buffered output and yield it as (key, value) pairs.
+    def _encode_sums(self, part: Iterable[tuple[bytes, int]]) -> Iterator[Pair]:
+        """Yield an encoded pair for each key's total, after the key's typed form if it has one."""
+        typed_keys = self._typed_keys
+        for key, total in part:
+            if typed_keys and key in typed_keys:
+                yield key, TYPED_KEY + typed_keys[key]
+            try:
+                yield key, encode_typed(total)
+            except NotEncodable as error:  # Oversized integers are not detected until now.
+                raise self._app.failure("map", error, f"key {decode(key)!r}") from error
 
-        ``part`` contains (key, values) items, or (key, total) items if the app uses `combine =
-        sum`.
-        """
-        adds, encode, typed_keys = self._app.adds, self._encode, self._typed_keys
-        last, encoded = None, b""
+    def _encode_groups(self, part: Iterable[tuple[bytes, list[Value]]]) -> Iterator[Pair]:
+        """Yield an encoded pair for each value, in order, after its key's typed form if any."""
+        encode = self._encode
+        typed_keys = self._typed_keys
+        # Many keys may have the same single value, such as a path. It is only encoded once.
+        cached_value: object = _NO_VALUE
+        cached_encoding = b""
         for key, values in part:
             if typed_keys and key in typed_keys:
                 yield key, TYPED_KEY + typed_keys[key]
             try:
-                if adds:
-                    yield key, encode_typed(values)
-                elif len(values) == 1:
-                    if values[0] is not last:  # Many keys may share one value, such as a path.
-                        last, encoded = values[0], encode(values[0])
-                    yield key, encoded
+                if len(values) == 1:
+                    if values[0] is not cached_value:
+                        cached_value = values[0]
+                        cached_encoding = encode(cached_value)
+                    yield key, cached_encoding
                 else:
-                    for value in sorted(map(encode, values)):
-                        yield key, value
+                    for encoded_value in sorted(map(encode, values)):
+                        yield key, encoded_value
             except NotEncodable as error:  # Oversized integers are not detected until now.
                 raise self._app.failure("map", error, f"key {decode(key)!r}") from error
 
@@ -192,25 +244,42 @@ class MapOutput:
 
         May raise AppError or OSError.
         """
-        self._combine()
+        if self._needs_combining:
+            self._combine()
+
         parts = self._parts()
-        if self._spilled:
-            parts = (self._with_spilled(number, part) for number, part in enumerate(parts))
+        if self._spill_files:
+            parts = (self._merge_with_spilled(number, part) for number, part in enumerate(parts))
         return sorted_runs.write(file, parts)
 
-    def _with_spilled(self, number: int, part: Iterable[Pair]) -> Iterator[Pair]:
-        spilled = [sorted_runs.read(path, number) for path in self._spilled]
-        return sorted_runs.merge([*spilled, _blocks(iter(part))], self._folder)
+    def _merge_with_spilled(self, number: int, buffered: Iterable[Pair]) -> Iterator[Pair]:
+        """Merge the buffered pairs for a reduce task with those that were spilled earlier."""
+        runs = [sorted_runs.read(path, number) for path in self._spill_files]
+        runs.append(_blocks(iter(buffered)))
+        return sorted_runs.merge(runs, self._folder)
 
 
-def require_pair(pair: Any) -> Any:
+def _partition(buffered: Mapping[GroupName, T], reduces: int) -> Iterator[list[tuple[bytes, T]]]:
+    """Divide the keys among the reduce tasks, and yield each task's share, by encoded key."""
+    parts: list[list[tuple[bytes, T]]] = [[] for _ in range(reduces)]
+    for name, values in buffered.items():
+        key = encode_typed(name) if isinstance(name, str) else name
+        # Unlike hash(), crc32() gives the same result in every process.
+        parts[crc32(key) % reduces].append((key, values))
+
+    for part in parts:
+        part.sort(key=itemgetter(0))
+        yield part
+
+
+def require_pair(pair: T) -> T:
     """Return ``pair``. Raises TypeError for values such as "ab", which only unpack like a pair."""
     if isinstance(pair, str | bytes | dict | set | frozenset):
         raise TypeError(f"Expected a key and a value, got {pair!r}. Use `yield key, value`.")
     return pair
 
 
-def integer(value: Any) -> int:
+def integer(value: object) -> int:
     """Convert a value to an int for `combine = sum`. Raises TypeError if it is not an integer."""
     number = plain(value)
     if type(number) is not int:
@@ -221,10 +290,17 @@ def integer(value: Any) -> int:
     return number
 
 
-def _size_of(value: Any) -> int:
-    return ITEM if type(value) is int else OBJECT + 2 * len(encode_typed(value))
+def _group_bytes(name: GroupName, values: list[Value]) -> int:
+    """Estimate the memory that a key and its values use."""
+    return KEY_BYTES + len(name) + sum(map(_value_bytes, values))
+
+
+def _value_bytes(value: Value) -> int:
+    if type(value) is int:
+        return ITEM_BYTES
+    return OBJECT_BYTES + 2 * len(encode_typed(value))
 
 
 def _blocks(pairs: Iterator[Pair]) -> Blocks:
-    while block := list(islice(pairs, 1000)):
+    while block := list(islice(pairs, sorted_runs.BLOCK_PAIRS)):
         yield block

@@ -8,6 +8,7 @@ from pathlib import Path
 from wc.backends.replica_set import ReplicaSet
 from wc.errors import WordCountError
 from wc.jobs.manifests import manifest_file
+from wc.jobs.manifests.manifest import Manifest
 from wc.jobs.manifests.splits import Split
 from wc.jobs.shipment import Shipment
 from wc.jobs.spec import JobSpec
@@ -20,14 +21,26 @@ class JobNotFound(WordCountError, LookupError):
 
 
 def job_of(tasks: Tasks, splits: Mapping[str, Split]) -> MapReduceJob:
+    """Return the job that ``tasks`` describes, as this host must run it."""
     workspace = tasks.workspace
     if tasks.shipped:
         workspace = Shipment(tasks.uploads).locate(workspace)
+
     return MapReduceJob(
-        tasks.app, tasks.source, tasks.arguments, tasks.reader, splits, tasks.reduces,
-        Path(tasks.folder), tasks.most_bad, workspace=workspace, version=tasks.version,
-        encoding=tasks.encoding, errors=tasks.errors, options=tasks.options,
-    )  # fmt: skip
+        app_path=tasks.app,
+        source=tasks.source,
+        arguments=tasks.arguments,
+        reader=tasks.reader,
+        splits=splits,
+        reduces=tasks.reduces,
+        folder=Path(tasks.folder),
+        most_bad=tasks.most_bad,
+        workspace=workspace,
+        version=tasks.version,
+        encoding=tasks.encoding,
+        errors=tasks.errors,
+        options=tasks.options,
+    )
 
 
 def map_task(origin: str, seq: int) -> str:
@@ -40,7 +53,8 @@ def find_spec(name: str, replicas: ReplicaSet) -> tuple[str, JobSpec]:
 
     Raises JobNotFound if no reachable replica has the job.
     """
-    for replica, specs in replicas.ask_all(lambda replica: replica.registry.jobs()).items():
+    specs_by_replica = replicas.ask_all(lambda replica: replica.registry.jobs())
+    for replica, specs in specs_by_replica.items():
         for spec in specs:
             if spec.name == name:
                 return replica, spec
@@ -52,16 +66,21 @@ def splits_of(job: str, replicas: ReplicaSet) -> dict[str, Split]:
 
     Raises JobNotFound if no reachable replica has them.
     """
-    return {
-        map_task(origin, seq): split
-        for origin in find_spec(job, replicas)[1].origins
-        for seq, split in _splits(job, origin, replicas)
-    }
+    _, spec = find_spec(job, replicas)
+    splits = {}
+    for origin in spec.origins:
+        manifest = _latest_manifest(job, origin, replicas)
+        for seq, split in manifest.splits(1, manifest.total):
+            splits[map_task(origin, seq)] = split
+    return splits
 
 
-def _splits(job: str, origin: str, replicas: ReplicaSet) -> list[tuple[int, Split]]:
-    copies = replicas.ask_all(lambda replica: replica.job(job).manifest_copy(origin)).values()
-    if not (manifests := [copy for copy in copies if copy]):
+def _latest_manifest(job: str, origin: str, replicas: ReplicaSet) -> Manifest:
+    """Return the newest copy of a host's manifest. Raises JobNotFound if no replica has one."""
+    answers = replicas.ask_all(lambda replica: replica.job(job).manifest_copy(origin))
+    copies = [copy for copy in answers.values() if copy]
+    if not copies:
         raise JobNotFound(f"No reachable replica has {origin}'s manifest for job {job}.")
-    manifest = manifest_file.unpack(max(manifests)[1])
-    return list(manifest.splits(1, manifest.total))
+
+    newest = max(copies)
+    return manifest_file.unpack(newest.packed)

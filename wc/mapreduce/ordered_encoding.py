@@ -17,126 +17,174 @@ from __future__ import annotations
 import math
 import struct
 from collections import namedtuple
+from collections.abc import Callable
 from contextlib import suppress
-from functools import lru_cache, reduce
+from functools import lru_cache
 from importlib import import_module
 from numbers import Integral
+from operator import attrgetter
 from typing import Any
 
-BYTES, STR, TUPLE, NAMED, ZERO, FLOAT = 0x01, 0x02, 0x05, 0x06, 0x14, 0x21
-#: Markers in the comparable form. LOWEST precedes negative infinity, and sorts before all ints.
-#: FRACTION sorts after anything else that can follow an int.
-LOWEST, FRACTION = b"\x0a", b"\xfe"
-_INVERSE = bytes(reversed(range(256)))
+#: The keys and values that an app can use.
+Value = str | bytes | int | float | tuple["Value", ...]
+KeyValue = tuple[Value, Value]
+
+#: The type byte that each encoded value starts with. An integer's is ZERO plus or minus its length.
+BYTES = 0x01
+STR = 0x02
+TUPLE = 0x05
+NAMED = 0x06
+ZERO = 0x14
+FLOAT = 0x21
+#: In the comparable form, this precedes negative infinity. It sorts before all ints.
+LOWEST = b"\x0a"
+#: In the comparable form, this follows a float's whole part. It sorts after anything else that can
+#: follow an int.
+FRACTION = b"\xfe"
+
 #: For integers up to this many bytes, the type byte encodes the length. Longer integers have a
 #: separate length byte.
-SHORT = 8
+SHORT_INT_BYTES = 8
+MAX_INT_BYTES = 255
+FLOAT_BYTES = 8
+#: The sign bit in the first byte of a float.
+SIGN_BIT = 0x80
 #: ``decode_cached`` only caches values that encode to fewer than this many bytes.
-SHORT_VALUE = 256
-#: Maximum size of an integer in bytes.
-LARGEST = 255
-NAMES = "str, bytes, int, float, or tuples of these types"
+MAX_CACHED_BYTES = 256
+SUPPORTED_TYPES = "str, bytes, int, float, or tuples of these types"
+#: The table with which bytes.translate() flips every bit.
+_FLIP_BITS = bytes(reversed(range(256)))
 
 
 class NotEncodable(TypeError):
     """A key or value has an unsupported type, or is an integer that needs more than 255 bytes."""
 
 
-def encode(value: Any) -> bytes:
+def encode(value: object) -> bytes:
     """Encode a value. Raises NotEncodable if it is not supported."""
     typed = encode_typed(value)
-    return b"".join(comparable(value, typed)) if FLOAT in typed or NAMED in typed else typed
+    if FLOAT in typed or NAMED in typed:
+        return b"".join(comparable(value, typed))
+    return typed
 
 
-def comparable(value: Any, typed: bytes) -> tuple[bytes, bytes]:
+def comparable(value: object, typed: bytes) -> tuple[bytes, bytes]:
     """Return a value's comparable form, and its ``typed`` form if that is needed to restore it.
 
     The second item is empty unless the value contains a named tuple, or a float that equals an int.
     """
-    changed: list[Any] = []
-    return _comparable(value, changed), typed if changed else b""
+    lossy_items: list[Value] = []
+    comparable_form = _comparable(value, lossy_items)
+    return comparable_form, typed if lossy_items else b""
 
 
-def _comparable(value: Any, changed: list[Any]) -> bytes:
-    """Build the comparable form, adding the items whose types it loses to ``changed``."""
+def _comparable(value: object, lossy_items: list[Value]) -> bytes:
+    """Return the comparable form, and add the items whose types it loses to ``lossy_items``."""
     if isinstance(value, tuple):
-        if hasattr(value, "_fields"):
-            changed.append(value)
-        return b"\x05%b\0" % b"".join([_comparable(item, changed) for item in value])
+        if hasattr(value, "_fields"):  # A named tuple is stored as a plain tuple.
+            lossy_items.append(value)
+        elements = [_comparable(element, lossy_items) for element in value]
+        return b"\x05%b\0" % b"".join(elements)  # 0x05 is the TUPLE byte.
+
     if not isinstance(value, float):
         return encode_typed(value)
+
+    # A float must sort among the ints, so it starts with its whole part.
     if value.is_integer():
-        changed.append(value)
+        lossy_items.append(value)
         return encode_typed(int(value))
     if math.isfinite(value):
         return encode_typed(math.floor(value)) + FRACTION + encode_typed(value)
+    return _comparable_non_finite(value)
+
+
+def _comparable_non_finite(value: float) -> bytes:
+    """Return the comparable form of an infinity or a NaN."""
     if math.isnan(value):
         return encode_typed(math.nan)  # All NaNs are one key, which sorts last.
-    return (LOWEST if value < 0 else b"") + encode_typed(value)
+    if value < 0:
+        return LOWEST + encode_typed(value)
+    return encode_typed(value)
 
 
 def encode_typed(value: Any) -> bytes:  # noqa: PLR0911
-    """Return a key's or value's typed form. Raises NotEncodable if it is not supported."""
+    """Return a key's or value's typed form. Raises NotEncodable if it is not supported.
+
+    Each form starts with a type byte, which is written as a literal here for speed. Strings and
+    tuples end with a null byte, so a null byte within a string is escaped as 00 FF.
+    """
     kind: type = type(value)
     if kind is str:
         return b"\x02%b\0" % value.encode("utf-8", "surrogatepass").replace(b"\0", b"\0\xff")
     if kind is int:
-        return _SMALL[value] if 0 <= value < len(_SMALL) else _integer(value)
+        return _SMALL_INTS[value] if 0 <= value < len(_SMALL_INTS) else _encode_int(value)
     if kind is bytes:
         return b"\x01%b\0" % value.replace(b"\0", b"\0\xff")
     if kind is tuple:
         return b"\x05" + b"".join(map(encode_typed, value)) + b"\0"
     if kind is float:
+        # To sort by value, flip every bit of a negative float, or only the sign bit of any other.
         raw = struct.pack(">d", value)
-        # Flip every bit if the number is negative. Otherwise, flip only the sign bit.
-        raw = raw.translate(_INVERSE) if raw[0] & 0x80 else bytes([raw[0] | 0x80]) + raw[1:]
-        return b"\x21" + raw
+        if raw[0] & SIGN_BIT:
+            return b"\x21" + raw.translate(_FLIP_BITS)
+        return bytes([FLOAT, raw[0] | SIGN_BIT]) + raw[1:]
     if is_named(value):
-        return _class_name(kind) + encode_typed(tuple(value))
+        return _encode_class(kind) + encode_typed(tuple(value))
     return encode_typed(plain(value))
 
 
-def is_named(value: Any) -> bool:
+def is_named(value: object) -> bool:
+    """Return True if the value is a named tuple."""
     return isinstance(value, tuple) and hasattr(value, "_fields")
 
 
 def without_names(value: Any) -> Any:
-    """Replace any named tuples in a value with plain tuples."""
+    """Replace any named tuples in something that an app has yielded with plain tuples."""
     if type(value) is list:  # map() can yield a pair as a list
         return list(map(without_names, value))
-    return tuple(map(without_names, value)) if isinstance(value, tuple) else value
+    if isinstance(value, tuple):
+        return tuple(map(without_names, value))
+    return value
 
 
 @lru_cache(256)
-def _class_name(kind: Any) -> bytes:
-    return bytes([NAMED]) + encode_typed(
-        " ".join([kind.__module__, kind.__qualname__, *kind._fields])
-    )
+def _encode_class(kind: Any) -> bytes:
+    """Encode a named tuple's class as its module, name and fields, separated by spaces."""
+    description = " ".join([kind.__module__, kind.__qualname__, *kind._fields])
+    return bytes([NAMED]) + encode_typed(description)
 
 
 @lru_cache(256)
-def _find_class(name: str) -> Any:
+def _find_class(description: str) -> type[tuple[Value, ...]]:
     """Return a named tuple's class, or one with the same fields if it is local to a function."""
-    module_name, qualified, *fields = name.split(" ")
-    candidates: list[Any] = []
+    module_name, qualified_name, *fields = description.split(" ")
+    for candidate in _class_candidates(module_name, qualified_name):
+        has_name = isinstance(candidate, type) and candidate.__qualname__ == qualified_name
+        if has_name and getattr(candidate, "_fields", None) == tuple(fields):
+            return candidate  # type: ignore[return-value]
+
+    class_name = qualified_name.split(".")[-1]
+    return namedtuple(class_name, fields, rename=True)
+
+
+def _class_candidates(module_name: str, qualified_name: str) -> list[object]:
+    """Return the objects in a module that may be a certain class, starting with the likeliest."""
+    candidates: list[object] = []
     with suppress(ImportError, AttributeError):
         module = import_module(module_name)
-        candidates += vars(module).values()  # The variable can have any name.
-        candidates.insert(0, reduce(getattr, qualified.split("."), module))
-    for kind in candidates:
-        is_class = isinstance(kind, type) and kind.__qualname__ == qualified
-        if is_class and getattr(kind, "_fields", None) == tuple(fields):
-            return kind
-    return namedtuple(qualified.rpartition(".")[2], fields, rename=True)
+        # The class may be assigned to a variable with a different name.
+        candidates += vars(module).values()
+        candidates.insert(0, attrgetter(qualified_name)(module))
+    return candidates
 
 
 def forget_classes() -> None:
     """Clear the caches, because loading an app creates new classes with the same names."""
     _find_class.cache_clear()
-    _recent.cache_clear()
+    _decode_with_cache.cache_clear()
 
 
-def plain(value: Any) -> Any:
+def plain(value: object) -> Value:
     """Convert a value such as a NumPy number to the equivalent built-in type.
 
     Raises NotEncodable if it does not correspond to an int, float, str, bytes or tuple.
@@ -144,90 +192,157 @@ def plain(value: Any) -> Any:
     if isinstance(value, Integral) and not isinstance(value, bool):
         return int(value)
     if isinstance(value, str):
-        return str.__str__(value)
-    kinds: tuple[type[Any], ...] = (float, bytes, tuple)
-    for kind in kinds:
-        if isinstance(value, kind):
-            return kind(value)
-    hint = "Convert it first, for example with int(), tuple() or json.dumps()."
+        return str.__str__(value)  # str() would call the subclass's own __str__().
+    if isinstance(value, float):
+        return float(value)
+    if isinstance(value, bytes):
+        return bytes(value)
+    if isinstance(value, tuple):
+        return tuple(value)
+
     if value is None:
         hint = "Use the empty tuple () instead."
+    else:
+        hint = "Convert it first, for example with int(), tuple() or json.dumps()."
     raise NotEncodable(
-        f"{value!r} is of type {type(value).__name__}, but keys and values must be {NAMES}. {hint}"
+        f"{value!r} is of type {type(value).__name__}, but keys and values must be "
+        f"{SUPPORTED_TYPES}. {hint}"
     )
 
 
 def require_encodable(value: Any) -> None:
     """Raise NotEncodable if ``value`` cannot be encoded. Usually faster than calling ``encode``."""
     kind = type(value)
-    if kind is int and value.bit_length() <= 8 * LARGEST:
+    if kind is int and value.bit_length() <= 8 * MAX_INT_BYTES:
         return
     if kind is not str and kind is not bytes:
         encode_typed(value)
 
 
-def _integer(value: int) -> bytes:
+def _encode_int(value: int) -> bytes:
+    """Encode an integer as its length and its big-endian magnitude, so that it sorts by value."""
     size = (abs(value).bit_length() + 7) // 8
-    if size > LARGEST:
-        raise NotEncodable(f"Integers must fit in {LARGEST} bytes, but this one needs {size}.")
-    raw = abs(value).to_bytes(size, "big")
-    if value < 0:
-        head = [ZERO - size] if size <= SHORT else [ZERO - SHORT - 1, size ^ 0xFF]
-        return bytes(head) + raw.translate(_INVERSE)
-    return bytes([ZERO + size] if size <= SHORT else [ZERO + SHORT + 1, size]) + raw
+    if size > MAX_INT_BYTES:
+        raise NotEncodable(
+            f"Integers must fit in {MAX_INT_BYTES} bytes, but this one needs {size}."
+        )
+    magnitude = abs(value).to_bytes(size, "big")
+
+    if value >= 0:
+        if size <= SHORT_INT_BYTES:
+            return bytes([ZERO + size]) + magnitude
+        return bytes([ZERO + SHORT_INT_BYTES + 1, size]) + magnitude
+
+    # Among negative numbers, a larger length or magnitude must sort first, so both are inverted.
+    inverted = magnitude.translate(_FLIP_BITS)
+    if size <= SHORT_INT_BYTES:
+        return bytes([ZERO - size]) + inverted
+    return bytes([ZERO - SHORT_INT_BYTES - 1, size ^ 0xFF]) + inverted
 
 
 #: Most counts are small, so precompute their encodings.
-_SMALL = [_integer(value) for value in range(4096)]
+_SMALL_INTS = [_encode_int(value) for value in range(4096)]
 
 
-def decode(data: bytes) -> Any:
+def decode(data: bytes) -> Value:
     """Decode a key or value in any of the forms."""
+    # The common case is a string whose only null byte is the one that ends it.
     if data[0] == STR and data.index(b"\0") == len(data) - 1:
         return data[1:-1].decode("utf-8", "surrogatepass")
-    value, end = _decode(data, 0)
-    return value if end == len(data) else _decode(data, end)[0]
+
+    value, end = _DECODERS[data[0]](data, 0)
+    if end < len(data):  # That was the comparable form, and the exact typed form follows.
+        value, _ = _decode_at(data, end)
+    return value
 
 
-_recent = lru_cache(4096)(decode)
+_decode_with_cache = lru_cache(4096)(decode)
 
 
-def decode_cached(data: bytes) -> Any:
+def decode_cached(data: bytes) -> Value:
     """Like ``decode``, but cache recently decoded short values."""
-    return _recent(data) if len(data) < SHORT_VALUE else decode(data)
+    return _decode_with_cache(data) if len(data) < MAX_CACHED_BYTES else decode(data)
 
 
-def _decode(data: bytes, position: int) -> tuple[Any, int]:  # noqa: PLR0911
-    """Decode the value at ``position`` and return it with the offset of the next byte."""
-    kind, position = data[position], position + 1
-    if kind in (BYTES, STR):
-        end = data.index(b"\0", position)
-        while data[end + 1 : end + 2] == b"\xff":
-            end = data.index(b"\0", end + 2)
-        raw = data[position:end].replace(b"\0\xff", b"\0")
-        return raw if kind == BYTES else raw.decode("utf-8", "surrogatepass"), end + 1
-    if kind == TUPLE:
-        items = []
-        while data[position]:
-            item, position = _decode(data, position)
-            items.append(item)
-        return tuple(items), position + 1
-    if kind == FLOAT:
-        raw = data[position : position + 8]
-        raw = bytes([raw[0] & 0x7F]) + raw[1:] if raw[0] & 0x80 else raw.translate(_INVERSE)
-        return struct.unpack(">d", raw)[0], position + 8
-    if kind == NAMED:
-        name, position = _decode(data, position)
-        value, position = _decode(data, position)
-        return tuple.__new__(_find_class(name), value), position
-    if kind == LOWEST[0]:
-        return _decode(data, position)
-    size, negative = abs(kind - ZERO), kind < ZERO
-    if size > SHORT:
-        size, position = data[position] ^ (0xFF if negative else 0), position + 1
-    if data.startswith(FRACTION, position + size):
-        return _decode(data, position + size + 1)
-    raw = data[position : position + size]
-    if negative:
-        return -int.from_bytes(raw.translate(_INVERSE), "big"), position + size
-    return int.from_bytes(raw, "big"), position + size
+def _decode_at(data: bytes, start: int) -> tuple[Value, int]:
+    """Decode the value whose type byte is at ``start``, and return it with the offset after it."""
+    return _DECODERS[data[start]](data, start)
+
+
+def _decode_string(data: bytes, start: int) -> tuple[Value, int]:
+    """Decode the str or bytes at ``start``, and return it with the offset after it."""
+    # The string ends at the first null byte that is not escaped as 00 FF.
+    end = data.index(b"\0", start + 1)
+    while data[end + 1 : end + 2] == b"\xff":
+        end = data.index(b"\0", end + 2)
+
+    content = data[start + 1 : end].replace(b"\0\xff", b"\0")
+    if data[start] == BYTES:
+        return content, end + 1
+    return content.decode("utf-8", "surrogatepass"), end + 1
+
+
+def _decode_tuple(data: bytes, start: int) -> tuple[tuple[Value, ...], int]:
+    """Decode the tuple at ``start``, and return it with the offset after its final null byte."""
+    elements = []
+    position = start + 1
+    while type_byte := data[position]:
+        element, position = _DECODERS[type_byte](data, position)
+        elements.append(element)
+    return tuple(elements), position + 1
+
+
+def _decode_named_tuple(data: bytes, start: int) -> tuple[Value, int]:
+    """Decode the named tuple at ``start``, and return it with the offset after it."""
+    class_description, position = _decode_string(data, start + 1)
+    elements, end = _decode_tuple(data, position)
+    # Bypass the class's own constructor, which may take different arguments.
+    return tuple.__new__(_find_class(class_description), elements), end
+
+
+def _decode_float(data: bytes, start: int) -> tuple[Value, int]:
+    """Decode the float at ``start``, and return it with the offset after it."""
+    end = start + 1 + FLOAT_BYTES
+    stored = data[start + 1 : end]
+    if stored[0] & SIGN_BIT:  # A positive number had only its sign bit flipped.
+        raw = bytes([stored[0] ^ SIGN_BIT]) + stored[1:]
+    else:
+        raw = stored.translate(_FLIP_BITS)
+    (number,) = struct.unpack(">d", raw)
+    return number, end
+
+
+def _decode_negative_infinity(data: bytes, start: int) -> tuple[Value, int]:
+    return _decode_float(data, start + len(LOWEST))
+
+
+def _decode_number(data: bytes, start: int) -> tuple[Value, int]:
+    """Decode the number that starts with an integer, and return it with the offset after it."""
+    type_byte = data[start]
+    is_negative = type_byte < ZERO
+    size = abs(type_byte - ZERO)
+    position = start + 1
+    if size > SHORT_INT_BYTES:  # The length has a byte of its own, which is inverted if negative.
+        size = data[position] ^ 0xFF if is_negative else data[position]
+        position += 1
+
+    end = position + size
+    if data.startswith(FRACTION, end):  # The integer is only the whole part of a float.
+        return _decode_float(data, end + 1)
+
+    magnitude = data[position:end]
+    if is_negative:
+        return -int.from_bytes(magnitude.translate(_FLIP_BITS), "big"), end
+    return int.from_bytes(magnitude, "big"), end
+
+
+#: The decoder for each type byte. Integers have many type bytes, so theirs is the default.
+_DECODERS: dict[int, Callable[[bytes, int], tuple[Value, int]]] = {
+    **dict.fromkeys(range(256), _decode_number),
+    BYTES: _decode_string,
+    STR: _decode_string,
+    TUPLE: _decode_tuple,
+    NAMED: _decode_named_tuple,
+    FLOAT: _decode_float,
+    LOWEST[0]: _decode_negative_infinity,
+}

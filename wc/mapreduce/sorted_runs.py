@@ -7,11 +7,12 @@ detected before any bad data is used.
 
 from __future__ import annotations
 
+import os
 import struct
 import zlib
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import accumulate, chain, islice, pairwise
+from itertools import accumulate, chain, islice
 from pathlib import Path
 from typing import BinaryIO
 
@@ -26,15 +27,20 @@ Blocks = Iterator[list[Pair]]
 HEAD = struct.Struct(">II")
 #: The file trailer, containing the size in bytes of the offset list and its header.
 TAIL = struct.Struct(">I")
-#: The target block size in bytes, and the maximum number of pairs per block. The second limit is
-#: needed because even a small pair takes 150 bytes in memory.
-BLOCK_BYTES, BLOCK_PAIRS = 64 << 10, 1000
+#: The target size of a block.
+BLOCK_BYTES = 64 << 10
+#: The maximum number of pairs per block, because even a small pair takes 150 bytes in memory.
+BLOCK_PAIRS = 1000
+#: The number of pairs in a part's first block, before we know how large they are.
+FIRST_BLOCK_PAIRS = 16
+#: How much of a part to copy at a time.
+COPY_BYTES = 8 << 20
 #: The maximum number of runs to merge at once. Each run needs an open file and a block in memory.
 MAX_RUNS = 200
 #: What reading a missing or corrupt file can raise.
 READ_ERRORS = (OSError, ValueError, struct.error)
-_pairs = msgspec.msgpack.Decoder(list[Pair])
-_offsets = msgspec.msgpack.Decoder(list[int])
+_pairs_decoder = msgspec.msgpack.Decoder(list[Pair])
+_offsets_decoder = msgspec.msgpack.Decoder(list[int])
 
 
 class DamagedRun(BaseException):
@@ -57,29 +63,40 @@ def write(file: BinaryIO, parts: Iterable[Iterable[Pair]]) -> list[int]:
 
     Returns the size of each part in bytes. Raises OSError if the write fails.
     """
-    offsets = [0]
-    for part in parts:
-        size, pairs, number = offsets[-1], iter(part), 16
-        while block := list(islice(pairs, number)):
-            written = _write(file, msgspec.msgpack.encode(block))
-            size += written
-            number = max(1, min(2 * number, number * BLOCK_BYTES // written, BLOCK_PAIRS))
-        offsets.append(size)
-    _write_offsets(file, offsets)
-    return [end - begin for begin, end in pairwise(offsets)]
+    sizes = [_write_run(file, iter(part)) for part in parts]
+    _write_offsets(file, sizes)
+    return sizes
+
+
+def _write_run(file: BinaryIO, pairs: Iterator[Pair]) -> int:
+    """Write sorted pairs in blocks of about BLOCK_BYTES, and return the number of bytes written."""
+    total_bytes = 0
+    block_length = FIRST_BLOCK_PAIRS
+    while block := list(islice(pairs, block_length)):
+        block_bytes = _write_block(file, msgspec.msgpack.encode(block))
+        total_bytes += block_bytes
+
+        # Aim for the target size, but grow gradually in case the next pairs are much larger.
+        ideal_length = block_length * BLOCK_BYTES // block_bytes
+        block_length = max(1, min(ideal_length, 2 * block_length, BLOCK_PAIRS))
+    return total_bytes
 
 
 def write_parts(file: BinaryIO, parts: Sequence[bytes]) -> None:
     """Write parts that have their own format and checksums. Raises OSError if the write fails."""
     file.writelines(parts)
-    _write_offsets(file, list(accumulate(map(len, parts), initial=0)))
+    _write_offsets(file, [len(part) for part in parts])
 
 
-def _write_offsets(file: BinaryIO, offsets: list[int]) -> None:
-    file.write(TAIL.pack(_write(file, msgspec.msgpack.encode(offsets))))
+def _write_offsets(file: BinaryIO, part_sizes: list[int]) -> None:
+    """End a file with the offsets of its parts, and the trailer that locates them."""
+    offsets = list(accumulate(part_sizes, initial=0))
+    offsets_bytes = _write_block(file, msgspec.msgpack.encode(offsets))
+    file.write(TAIL.pack(offsets_bytes))
 
 
-def _write(file: BinaryIO, content: bytes) -> int:
+def _write_block(file: BinaryIO, content: bytes) -> int:
+    """Write ``content`` after its size and checksum, and return the number of bytes written."""
     file.write(HEAD.pack(len(content), zlib.crc32(content)))
     file.write(content)
     return HEAD.size + len(content)
@@ -92,9 +109,9 @@ def read(path: Path, part: int) -> Blocks:
     """
     try:
         with path.open("rb") as file:
-            end = _seek(file, part)
+            end = _seek_to_part(file, part)
             while file.tell() < end:
-                yield _pairs.decode(_read(file))
+                yield _pairs_decoder.decode(_read_block(file))
     except READ_ERRORS as error:
         raise DamagedRun(path) from error
 
@@ -102,24 +119,30 @@ def read(path: Path, part: int) -> Blocks:
 def read_part(path: Path, part: int) -> bytes:
     """Return one of the parts from `write_parts`. May raise any of READ_ERRORS."""
     with path.open("rb") as file:
-        end = _seek(file, part)
+        end = _seek_to_part(file, part)
         return file.read(end - file.tell())
 
 
 def copy_part(source: BinaryIO, target: BinaryIO, part: int) -> None:
     """Write a file that contains only one part of ``source``. May raise any of READ_ERRORS."""
-    end = _seek(source, part)
+    end = _seek_to_part(source, part)
     size = end - source.tell()
-    while content := source.read(min(end - source.tell(), 8 << 20)):
+    while content := source.read(min(end - source.tell(), COPY_BYTES)):
         target.write(content)
-    _write_offsets(target, [0] * (part + 1) + [size])
+
+    # The part keeps its number, so all the parts before it are recorded as empty.
+    _write_offsets(target, [0] * part + [size])
 
 
-def _seek(file: BinaryIO, part: int) -> int:
+def _seek_to_part(file: BinaryIO, part: int) -> int:
     """Move to the start of a part, and return the offset at which it ends."""
-    file.seek(-TAIL.size, 2)
-    file.seek(-TAIL.size - TAIL.unpack(file.read())[0], 2)
-    begin, end = _offsets.decode(_read(file))[part : part + 2]
+    file.seek(-TAIL.size, os.SEEK_END)
+    (offsets_bytes,) = TAIL.unpack(file.read())
+
+    file.seek(-TAIL.size - offsets_bytes, os.SEEK_END)
+    offsets = _offsets_decoder.decode(_read_block(file))
+
+    begin, end = offsets[part : part + 2]
     file.seek(begin)
     return end
 
@@ -127,12 +150,12 @@ def _seek(file: BinaryIO, part: int) -> int:
 def is_intact(path: Path, parts: int) -> bool:
     """Return whether the file exists and all its checksums are valid."""
     try:
-        return all(block for part in range(parts) for block in read(path, part))
+        return all(all(read(path, part)) for part in range(parts))
     except DamagedRun:
         return False
 
 
-def _read(file: BinaryIO) -> bytes:
+def _read_block(file: BinaryIO) -> bytes:
     size, checksum = HEAD.unpack(file.read(HEAD.size))
     content = file.read(size)
     if zlib.crc32(content) != checksum:
@@ -146,32 +169,38 @@ def merge(runs: Sequence[Blocks], folder: Path) -> Iterator[Pair]:
     If there are too many runs to merge in one pass, temporary files are written to ``folder``.
     Raises DamagedRun if a file is missing or corrupt.
     """
-    for number in range(len(runs)):
-        if len(runs) <= MAX_RUNS:
-            break
-        path = folder / f"merged-{number}"
+    files_written = 0
+    while len(runs) > MAX_RUNS:
+        path = folder / f"merged-{files_written}"
         with path.open("wb") as file:
-            write(file, [chain.from_iterable(_merge(runs[:MAX_RUNS]))])
+            merged_pairs = chain.from_iterable(_merge_blocks(runs[:MAX_RUNS]))
+            write(file, [merged_pairs])
+        files_written += 1
         runs = [*runs[MAX_RUNS:], read(path, 0)]
-    return chain.from_iterable(_merge(runs))
+
+    return chain.from_iterable(_merge_blocks(runs))
 
 
-def _merge(runs: Iterable[Blocks]) -> Blocks:
-    """Merge sorted runs a block at a time. This is four times as fast as heapq.merge.
+def _merge_blocks(runs: Iterable[Blocks]) -> Blocks:
+    """Merge sorted runs a block at a time. This is four times as fast as heapq.merge."""
+    # Each run that still has pairs, with what is left of its current block.
+    active = [(block, run) for run in runs if (block := next(run, []))]
+    while active:
+        # No later block can have a smaller pair than this, so everything up to it is ready.
+        cutoff = min(block[-1] for block, _ in active)
 
-    Each round compares the last pair in each run's current block and uses the smallest as a cutoff.
-    It then sorts and yields all pairs up to that cutoff.
-    """
-    heads = [(block, run) for run in runs if (block := next(run, []))]
-    while heads:
-        end = min(block[-1] for block, _ in heads)
         ready: list[Pair] = []
-        rest = []
-        for block, run in heads:
-            cut = bisect_right(block, end)
-            ready += block[:cut]
-            if left := block[cut:] or next(run, []):
-                rest.append((left, run))
+        still_active = []
+        for block, run in active:
+            ready_count = bisect_right(block, cutoff)
+            ready += block[:ready_count]
+
+            remaining = block[ready_count:]
+            if not remaining:
+                remaining = next(run, [])
+            if remaining:
+                still_active.append((remaining, run))
+
         ready.sort()
         yield ready
-        heads = rest
+        active = still_active

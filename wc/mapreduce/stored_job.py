@@ -12,6 +12,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import cast
@@ -30,9 +31,11 @@ class StoredJob:
     """Runs the tasks of a job that has a `url`. Only the controller uses the job's `folder`."""
 
     def __init__(self, job: Job) -> None:
-        self.job, self.url = job, job.url
+        self.job = job
+        self.url = job.url
 
     def problem(self) -> str:
+        """Explain why this machine cannot run the job's tasks, or return ""."""
         try:
             storage.upload(b"", f"{self.url}/probe")
             storage.status(f"{self.url}/probe")
@@ -44,20 +47,25 @@ class StoredJob:
         return self.job.problem()
 
     def map(self, name: str) -> Counters:
+        """Run a map task, upload its output, and return its counters."""
         with self._on_worker() as job:
-            counted = job.map(name)
+            counters = job.map(name)
             storage.upload(job.folder / name, f"{self.url}/{name}")
-        return counted
+        return counters
 
     def reduce(self, number: int) -> Counters:
+        """Download a reduce task's input, run it, upload its output, and return its counters."""
         with self._on_worker() as job:
+            download = partial(self._fetch_run, number=number, directory=job.folder)
             with ThreadPoolExecutor(CONNECTIONS) as pool:
-                list(pool.map(lambda task: self._fetch_run(task, number, job.folder), job.splits))
-            counted = job.reduce(number)
+                list(pool.map(download, job.splits))  # Reading the results raises any errors.
+
+            counters = job.reduce(number)
+
             for directory in ("output", "notes"):
                 name = f"{directory}/{PART.format(number)}"
                 storage.upload(job.folder / name, f"{self.url}/{name}")
-        return counted
+        return counters
 
     def fetch(self, names: Iterable[str]) -> None:
         """Download files to the job's directory on the controller. Raises OSError on failure."""
@@ -71,7 +79,8 @@ class StoredJob:
         s3.abort_uploads(f"{self.url}/")
         try:
             system, path = storage.filesystem(self.url)
-            # On a file system, removing the directory also removes the names after it.
+            # On a file system, removing a directory also removes the files in it. They are later
+            # in the list, so they will not be found.
             with storage.translate_errors(self.url), suppress(FileNotFoundError):
                 if names := system.find(path, withdirs=True):
                     system.rm(names, recursive=True)
@@ -80,6 +89,7 @@ class StoredJob:
 
     @contextmanager
     def _on_worker(self) -> Iterator[Job]:
+        """Yield a copy of the job that works in a temporary directory."""
         with TemporaryDirectory(prefix="faultline-task-") as directory:
             job = self.job.moved_to(Path(directory))
             job.make_folder()

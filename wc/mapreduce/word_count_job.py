@@ -12,7 +12,7 @@ from __future__ import annotations
 import math
 import socket
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from importlib import import_module
@@ -23,7 +23,7 @@ import msgspec
 
 from faultline_common.wording import plural
 from wc.counts import delta, kernel
-from wc.counts.tally import new_tally
+from wc.counts.tally import Tally, new_tally
 from wc.errors import CannotRunJob
 from wc.inputs import split_counts, storage
 from wc.inputs.decompress import DECOMPRESSORS
@@ -35,16 +35,21 @@ from wc.mapreduce import sorted_runs
 from wc.mapreduce.base_job import WARNING_PREFIX, Counters, Job
 from wc.mapreduce.formats.output_directory import PART
 
-#: The counter name prefixes for a map task's RecordNotes as JSON, and for a reduce task's most
-#: frequent words.
-NOTES_PREFIX, WORD_PREFIX = "notes: ", "word: "
+#: The counter name prefix for a map task's RecordNotes. The rest of the name is their JSON.
+NOTES_PREFIX = "notes: "
+#: The counter name prefix for a reduce task's most frequent words.
+WORD_PREFIX = "word: "
 #: By default, the input is divided into MAPS tasks, unless their size would leave these limits.
 #: The upper limit bounds the memory that a map task needs.
-MAPS, MIN_TASK_BYTES, MAX_TASK_BYTES = 16, 4 << 20, 128 << 20
+MAPS = 16
+MIN_TASK_BYTES = 4 << 20
+MAX_TASK_BYTES = 128 << 20
 #: The maximum number of map tasks.
 MAX_MAPS = 100_000
-#: The assumed compression ratio, and how much text can be counted while a remote file is opened.
-EXPANSION, REMOTE_FILE_BYTES = 4, 1 << 20
+#: The assumed compression ratio.
+EXPANSION = 4
+#: How much text can be counted in the time that it takes to open a remote file.
+REMOTE_FILE_BYTES = 1 << 20
 #: However small a local file is, it takes about as long to count as this much text.
 MIN_FILE_BYTES = 8 << 10
 #: The maximum number of small files in a split.
@@ -59,8 +64,10 @@ class Batch(tuple[Split, ...]):
     """The splits of one map task."""
 
     def describe(self) -> str:
-        others = f" and {plural(len(self) - 1, 'other split')}" if len(self) > 1 else ""
-        return f"{self[0].describe()}{others}"
+        first = self[0].describe()
+        if len(self) == 1:
+            return first
+        return f"{first} and {plural(len(self) - 1, 'other split')}"
 
 
 @dataclass(frozen=True)
@@ -90,40 +97,70 @@ class WordCountJob(Job):
     def map(self, name: str, *, again: bool = False) -> Counters:
         """Run a map task and return its counters. May raise BadInput or OSError."""
         splits = self.splits[name]
-        with self._task(name, self.folder / name, again=again) as (file, _):
+        with self._attempt(name, self.folder / name, again=again) as (file, _):
             packed, notes = _count(splits, self.reading)
             sorted_runs.write_parts(file, kernel.divide(packed, self.reduces))
-        counted = Counter(bytes=sum(split.length for split in splits), shuffled=len(packed))
-        counted[f"{NOTES_PREFIX}{msgspec.json.encode(notes).decode()}"] = 1
-        return counted + _kernel_warning()
+
+        counters = Counter(bytes=sum(split.length for split in splits), shuffled=len(packed))
+        # A task can only report counters, so its notes travel in the name of one.
+        notes_json = msgspec.json.encode(notes).decode()
+        counters[f"{NOTES_PREFIX}{notes_json}"] = 1
+        return counters + _kernel_warning()
 
     def _reduce(self, number: int) -> Counters:
-        name, tally = PART.format(number), new_tally(self.reduces)
-        with self._task(name, self.output / name) as (file, _):
-            batch, size = [], 0
-            for task in self.splits:
-                batch.append(self._read(self.folder / task, number))
-                if (size := size + len(batch[-1])) >= BATCH_BYTES:
-                    tally.add(*batch)
-                    batch, size = [], 0
-            tally.add(*batch)
+        name = PART.format(number)
+        tally = new_tally(self.reduces)
+        with self._attempt(name, self.output / name) as (file, _):
+            self._add_map_outputs(number, tally)
             file.writelines(tally.tsv(0))
-        top = {f"{WORD_PREFIX}{word}": n for word, n in tally.top(self.top)} if self.top else {}
-        return Counter({**top, "distinct": len(tally), "tokens": tally.total}) + _kernel_warning()
 
-    def _read(self, path: Path, number: int) -> bytes:
-        try:
-            delta.verified(packed := sorted_runs.read_part(path, number))
-        except sorted_runs.READ_ERRORS as error:
-            raise sorted_runs.DamagedRun(path) from error
-        return packed
+        counters: Counters = Counter()
+        if self.top:
+            for word, count in tally.top(self.top):
+                counters[f"{WORD_PREFIX}{word}"] = count
+        counters["distinct"] = len(tally)
+        counters["tokens"] = tally.total
+        return counters + _kernel_warning()
+
+    def _add_map_outputs(self, number: int, tally: Tally) -> None:
+        """Add a reduce task's share of every map task's delta to ``tally``, in large batches."""
+        batch = []
+        batch_bytes = 0
+        for map_task in self.splits:
+            packed = _read_delta(self.folder / map_task, number)
+            batch.append(packed)
+            batch_bytes += len(packed)
+            if batch_bytes >= BATCH_BYTES:
+                tally.add(*batch)
+                batch = []
+                batch_bytes = 0
+        tally.add(*batch)
 
     def _is_intact(self, path: Path) -> bool:  # noqa: ARG002
-        return False  # Every attempt produces the same bytes.
+        return False  # Every attempt produces the same bytes, so a file that differs is corrupt.
+
+
+def _read_delta(path: Path, number: int) -> bytes:
+    """Return one reduce task's share of a map task's delta. May raise DamagedRun."""
+    try:
+        packed = sorted_runs.read_part(path, number)
+        delta.verified(packed)
+    except sorted_runs.READ_ERRORS as error:
+        raise sorted_runs.DamagedRun(path) from error
+    return packed
 
 
 def _count(splits: Batch, reading: Reading) -> tuple[bytes, RecordNotes]:
-    """Count several splits into one delta."""
+    """Count several splits into one delta, and return it with the notes about their records."""
+    # Counting them as one stream is faster, but tweets-csv needs each file's header.
+    if len(splits) > 1 and not reading.is_csv:
+        # If the input is bad, count it again below. Only then can the error say where it is.
+        with suppress(*split_counts.FINAL):
+            return _count_as_one_stream(splits, reading)
+    return _count_separately(splits, reading)
+
+
+def _count_as_one_stream(splits: Batch, reading: Reading) -> tuple[bytes, RecordNotes]:
     notes = RecordNotes()
 
     def text() -> Iterator[bytes]:
@@ -131,38 +168,47 @@ def _count(splits: Batch, reading: Reading) -> tuple[bytes, RecordNotes]:
             with closing(split_counts.open_pieces(split, reading)) as pieces:
                 yield from pieces
                 notes.add(split_counts.notes_of(pieces))
-            yield b"\n"
+            yield b"\n"  # Keep this split's last word apart from the next split's first.
 
-    # One stream is faster. But tweets-csv needs each file's header, and only a split that is
-    # counted separately can say where an error is.
-    if len(splits) > 1 and not reading.is_csv:
-        with suppress(*split_counts.FINAL):
-            return kernel.count(text(), reading.tokenizer, reading.errors), notes
-    tally, notes = new_tally(), RecordNotes()
+    packed = kernel.count(text(), reading.tokenizer, reading.errors)
+    return packed, notes
+
+
+def _count_separately(splits: Batch, reading: Reading) -> tuple[bytes, RecordNotes]:
+    tally = new_tally()
+    notes = RecordNotes()
     for split in splits:
-        packed, noticed = split_counts.count(split, reading)
-        notes.add(noticed)
-        if len(splits) == 1:
+        packed, split_notes = split_counts.count(split, reading)
+        notes.add(split_notes)
+        if len(splits) == 1:  # There is nothing to add up.
             return packed, notes
         tally.add(packed)
     return tally.pack(), notes
 
 
 def _kernel_warning() -> Counters:
+    """Return a warning, as a counter, if this worker has to count without the C extension."""
     if kernel.KERNEL == "c":
         return Counter()
-    reason = "FAULTLINE_KERNEL is set to python"
+
+    message = (
+        f"The workers on {socket.gethostname()} use the Python counter, because "
+        f"{_reason_for_python_kernel()}. The counts are the same, but they take about ten times "
+        "as long."
+    )
+    return Counter([f"{WARNING_PREFIX}{message}"])
+
+
+def _reason_for_python_kernel() -> str:
     try:
         import_module("wc.counts._kernel")
     except ModuleNotFoundError:
-        reason = "the C extension is not available"
-    except ImportError as error:  # The message starts with a path, which differs between workers.
-        reason = f"they cannot load the C extension ({str(error).rpartition('.so: ')[2]})"
-    message = (
-        f"The workers on {socket.gethostname()} use the Python counter, because {reason}. The "
-        "counts are the same, but they take about ten times as long."
-    )
-    return Counter([f"{WARNING_PREFIX}{message}"])
+        return "the C extension is not available"
+    except ImportError as error:
+        # Leave out the path at the start of the message, which differs between workers.
+        _, _, detail = str(error).rpartition(".so: ")
+        return f"they cannot load the C extension ({detail})"
+    return "FAULTLINE_KERNEL is set to python"
 
 
 def map_tasks(
@@ -172,30 +218,48 @@ def map_tasks(
 
     Raises CannotRunJob if there would be too many tasks.
     """
-    total = sum(max(_cost(file, file.size), MIN_FILE_BYTES) for file in files)
-    task_bytes = task_bytes or min(max(total // MAPS + 1, MIN_TASK_BYTES), MAX_TASK_BYTES)
-    per_split = 1 if reading.is_csv else FILES_PER_SPLIT
-    manifest = Manifest(task_bytes, group_small_files(files, per_split, task_bytes))
-    # A small --split-size must not give every tiny file a task of its own.
-    per_file = min(MIN_FILE_BYTES, task_bytes // FILES_PER_SPLIT)
-    batches: list[list[Split]] = []
-    room = -1
-    for _, split in manifest.splits(1, manifest.total):
-        if isinstance(split, FileSplit):
-            cost = max(_cost(split, split.length), per_file)
-        else:
-            cost = max(split.length, per_file * len(split.files))
-        if cost > room:
-            batches.append([])
-            room = task_bytes
-        if len(batches) > MAX_MAPS:
+    total_cost = sum(max(_cost(file, file.size), MIN_FILE_BYTES) for file in files)
+    if not task_bytes:
+        even_share = total_cost // MAPS + 1
+        task_bytes = min(max(even_share, MIN_TASK_BYTES), MAX_TASK_BYTES)
+
+    files_per_split = 1 if reading.is_csv else FILES_PER_SPLIT
+    manifest = Manifest(task_bytes, group_small_files(files, files_per_split, task_bytes))
+    splits = (split for _, split in manifest.splits(1, manifest.total))
+
+    tasks: dict[str, Batch] = {}
+    for number, batch in enumerate(_batches(splits, task_bytes)):
+        if number >= MAX_MAPS:
             raise CannotRunJob(
                 f"The input would be divided into more than {MAX_MAPS:,} map tasks. Set "
-                f"--split-size to {2 * total // MAX_MAPS + 1} or more."
+                f"--split-size to {2 * total_cost // MAX_MAPS + 1} or more."
             )
-        batches[-1].append(split)
-        room -= cost
-    return {str(number): Batch(splits) for number, splits in enumerate(batches)}
+        tasks[str(number)] = batch
+    return tasks
+
+
+def _batches(splits: Iterable[Split], task_bytes: int) -> Iterator[Batch]:
+    """Group consecutive splits into batches that cost up to ``task_bytes`` to count."""
+    # A small --split-size must not give every tiny file a task of its own.
+    min_file_cost = min(MIN_FILE_BYTES, task_bytes // FILES_PER_SPLIT)
+
+    batch: list[Split] = []
+    batch_cost = 0
+    for split in splits:
+        if isinstance(split, FileSplit):
+            cost = max(_cost(split, split.length), min_file_cost)
+        else:
+            cost = max(split.length, min_file_cost * len(split.files))
+
+        if batch and batch_cost + cost > task_bytes:
+            yield Batch(batch)
+            batch = []
+            batch_cost = 0
+        batch.append(split)
+        batch_cost += cost
+
+    if batch:
+        yield Batch(batch)
 
 
 def reduce_tasks(files: Sequence[InputFile]) -> int:
@@ -215,4 +279,5 @@ def text_bytes(file: InputFile | FileSplit, size: int) -> int:
 
 def _cost(file: InputFile | FileSplit, size: int) -> int:
     """Estimate the work of counting ``size`` bytes of a file, in bytes of local text."""
-    return text_bytes(file, size) + (REMOTE_FILE_BYTES if storage.is_url(file.path) else 0)
+    opening_cost = REMOTE_FILE_BYTES if storage.is_url(file.path) else 0
+    return text_bytes(file, size) + opening_cost

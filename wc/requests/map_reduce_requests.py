@@ -4,16 +4,18 @@ import os
 import shutil
 import sys
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, NotRequired, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 import msgspec
 
 from wc.errors import AppError
 from wc.jobs.manifests.manifest import InputFile
+from wc.jobs.manifests.splits import Split
 from wc.jobs.shipment import Shipment
-from wc.jobs.tasks import VERSION, Tasks
+from wc.jobs.tasks import VERSION, TaskFigures, Tasks
 from wc.requests.local_host import LocalHost
 from wc.requests.word_count_request import Job, R, Stdin, WordCountRequest
 
@@ -33,7 +35,9 @@ class ReadPlatform(WordCountRequest[PlatformReply], command="platform"):
 
     def run(self, host: LocalHost) -> PlatformReply:
         reply = PlatformReply(python=sys.version_info[:3], machine=os.uname().machine)
-        return reply | {"tasks": VERSION} if self.tasks else reply
+        if self.tasks:
+            reply["tasks"] = VERSION
+        return reply
 
 
 class TaskRequest(WordCountRequest[R]):
@@ -44,6 +48,10 @@ class TaskRequest(WordCountRequest[R]):
 
     tasks: Annotated[Tasks, Stdin.KEY]
     publishes: Annotated[bool | None, Stdin.KEY] = None
+
+
+class NoReply(TypedDict):
+    """The reply to a request that has nothing to report."""
 
 
 class OpenReply(TypedDict):
@@ -65,26 +73,30 @@ class OpenTasks(TaskRequest[OpenReply], command="open-tasks", timeout=None):
         from wc.mapreduce.formats import chaining, output_directory
         from wc.mapreduce.on_cluster import job_of
 
-        inputs, job = chaining.resolve(self.inputs), job_of(self.tasks, {})
+        inputs = chaining.resolve(self.inputs)
+        job = job_of(self.tasks, {})
         if self.publishes:
             output_directory.require_available(self.tasks.output)
+
         existed = job.folder.exists()
         if not existed:
             job.make_folder()
-        elif not (job.folder / "notes").is_dir():  # cleanup would delete an unrelated directory
+        elif not (job.folder / "notes").is_dir():
+            # The job deletes its directory at the end, so it must not take over someone else's.
             raise FileExistsError(
                 f"{job.folder} already exists and is not a job directory. "
                 "Choose a different --name or --folder."
             )
+
         if self.tasks.shipped:
-            self.tasks.uploads.mkdir(0o700, exist_ok=True)  # the originals may be private
+            self.tasks.uploads.mkdir(0o700, exist_ok=True)  # The app's files may be private.
         return {"inputs": inputs, "known": existed}
 
 
-class InstallApp(TaskRequest[dict[str, Any]], command="install-app", timeout=None):
+class InstallApp(TaskRequest[NoReply], command="install-app", timeout=None):
     """Unpack an app's uploaded files and install its packages."""
 
-    def run(self, host: LocalHost) -> dict[str, Any]:
+    def run(self, host: LocalHost) -> NoReply:
         shipment = Shipment(self.tasks.uploads)
         shipment.install()
         shipment.sync()
@@ -146,25 +158,38 @@ class CheckCombiner(TaskRequest[CombinerReply], command="check-app", timeout=300
             return {"error": str(error)}
 
 
-class BeginTasks(TaskRequest[dict[str, Any]], command="begin-tasks", timeout=None):
+class BeginReply(AppReply):
+    """``known`` is True if the directory for intermediate files already existed."""
+
+    known: bool
+
+
+class BeginTasks(TaskRequest[BeginReply], command="begin-tasks", timeout=None):
     """Run `check-app` and `open-tasks` in one step."""
 
-    def run(self, host: LocalHost) -> dict[str, Any]:
+    def run(self, host: LocalHost) -> BeginReply:
         app = CheckApp(**vars(self)).run(host)
-        return {**app, "known": OpenTasks(**vars(self)).run(host)["known"]}
+        opened = OpenTasks(**vars(self)).run(host)
+        return {**app, "known": opened["known"]}
 
 
-class SaveApp(TaskRequest[dict[str, Any]], command="save-app", timeout=None):
+class SaveApp(TaskRequest[NoReply], command="save-app", timeout=None):
     """Keep an app's uploaded files and packages for `expect-output`, until ``job`` is deleted."""
 
     job: Annotated[str, Stdin.KEY]
 
-    def run(self, host: LocalHost) -> dict[str, Any]:
+    def run(self, host: LocalHost) -> NoReply:
         Shipment(self.tasks.uploads).copy_to(_saved_app(host, self.job))
         return {}
 
 
-class EndTasks(TaskRequest[dict[str, Any]], command="end-tasks", timeout=None):
+class EndReply(TaskFigures):
+    """``maps`` is the number of map tasks."""
+
+    maps: int
+
+
+class EndTasks(TaskRequest[EndReply], command="end-tasks", timeout=None):
     """Publish the output if requested, and report task statistics (wc/mapreduce/job_summary.py).
 
     ``job`` is the job that ran the reduce tasks, and ``escapes`` is the app's `escape` setting.
@@ -173,28 +198,39 @@ class EndTasks(TaskRequest[dict[str, Any]], command="end-tasks", timeout=None):
     job: Annotated[str, Stdin.KEY]
     escapes: Annotated[bool, Stdin.KEY] = True
 
-    def run(self, host: LocalHost) -> dict[str, Any]:
+    def run(self, host: LocalHost) -> EndReply:
         from wc.mapreduce import job_summary
         from wc.mapreduce.formats import contents, output_directory
-        from wc.mapreduce.on_cluster import find_spec, job_of, splits_of
-        from wc.queries.word_counts import top
+        from wc.mapreduce.on_cluster import job_of, splits_of
 
-        job, counters = job_of(self.tasks, {}), Counter[str]()
-        for name in (self.tasks.maps, self.job):
-            replica, spec = find_spec(name, host.replicas)
-            counters.update(dict(top(host.replicas.by_name[replica].job(name), spec, 0)["words"]))
+        job = job_of(self.tasks, {})
+        counters = _task_counters(host, self.tasks.maps)
+        counters.update(_task_counters(host, self.job))
         figures = job_summary.figures(counters, job.notes())
+
         if self.publishes:
-            if self.tasks.version >= 3:
+            if self.tasks.version >= 3:  # Earlier versions do not record their output's contents.
                 contents.record(job.output, escapes=self.escapes)
             output_directory.publish(job.output, self.tasks.output)
-        return {**figures, "maps": len(splits_of(self.tasks.maps, host.replicas))}
+
+        map_tasks = splits_of(self.tasks.maps, host.replicas)
+        return {**figures, "maps": len(map_tasks)}
 
 
-class ClearTasks(TaskRequest[dict[str, Any]], command="clear-tasks", timeout=None):
+def _task_counters(host: LocalHost, job: str) -> Counter[str]:
+    """Return the summed counters of a phase's tasks, which are stored in place of word counts."""
+    from wc.mapreduce.on_cluster import find_spec
+    from wc.queries.word_counts import top
+
+    replica, spec = find_spec(job, host.replicas)
+    store = host.replicas.by_name[replica].job(job)
+    return Counter(dict(top(store, spec, 0)["words"]))
+
+
+class ClearTasks(TaskRequest[NoReply], command="clear-tasks", timeout=None):
     """Remove the intermediate files."""
 
-    def run(self, host: LocalHost) -> dict[str, Any]:
+    def run(self, host: LocalHost) -> NoReply:
         self.tasks.remove_files()
         return {}
 
@@ -218,32 +254,51 @@ class RerunTasks(WordCountRequest[RerunReply], command="expect-output", timeout=
     job: Job
 
     def run(self, host: LocalHost) -> RerunReply:
-        from wc.mapreduce.apps.app_environment import discard_output
-        from wc.mapreduce.formats import output_directory
-        from wc.mapreduce.on_cluster import find_spec, job_of, splits_of
+        from wc.mapreduce.on_cluster import find_spec, splits_of
 
-        tasks = find_spec(self.job, host.replicas)[1].tasks
-        if tasks is None or tasks.kind == "map":
+        _, spec = find_spec(self.job, host.replicas)
+        if spec.tasks is None or spec.tasks.kind == "map":
             raise ValueError(f"Job {self.job} has no reduce tasks.")
-        splits, parent = splits_of(tasks.maps, host.replicas), host.folder(self.job).path
-        for leftover in parent.glob("verify-*"):  # left behind by killed processes
-            if not Path(f"/proc/{leftover.name.partition('-')[2]}").exists():
-                shutil.rmtree(leftover, ignore_errors=True)
-        tasks = msgspec.structs.replace(tasks, folder=str(parent / f"verify-{os.getpid()}"))
+        splits = splits_of(spec.tasks.maps, host.replicas)
+
+        job_folder = host.folder(self.job).path
+        _remove_abandoned_reruns(job_folder)
+        scratch = job_folder / f"verify-{os.getpid()}"
+        tasks = msgspec.structs.replace(spec.tasks, folder=str(scratch))
         try:
             if tasks.shipped:
                 _restore(_saved_app(host, self.job), Shipment(tasks.uploads))
-            job = job_of(tasks, splits)
-            job.make_folder()
-            work: list[tuple[Callable[[Any], object], str | int]] = [(job.map, s) for s in splits]
-            work += [(job.reduce, number) for number in range(tasks.reduces)]
-            for done, (run, task) in enumerate(work):
-                host.report(done, len(work))
-                with discard_output():
-                    run(task)
-            return {"digests": output_directory.digests(str(job.output))}
+            return {"digests": _rerun(host, tasks, splits)}
         finally:
-            shutil.rmtree(tasks.folder, ignore_errors=True)
+            shutil.rmtree(scratch, ignore_errors=True)
+
+
+def _remove_abandoned_reruns(job_folder: Path) -> None:
+    """Remove the directories of reruns whose process was killed."""
+    for scratch in job_folder.glob("verify-*"):
+        pid = scratch.name.removeprefix("verify-")
+        if not Path(f"/proc/{pid}").exists():
+            shutil.rmtree(scratch, ignore_errors=True)
+
+
+def _rerun(host: LocalHost, tasks: Tasks, splits: Mapping[str, Split]) -> dict[str, str]:
+    """Run a job's map and reduce tasks in this process, and return the SHA-256 of each part."""
+    from wc.mapreduce.apps.app_environment import discard_output
+    from wc.mapreduce.formats import output_directory
+    from wc.mapreduce.on_cluster import job_of
+
+    job = job_of(tasks, splits)
+    job.make_folder()
+
+    map_tasks = [partial(job.map, name) for name in splits]
+    reduce_tasks = [partial(job.reduce, number) for number in range(tasks.reduces)]
+    all_tasks = map_tasks + reduce_tasks
+    for done, run_task in enumerate(all_tasks):
+        host.report(done, len(all_tasks))
+        with discard_output():
+            run_task()
+
+    return output_directory.digests(str(job.output))
 
 
 def _saved_app(host: LocalHost, job: str) -> Shipment:

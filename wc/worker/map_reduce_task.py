@@ -8,6 +8,7 @@ which preloads the modules that tasks need.
 from __future__ import annotations
 
 import logging
+import math
 import os
 import re
 import signal
@@ -15,7 +16,9 @@ import time
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import suppress
 from multiprocessing import get_context
-from typing import cast
+from multiprocessing.connection import Connection
+from multiprocessing.process import BaseProcess
+from typing import Any, cast
 
 from faultline_common.files.redaction import printable
 from wc.backends.backend_types import Claim
@@ -53,10 +56,10 @@ class Task:
         self._replicas = replicas
         self._split = claim.split
         self._name = map_task(claim.origin, claim.seq)
-        self._attempts = -(-config.max_deliveries // len(spec.origins))
+        self._attempts = math.ceil(config.max_deliveries / len(spec.origins))
         self._log = config.jobs / spec.name / f"task-{self._name}.log"
         self.path = claim.split.path if isinstance(claim.split, FileSplit) else ""
-        self._counted: dict[str, int] = {}
+        self._counters: dict[str, int] = {}
         self._pieces = self._run()
 
     def __iter__(self) -> Iterator[bytes]:
@@ -77,14 +80,17 @@ class Task:
         """
         for _ in pieces:
             pass
-        return delta.pack(self._counted)
+        return delta.pack(self._counters)
 
     def _job_and_task(self) -> tuple[MapReduceJob, str | int]:
         """Return (job, task), where ``task`` is a map task's name or a reduce task's number."""
         if self._tasks.kind == "map":
             return job_of(self._tasks, {self._name: self._split}), self._name
+
+        # A reduce task's split is named after its part, such as part-00003.
         number = int(re.sub(r".*\D", "", self.path))
-        return job_of(self._tasks, splits_of(self._tasks.maps, self._replicas)), number
+        map_splits = splits_of(self._tasks.maps, self._replicas)
+        return job_of(self._tasks, map_splits), number
 
     def _is_obsolete(self) -> bool:
         """Return True if the job has already finished and its intermediate files have been removed.
@@ -94,6 +100,7 @@ class Task:
         """
         if os.path.exists(self._tasks.folder):
             return False
+
         folder = JobFolder(self._log.parent)
         outcome = folder.outcome() or folder.earlier_outcome(0)
         return bool(outcome and outcome.get("complete"))
@@ -107,18 +114,22 @@ class Task:
         self._log.parent.mkdir(exist_ok=True)  # a host without a driver has no job directory
         if self._is_obsolete():
             return
-        task = self._job_and_task()
-        for attempts_left in reversed(range(self._attempts)):
+
+        job, task = self._job_and_task()
+        for attempt in range(1, self._attempts + 1):
             try:
-                yield from self._run_once(*task)
+                yield from self._run_once(job, task)
                 return
             except TaskFailed as error:
-                if not attempts_left:
+                if attempt == self._attempts:
                     raise
                 log.warning("task failed, retrying: %s", error)
 
     def _run_once(self, job: MapReduceJob, task: str | int) -> Generator[bytes, None, None]:
-        """Run the task once, raising TaskFailed if it fails."""
+        """Run the task in a new process, yielding empty chunks until it ends.
+
+        Raises TaskFailed if it fails.
+        """
         receiver, sender = _context.Pipe(duplex=False)
         process = _context.Process(
             target=task_process.run, args=(job, task, str(self._log), sender)
@@ -127,41 +138,67 @@ class Task:
         os.environ.update(PYTHONHASHSEED="0")
         process.start()
         sender.close()
-        app = printable(self._tasks.app)
+
         deadline = time.monotonic() + self._tasks.seconds
         try:
             yield b""
-            answer = None
-            while not isinstance(answer, list):
-                while not receiver.poll(POLL_SECONDS):
-                    if time.monotonic() > deadline:
-                        raise TaskFailed(
-                            f"{app}: The task timed out after {self._tasks.seconds:g} s. "
-                            "Increase --task-timeout if it needs more time."
-                        )
-                    yield b""
-                try:
-                    answer = receiver.recv()
-                except EOFError:
-                    process.join()
-                    raise TaskFailed(f"{app}: {_exit_reason(process.exitcode)}") from None
-                if isinstance(answer, str):
-                    self.path = answer
-            self._counted, *reason = answer
-            if reason:
-                raise TaskFailed(*reason)
+            yield from self._wait_for_result(process, receiver, deadline)
         finally:
-            with suppress(ProcessLookupError):  # the task and its subprocesses have already exited
-                os.killpg(cast(int, process.pid), signal.SIGKILL)
-            process.kill()
-            process.join()
+            _kill_with_subprocesses(process)
             receiver.close()
-            if self._log.exists() and not self._log.stat().st_size:
-                self._log.unlink()
+            self._remove_log_if_empty()
+
+    def _wait_for_result(
+        self, process: BaseProcess, receiver: Connection, deadline: float
+    ) -> Iterator[bytes]:
+        """Yield empty chunks until the process sends its counters. May raise TaskFailed."""
+        while True:
+            while not receiver.poll(POLL_SECONDS):
+                self._check_deadline(deadline)
+                yield b""
+
+            match self._receive(process, receiver):
+                case str(current_file):
+                    self.path = current_file
+                case [counters]:
+                    self._counters = counters
+                    return
+                case [_, reason]:
+                    raise TaskFailed(reason)
+
+    def _check_deadline(self, deadline: float) -> None:
+        if time.monotonic() > deadline:
+            raise TaskFailed(
+                f"{printable(self._tasks.app)}: The task timed out after "
+                f"{self._tasks.seconds:g} s. Increase --task-timeout if it needs more time."
+            )
+
+    def _receive(self, process: BaseProcess, receiver: Connection) -> Any:
+        """Return the next message (see `task_process.run`), or raise TaskFailed if it has died."""
+        try:
+            return receiver.recv()
+        except EOFError:
+            process.join()
+            reason = _exit_reason(process.exitcode)
+            raise TaskFailed(f"{printable(self._tasks.app)}: {reason}") from None
+
+    def _remove_log_if_empty(self) -> None:
+        if self._log.exists() and self._log.stat().st_size == 0:
+            self._log.unlink()
+
+
+def _kill_with_subprocesses(process: BaseProcess) -> None:
+    with suppress(ProcessLookupError):  # They have all exited already.
+        os.killpg(cast(int, process.pid), signal.SIGKILL)
+    process.kill()  # It may not have created its process group yet.
+    process.join()
 
 
 def _exit_reason(code: int | None) -> str:
-    if code is not None and code < 0:
-        hint = " It may have run out of memory." if -code == signal.SIGKILL else ""
-        return f"The task process was killed by {signal.Signals(-code).name}.{hint}"
-    return f"The task process exited unexpectedly with exit code {code}."
+    """Explain why a task's process ended without sending a result."""
+    if code is None or code >= 0:
+        return f"The task process exited unexpectedly with exit code {code}."
+
+    killer = signal.Signals(-code)
+    hint = " It may have run out of memory." if killer == signal.SIGKILL else ""
+    return f"The task process was killed by {killer.name}.{hint}"

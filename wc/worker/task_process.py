@@ -20,6 +20,7 @@ from multiprocessing.connection import Connection
 from faultline_common.files.redaction import printable
 from wc.errors import AppError
 from wc.inputs.split_reader import BadInput, InputChanged
+from wc.mapreduce.apps.app_environment import STDERR, STDOUT
 from wc.mapreduce.job import MapReduceJob
 from wc.mapreduce.sorted_runs import DamagedRun
 
@@ -34,31 +35,38 @@ def run(job: MapReduceJob, task: str | int, log: str, sender: Connection) -> Non
     failure. If the split consists of several small files, each file's path is also sent just before
     the file is read.
     """
-    os.setpgid(0, 0)
-    gc.set_threshold(100_000)  # most objects live until the task finishes, so collect rarely
-    threading.Thread(target=_end_with_worker, daemon=True).start()
-    # The worker stops the task. Unlike SIG_IGN, a handler does not affect programs that it runs.
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: None)
-    file = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
-    os.dup2(file, 1)
-    os.dup2(file, 2)
+    _set_up_process(log)
     try:
         counters = job.map(task, on_file=sender.send) if isinstance(task, str) else job.reduce(task)
         sender.send([dict(counters)])
-    except (Exception, DamagedRun) as error:
-        if isinstance(error, EXPECTED_ERRORS):
-            sender.send([{}, str(error)])
-        else:
-            with suppress(OSError):  # the log's disk may be full
-                traceback.print_exc()
-            sender.send([{}, f"{printable(job.app_path)}: {type(error).__name__}: {error}"])
+    except EXPECTED_ERRORS as error:
+        sender.send([{}, str(error)])
+    except Exception as error:
+        with suppress(OSError):  # The log's disk may be full.
+            traceback.print_exc()
+        sender.send([{}, f"{printable(job.app_path)}: {type(error).__name__}: {error}"])
     finally:
         sys.stdout.flush()
         sys.stderr.flush()
 
 
+def _set_up_process(log: str) -> None:
+    """Start a process group that only the worker stops, and send its output to ``log``."""
+    os.setpgid(0, 0)
+    gc.set_threshold(100_000)  # Most objects live until the task finishes, so collect rarely.
+    threading.Thread(target=_end_with_worker, daemon=True).start()
+
+    # Ignore these signals with a handler. Programs that the app runs would inherit SIG_IGN.
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: None)
+
+    log_file = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+    os.dup2(log_file, STDOUT)
+    os.dup2(log_file, STDERR)
+
+
 def _end_with_worker() -> None:
+    """Wait for the worker to exit, and then kill this process and its subprocesses."""
     if worker := parent_process():
         worker.join()
         os.killpg(0, signal.SIGKILL)

@@ -88,7 +88,7 @@ def on_cluster(inventory: Inventory, job: MapReduceRequest, listener: Listener) 
             ) from None
     for warning in summary["warnings"]:
         listener.warn(warning)
-    return Result(cast(Output, summary), [job_summary.line(summary)])
+    return Result(cast(Output, summary), [job_summary.line(cast(job_summary.Summary, summary))])
 
 
 class _Runner:
@@ -258,7 +258,7 @@ def _collect(cluster: JobHosts, tasks: Tasks, job: str, typed_name: str, escapes
     is_local = job_output.is_output_local(cluster.inventory, tasks.output)
     try:
         request = EndTasks(tasks=tasks, publishes=not is_local, job=job, escapes=escapes)
-        summary = cluster.call_first(cluster.inventory.origins, request)
+        summary: Answer = {**cluster.call_first(cluster.inventory.origins, request)}
         if is_local:
             recorded_escapes = escapes if tasks.version >= 3 else None
             job_output.fetch(folder, Path(tasks.output), tasks.reduces, recorded_escapes)

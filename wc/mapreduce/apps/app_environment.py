@@ -23,7 +23,9 @@ from wc.jobs.tasks import Workspace
 from wc.mapreduce.apps import neighbours
 from wc.mapreduce.apps.app_source import AppSource
 
-STDIN, STDOUT, STDERR = 0, 1, 2
+STDIN = 0
+STDOUT = 1
+STDERR = 2
 
 
 @dataclass(frozen=True)
@@ -48,43 +50,58 @@ def enter(source: AppSource, workspace: Workspace) -> tuple[str, list[Path]]:
     """
     if not workspace.directory:  # Version 1 jobs have no workspace.
         return source.path, []
+
     _require_files(source, workspace)
     _add_packages(source, workspace)
-    file = source.path
-    if workspace.is_copy:
-        file = os.path.join(workspace.directory, os.path.basename(file))
     with suppress(OSError):  # Other machines may not have the user's directory.
         os.chdir(workspace.directory)
-    directories = [workspace.directory, os.path.dirname(file)]
-    modules = neighbours.modules(ast.parse(source.text), file, directories)
+
+    app_file = source.path
+    if workspace.is_copy:
+        app_file = os.path.join(workspace.directory, os.path.basename(source.path))
+
+    directories = [workspace.directory, os.path.dirname(app_file)]
+    modules = neighbours.modules(ast.parse(source.text), app_file, directories)
     sys.meta_path.insert(0, _Finder(modules))
     sys.path += directories  # for imports that do not appear in the source
-    return file, list(modules.values())
+    return app_file, list(modules.values())
 
 
 @contextmanager
 def restored() -> Iterator[None]:
     """Undo the effects of ``enter`` at the end of the block."""
-    path, loaded = sys.path[:], set(sys.modules)
+    path_before = sys.path.copy()
+    modules_before = set(sys.modules)
     try:
         with chdir("."):
             yield
     finally:
-        sys.path[:] = path
-        for finder in [finder for finder in sys.meta_path if isinstance(finder, _Finder)]:
+        sys.path[:] = path_before
+        _forget_app_modules(sys.modules.keys() - modules_before)
+
+
+def _forget_app_modules(new_modules: Iterable[str]) -> None:
+    """Remove the apps' finders, and unload those of ``new_modules`` that they provided."""
+    app_packages: set[str] = set()
+    for finder in sys.meta_path.copy():
+        if isinstance(finder, _Finder):
             sys.meta_path.remove(finder)
-            for name in sys.modules.keys() - loaded:
-                if name.partition(".")[0] in finder.modules:
-                    del sys.modules[name]
+            app_packages.update(finder.modules)
+
+    for name in new_modules:
+        if neighbours.top_level(name) in app_packages:
+            del sys.modules[name]
 
 
 def _require_files(source: AppSource, workspace: Workspace) -> None:
+    """Raise AppError if this machine cannot read all the files that the app uses."""
     app = printable(source.path)
     if workspace.is_copy and not os.access(workspace.directory, os.R_OK | os.X_OK):
         raise AppError(f"{app}: The copy of the app's files in {workspace.directory} is missing.")
-    if missing := [path for path in workspace.undeclared if not os.access(path, os.R_OK)]:
-        names = [os.path.relpath(path, os.path.dirname(source.path)) for path in missing]
-        names = [os.path.basename(name) if name.startswith("../") else name for name in names]
+
+    missing = [path for path in workspace.undeclared if not os.access(path, os.R_OK)]
+    if missing:
+        names = [_name_to_declare(path, source) for path in missing]
         raise AppError(
             f"{app} uses {printable(', '.join(missing))}, which the worker cannot read. Keep the "
             "app's files in its directory, and declare them in the app with "
@@ -92,7 +109,14 @@ def _require_files(source: AppSource, workspace: Workspace) -> None:
         )
 
 
+def _name_to_declare(path: str, source: AppSource) -> str:
+    """Return a file's entry for `files`. A file outside the app's directory must be moved there."""
+    relative = os.path.relpath(path, os.path.dirname(source.path))
+    return os.path.basename(relative) if relative.startswith("../") else relative
+
+
 def _add_packages(source: AppSource, workspace: Workspace) -> None:
+    """Make the app's pip packages importable. Raises AppError if they are not installed."""
     if os.path.isdir(workspace.packages):
         sys.path.insert(0, workspace.packages)
         site.addsitedir(workspace.packages)  # Process the .pth files.
@@ -110,6 +134,10 @@ def missing_packages(requirements: Iterable[str]) -> list[str]:
 
 
 def _is_installed(text: str, parents: tuple[str, ...] = ()) -> bool:
+    """Return True if a requirement is satisfied, including the dependencies of its extras.
+
+    ``parents`` are the dependencies that led to this one. They are skipped, to avoid cycles.
+    """
     # These are slow to import, and hosts do not have `packaging`.
     from importlib import metadata  # noqa: PLC0415
 
@@ -120,12 +148,15 @@ def _is_installed(text: str, parents: tuple[str, ...] = ()) -> bool:
         installed = metadata.distribution(requirement.name)
     except metadata.PackageNotFoundError:
         return False
+
     for extra in requirement.extras:
-        for line in set(installed.requires or ()) - set(parents):
-            marker = Requirement(line).marker
-            is_needed = marker and marker.evaluate({"extra": extra})
-            if is_needed and not _is_installed(line, (*parents, line)):
+        dependencies = set(installed.requires or ()) - set(parents)
+        for dependency in dependencies:
+            marker = Requirement(dependency).marker
+            is_needed = marker is not None and marker.evaluate({"extra": extra})
+            if is_needed and not _is_installed(dependency, (*parents, dependency)):
                 return False
+
     return requirement.specifier.contains(installed.version, prereleases=True)
 
 

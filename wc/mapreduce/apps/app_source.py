@@ -81,41 +81,52 @@ class AppSource:
 
         Raises CannotRunJob if a relative path in ``arguments`` would refer to the wrong file.
         """
-        directories = [os.getcwd(), os.path.dirname(self.path)]
+        working_directory = os.getcwd()
         if self.files:
-            for name, value in arguments.items():
-                here, beside = (os.path.join(directory, value) for directory in directories)
-                both_exist = os.path.isfile(here) and os.path.isfile(beside)
-                if both_exist and not filecmp.cmp(here, beside, shallow=False):
-                    raise CannotRunJob(
-                        f"--arg {name}={value} could mean {here} or {beside}. Use an absolute "
-                        "path, or run the command in the app's directory."
-                    )
+            self._require_unambiguous(arguments, working_directory)
             # Local engines use a copy too, so that a forgotten file shows up without a cluster.
             return Workspace(is_copy=True)
+
+        directories = [working_directory, os.path.dirname(self.path)]
         mentioned = neighbours.mentioned(self._tree, self.path, directories, arguments.values())
-        return Workspace(directories[0], undeclared=tuple(mentioned))
+        return Workspace(working_directory, undeclared=tuple(mentioned))
+
+    def _require_unambiguous(self, arguments: Mapping[str, str], working_directory: str) -> None:
+        """Raise CannotRunJob if an argument names one file here, and another beside the app."""
+        for name, value in arguments.items():
+            here = os.path.join(working_directory, value)
+            beside_app = os.path.join(os.path.dirname(self.path), value)
+            both_exist = os.path.isfile(here) and os.path.isfile(beside_app)
+            if both_exist and not filecmp.cmp(here, beside_app, shallow=False):
+                raise CannotRunJob(
+                    f"--arg {name}={value} could mean {here} or {beside_app}. Use an absolute "
+                    "path, or run the command in the app's directory."
+                )
 
     def warnings(self, arguments: Mapping[str, str]) -> list[str]:
         """Describe the arguments that name a file which the app's copy will not have."""
-        named = {
-            name: value
-            for name, value in arguments.items()
-            if self.files and os.path.isfile(value) and not os.path.isabs(value)
-        }
-        if not named:
+        if not self.files:  # The app does not run in a copy.
             return []
+
+        relative_paths = {}
+        for name, value in arguments.items():
+            if os.path.isfile(value) and not os.path.isabs(value):
+                relative_paths[name] = value
+        if not relative_paths:
+            return []
+
         with tarfile.open(fileobj=io.BytesIO(self.archive())) as tar:
             copied = tar.getnames()
         return [
-            f"--arg {name}={value} names a file that the app cannot see, because it runs in a copy "
-            f"of its `files`. If it needs that file, pass {printable(absolute(value))} instead."
-            for name, value in named.items()
-            if os.path.normpath(value) not in copied
+            f"--arg {name}={path} names a file that the app cannot see, because it runs in a copy "
+            f"of its `files`. If it needs that file, pass {printable(absolute(path))} instead."
+            for name, path in relative_paths.items()
+            if os.path.normpath(path) not in copied
         ]
 
     @cached_property
     def _tree(self) -> ast.Module:
+        """The app's syntax tree. Raises AppError if the app cannot be compiled."""
         try:
             compile(self.text, self.path, "exec", dont_inherit=True)  # stricter than the parser
         except (SyntaxError, ValueError) as error:
@@ -132,23 +143,30 @@ class AppSource:
         node = _assigned(self._tree, name)
         if node is None:
             return ()
+
         try:
-            if (items := _strings(node)) is None:
+            strings = _literal_strings(node)
+            if strings is None:
                 raise ValueError(f"`{name}` must be a literal list of strings, such as {example}.")
-            check(items)
+            check(strings)
         except (ValueError, OSError) as error:
-            if _is_used(symtable.symtable(self.text, self.path, "exec"), name):
+            module_scope = symtable.symtable(self.text, self.path, "exec")
+            if _is_used(module_scope, name):
                 return ()  # This is an ordinary variable that happens to have the same name.
             raise AppError(f"{printable(self.path)}, line {node.lineno}: {error}") from None
-        return items
+        return strings
 
     def _check_files(self, names: tuple[str, ...]) -> None:
-        app = Path(self.path)
+        """Raise ValueError or OSError if the declared files cannot be copied or imported."""
         if any("*" in name for name in names):
             raise ValueError("`files` does not support wildcards. List the directory instead.")
+
+        app = Path(self.path)
+        reserved_names = {"wc", *sys.stdlib_module_names}
         for path in archive.members(names, app.parent, "app"):
-            is_listed_module = path != app and path.name in names and path.suffix == ".py"
-            if is_listed_module and path.stem in {"wc", *sys.stdlib_module_names}:
+            if path == app or path.name not in names:
+                continue  # Only the files that are listed by name can hide a module.
+            if path.suffix == ".py" and path.stem in reserved_names:
                 raise ValueError(
                     f"{path.name} has the same name as a module in Python or faultline. Rename it."
                 )
@@ -167,23 +185,30 @@ def _assigned(tree: ast.Module, name: str) -> ast.expr | None:
     """Return the last expression that is assigned to ``name`` at the top level."""
     for statement in reversed(tree.body):
         match statement:
-            case ast.Assign([ast.Name(target)]) | ast.AnnAssign(ast.Name(target)) if target == name:
+            case ast.Assign(targets=[ast.Name(target)]) if target == name:
+                return statement.value
+            case ast.AnnAssign(target=ast.Name(target)) if target == name:
                 return statement.value
     return None
 
 
-def _strings(node: ast.expr) -> tuple[str, ...] | None:
+def _literal_strings(node: ast.expr) -> tuple[str, ...] | None:
     """Evaluate a literal list of strings. Returns None for any other expression."""
     if not isinstance(node, ast.List | ast.Tuple):
         return None
-    constants = [item.value for item in node.elts if isinstance(item, ast.Constant)]
-    strings = tuple(value for value in constants if isinstance(value, str))
-    return strings if len(strings) == len(node.elts) else None
+
+    strings = []
+    for element in node.elts:
+        if not isinstance(element, ast.Constant) or not isinstance(element.value, str):
+            return None
+        strings.append(element.value)
+    return tuple(strings)
 
 
 def _is_used(scope: symtable.SymbolTable, name: str) -> bool:
     """Return True if any code in ``scope`` reads the global variable ``name``."""
-    symbols = (symbol for symbol in scope.get_symbols() if symbol.get_name() == name)
-    if any(symbol.is_global() and symbol.is_referenced() for symbol in symbols):
-        return True
+    if name in scope.get_identifiers():
+        symbol = scope.lookup(name)
+        if symbol.is_global() and symbol.is_referenced():
+            return True
     return any(_is_used(child, name) for child in scope.get_children())

@@ -6,15 +6,17 @@ makes it 2.5. Results count as equal if they only differ in their order or by ro
 
 from __future__ import annotations
 
+import math
 import random
 import re
 import reprlib
 import time
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import chain, islice
-from typing import Any, TypeVar
+from typing import NamedTuple, TypeVar
 
 from faultline_common.files.redaction import printable
 from wc.errors import AppError
@@ -23,31 +25,52 @@ from wc.jobs.manifests.splits import Split
 from wc.mapreduce.apps.loaded_app import FAILURES, App
 from wc.mapreduce.formats.readers import SPLITTABLE, ReadOptions, Record, records
 from wc.mapreduce.formats.rows import fields
-from wc.mapreduce.ordered_encoding import decode, encode
+from wc.mapreduce.ordered_encoding import Value, decode, encode
+from wc.mapreduce.sorted_runs import Pair
+
+
+class _Limits(NamedTuple):
+    """How many pairs to collect for a sample, and how much of the input to read for them."""
+
+    pairs: int
+    characters: int
+
 
 T = TypeVar("T")
-#: The sample comes from the beginnings of up to PIECES splits of this size.
-PIECES, PIECE_BYTES = 8, 1 << 20
-#: The limits on the sample, as (pairs, characters). The second applies if few keys recur.
-SMALL, LARGE = (4000, 256 << 10), (100_000, 8 << 20)
+#: The encoded values of each encoded key.
+_Groups = dict[bytes, list[bytes]]
+#: What reduce() yields for a key, or None if the app fails.
+_Result = list[Value] | None
+
+#: The sample comes from the beginnings of up to PIECES splits of PIECE_BYTES each.
+PIECES = 8
+PIECE_BYTES = 1 << 20
+SMALL_SAMPLE = _Limits(pairs=4000, characters=256 << 10)
+#: The limits that apply if few keys recur in the small sample.
+LARGE_SAMPLE = _Limits(pairs=100_000, characters=8 << 20)
 #: How many keys to try, and how many of each key's values.
-KEYS, VALUES = 20, 100
+MAX_KEYS = 20
+MAX_VALUES = 100
 #: Sampling and comparing each stop after this many seconds, in case the app is slow.
 SECONDS = 10
 #: Rounding errors can be this large, relative to the largest float that was involved.
 TOLERANCE = 1e-7
-_NUMBER = re.compile(r"-?\d+(?:\.(\d+))?(?:e[-+]\d+)?")
+_NUMBER = re.compile(r"-?\d+(?:\.(?P<decimals>\d+))?(?:e[-+]\d+)?")
 
 
 def evenly(items: Sequence[T]) -> list[T]:
     """Choose up to PIECES items, evenly spaced."""
-    return list(items[:: -(-len(items) // PIECES) or 1])
+    step = max(1, math.ceil(len(items) / PIECES))
+    return list(items[::step])
 
 
 def sample(files: Sequence[InputFile], reader: str) -> dict[str, Split]:
     """Choose the pieces to read. They do not depend on the engine or the number of map tasks."""
-    whole = reader not in SPLITTABLE
-    manifest = Manifest(PIECE_BYTES, [f._replace(whole=f.whole or whole) for f in evenly(files)])
+    chosen_files = evenly(files)
+    if reader not in SPLITTABLE:
+        chosen_files = [file._replace(whole=True) for file in chosen_files]
+
+    manifest = Manifest(PIECE_BYTES, chosen_files)
     return {str(seq): manifest.split(seq) for seq in evenly(range(1, manifest.total + 1))}
 
 
@@ -59,136 +82,314 @@ def check(app: App, splits: Sequence[Split], encoding: str) -> list[str]:
     """
     if not splits:
         return []
-    for pairs, characters in (SMALL, LARGE):
-        limits = pairs // len(splits), characters // len(splits)
-        groups = _groups(app, splits, encoding, *limits).items()
-        recurring = sum(len(values[2:]) for _, values in groups)  # An average needs three values.
-        if recurring >= KEYS or sum(split.length for split in splits) < limits[0]:
+
+    groups = _sample_groups(app, splits, encoding)
+    most_varied_keys = sorted(groups, key=lambda key: _variety(groups[key]), reverse=True)
+
+    deadline = time.monotonic() + SECONDS
+    warnings = []
+    for key in most_varied_keys[:MAX_KEYS]:
+        if time.monotonic() >= deadline:
             break
-    varied = sorted(groups, key=lambda group: (-len(set(group[1])), -len(group[1])))
-    deadline, warnings = time.monotonic() + SECONDS, []
-    for key, encoded in varied[:KEYS]:
-        if time.monotonic() < deadline:
-            warnings += _try_key(app, decode(key), [*map(decode, sorted(encoded))])
+        values = [decode(value) for value in sorted(groups[key])]
+        warnings += _check_key(app, decode(key), values)
     return warnings[:1]
 
 
-def _groups(
-    app: App, splits: Sequence[Split], encoding: str, pairs: int, characters: int
-) -> dict[bytes, list[bytes]]:
-    """Map the start of each split. Errors are ignored, because the map tasks will report them."""
-    groups: dict[bytes, list[bytes]] = defaultdict(list)
+def _variety(values: list[bytes]) -> tuple[int, int]:
+    """Rank a key's values by how many distinct ones there are, and then by their total number."""
+    return len(set(values)), len(values)
+
+
+def _sample_groups(app: App, splits: Sequence[Split], encoding: str) -> _Groups:
+    """Map a small sample of the input, or a large one if few keys recur in the small one."""
+    groups = _map_splits(app, splits, encoding, SMALL_SAMPLE)
+
+    # It takes three values to expose a wrong average, so a key's first two do not count.
+    useful_values = sum(len(values[2:]) for values in groups.values())
+    input_bytes = sum(split.length for split in splits)
+    is_tiny_input = input_bytes < SMALL_SAMPLE.pairs // len(splits)
+    if useful_values >= MAX_KEYS or is_tiny_input:
+        return groups
+
+    return _map_splits(app, splits, encoding, LARGE_SAMPLE)
+
+
+def _map_splits(app: App, splits: Sequence[Split], encoding: str, limits: _Limits) -> _Groups:
+    """Map the start of each split, and group the values by key. The splits share ``limits``."""
+    split_limits = _Limits(limits.pairs // len(splits), limits.characters // len(splits))
     deadline = time.monotonic() + SECONDS
+
+    groups: _Groups = defaultdict(list)
     for split in splits:
-        room = pairs
-        with suppress(OSError, ValueError):
-            for record in _records(split, app.reader, encoding, characters):
-                with suppress(*FAILURES):
-                    for key, value in islice(app.map(*record), room):
-                        room, pair = room - 1, (encode(key), encode(value))
-                        if len(values := groups[pair[0]]) < VALUES:
-                            values.append(pair[1])
-                if time.monotonic() > deadline:
-                    return groups
-                if not room:
-                    break
-        if app.reader == "file" and split.length > PIECE_BYTES:
-            break  # This reader cannot read part of a file, so one large file has to do.
+        for key, value in _map_split(app, split, encoding, split_limits, deadline):
+            if len(groups[key]) < MAX_VALUES:
+                groups[key].append(value)
+
+        # The `file` reader cannot read part of a file, so one large file has to do.
+        has_read_large_file = app.reader == "file" and split.length > PIECE_BYTES
+        if has_read_large_file or time.monotonic() > deadline:
+            break
     return groups
 
 
-def _records(split: Split, reader: str, encoding: str, characters: int) -> Iterator[Record]:
-    """Yield a split's first records. Chunks are built from lines, as a split may be a huge file."""
-    options, taken, size = ReadOptions("replace"), [], 0
-    kind = "lines" if reader == "chunk" else reader
-    for record in records(split, kind, encoding=encoding, options=options):
-        taken.append(record)
-        if (size := size + len(record[1]) + 1) > characters:
+def _map_split(
+    app: App, split: Split, encoding: str, limits: _Limits, deadline: float
+) -> list[Pair]:
+    """Return a split's first pairs, encoded. Errors are left for the map tasks to report."""
+    try:
+        first_records = _first_records(split, app.reader, encoding, limits.characters)
+    except (OSError, ValueError):
+        return []
+
+    pairs: list[Pair] = []
+    for record in first_records:
+        room = limits.pairs - len(pairs)
+        with suppress(*FAILURES):
+            for key, value in islice(app.map(*record), room):
+                pairs.append((encode(key), encode(value)))
+
+        if len(pairs) == limits.pairs or time.monotonic() > deadline:
             break
-    if reader == "chunk" and taken:
-        taken = [(taken[0][0], "".join(f"{line}\n" for _, line in taken))]
-    yield from taken
+    return pairs
 
 
-def _try_key(app: App, key: Any, values: list[Any]) -> list[str]:
-    """Compare the results of the ways in which a job might combine some sorted values."""
-    partial: list[list[Any]] = []
+def _first_records(split: Split, reader: str, encoding: str, characters: int) -> list[Record]:
+    """Return a split's records, up to the first that brings their size above ``characters``."""
+    if reader == "chunk":
+        return _first_chunk(split, encoding, characters)
 
-    def combine(items: list[Any]) -> list[Any]:
-        partial.append([sum(items)] if app.adds else [*app.combine(key, sorted(items, key=encode))])
-        return partial[-1]
+    first_records = []
+    size = 0
+    for key, value in records(split, reader, encoding=encoding, options=ReadOptions("replace")):
+        first_records.append((key, value))
+        size += len(value) + 1  # The 1 is for the newline.
+        if size > characters:
+            break
+    return first_records
 
-    def result(groups: list[list[Any]], rounds: int = 1) -> list[Any] | None:
+
+def _first_chunk(split: Split, encoding: str, characters: int) -> list[Record]:
+    """Build a chunk from a split's first lines. The real one could be a whole, huge file."""
+    lines = _first_records(split, "lines", encoding, characters)
+    if not lines:
+        return []
+
+    first_key, _ = lines[0]
+    text = "".join(f"{line}\n" for _, line in lines)
+    return [(first_key, text)]
+
+
+class _Simulation:
+    """Combines and reduces one key's values as a job would, and keeps what combine() yields."""
+
+    def __init__(self, app: App, key: Value) -> None:
+        self._app = app
+        self._key = key
+        #: The results of each call to combine().
+        self.combine_outputs: list[list[Value]] = []
+
+    def result(self, batches: list[list[Value]], rounds: int = 1) -> _Result:
+        """Return what reduce() yields after some ``rounds`` of combining, or None if the app fails.
+
+        The first round combines each batch separately. Later rounds combine all of the results.
+        """
         try:
             for _ in range(rounds):
-                groups = [[*chain.from_iterable(map(combine, filter(None, groups)))]]
-            items = sorted(chain.from_iterable(groups), key=encode)
-            return list(app.reduce(key, items)) if items else []
+                outputs = [self._combine(batch) for batch in batches if batch]
+                batches = [list(chain.from_iterable(outputs))]
+
+            values = sorted(chain.from_iterable(batches), key=encode)
+            if not values:
+                return []
+            return list(self._app.reduce(self._key, values))
         except (AppError, TypeError):
             return None
 
-    state = random.getstate()
-    uncombined, together, twice = (result([values], rounds) for rounds in (0, 1, 2))
-    cuts = {1, len(values) // 3, len(values) - 1}
-    divided = [result([values[:cut], values[cut:]]) for cut in sorted(cuts)]
-    if random.getstate() != state or result([values]) != together:
-        return []  # The app gives a different result each time anyway.
-    path, combined = printable(app.locations.app), [*chain.from_iterable(partial)]
-    if uncombined and together is None and _start_with(key, partial and partial[0], values):
+    def _combine(self, values: list[Value]) -> list[Value]:
+        output: list[Value]
+        if self._app.adds:
+            output = [sum(values)]  # type: ignore[arg-type]  # The caller handles a TypeError.
+        else:
+            output = list(self._app.combine(self._key, sorted(values, key=encode)))
+        self.combine_outputs.append(output)
+        return output
+
+
+@dataclass(frozen=True)
+class _Trial:
+    """The results for one key, for each of the ways in which a job might combine its values.
+
+    - ``uncombined``: without calling combine().
+    - ``together``: after combining all the values at once.
+    - ``twice``: after combining them, and then combining the results.
+    - ``divided``: after combining them in two batches, for several sizes of the first batch.
+    - ``combine_outputs``: the results of each call to combine().
+    """
+
+    key: Value
+    values: list[Value]
+    uncombined: _Result
+    together: _Result
+    twice: _Result
+    divided: list[_Result]
+    combine_outputs: list[list[Value]]
+
+    @classmethod
+    def run(cls, app: App, key: Value, values: list[Value]) -> _Trial | None:
+        """Try the app on a key's sorted values. Returns None if its results vary anyway."""
+        simulation = _Simulation(app, key)
+        random_state = random.getstate()
+
+        uncombined = simulation.result([values], rounds=0)
+        together = simulation.result([values], rounds=1)
+        twice = simulation.result([values], rounds=2)
+        cuts = sorted({1, len(values) // 3, len(values) - 1})
+        divided = [simulation.result([values[:cut], values[cut:]]) for cut in cuts]
+
+        uses_random_numbers = random.getstate() != random_state
+        if uses_random_numbers or simulation.result([values]) != together:
+            return None
+        return cls(key, values, uncombined, together, twice, divided, simulation.combine_outputs)
+
+    @property
+    def expected(self) -> _Result:
+        """The result to compare the others with. Some apps only work if combine() has run."""
+        return self.together if self.uncombined is None else self.uncombined
+
+    def first_deviation(self) -> _Result:
+        """Return the first result that differs from the expected one, or None if they all agree."""
+        for result in (self.together, *self.divided, self.twice):
+            if self._differ(self.expected, result):
+                return result
+        return None
+
+    def fails_because_combine_yields_key(self) -> bool:
+        """Return True if combining makes the app fail, and combine() puts the key in its output."""
+        fails_only_when_combined = bool(self.uncombined) and self.together is None
+        if not fails_only_when_combined or not self.combine_outputs:
+            return False
+
+        first_output = self.combine_outputs[0]
+        if not first_output or self._starts_with_key(self.values[0]):
+            return False
+        return all(self._starts_with_key(value) for value in first_output)
+
+    def number_depends_on_division(self) -> bool:
+        """Return True if combine() computes numbers, and the batches that it gets matter."""
+        yields_one_value = all(len(output) == 1 for output in self.combine_outputs)
+        yields_numbers = all(isinstance(part, int | float) for part in self._combined_scalars())
+        computes_numbers = yields_one_value and yields_numbers
+        if not computes_numbers or not self.together:
+            return False
+        return any(self._differ(self.together, result) for result in self.divided)
+
+    def _starts_with_key(self, value: Value) -> bool:
+        return type(value) is tuple and value[:1] == (self.key,)
+
+    def _combined_scalars(self) -> Iterator[Value]:
+        return _scalars(chain.from_iterable(self.combine_outputs))
+
+    def _differ(self, first: _Result, second: _Result) -> bool:
+        """Return True if the app succeeded both times, with different results."""
+        if first is None or second is None:
+            return False
+
+        scalars = chain(_scalars(self.values), self._combined_scalars())
+        magnitudes = [abs(scalar) for scalar in scalars if isinstance(scalar, float)]
+        return not _is_same(first, second, largest_float=max(magnitudes, default=0))
+
+
+def _check_key(app: App, key: Value, values: list[Value]) -> list[str]:
+    """Return a warning if combining a key's sorted values changes its result.
+
+    Raises AppError if the combine function is certainly wrong.
+    """
+    trial = _Trial.run(app, key, values)
+    if trial is None:
+        return []
+
+    path = printable(app.locations.app)
+    if trial.fails_because_combine_yields_key():
         raise AppError(
             f"{path}: combine() yields its key, which reduce() does not expect. Yield only the "
             "value, as in `yield total`."
         )
-    scale = max((abs(x) for x in _items((*values, *combined)) if isinstance(x, float)), default=0)
-    is_number = all(len(items) == 1 for items in partial) and all(
-        isinstance(item, int | float) for item in _items(tuple(combined))
+
+    deviation = trial.first_deviation()
+    if deviation is None:
+        return []
+
+    message = (
+        f"{path}: combine() changes the result. In a sample of the input, key "
+        f"{reprlib.repr(key)} gives {reprlib.repr(trial.expected)}, but {reprlib.repr(deviation)} "
+        "if some of its values are combined first. Remove combine(), or make sure that it can "
+        "run any number of times. For an average, pass on a sum and a count, and divide them "
+        "in reduce()."
     )
-    expected = together if uncombined is None else uncombined
-    for other in (together, *divided, twice):
-        if expected is None or other is None or _is_same(expected, other, scale):
-            continue
-        message = (
-            f"{path}: combine() changes the result. In a sample of the input, key "
-            f"{reprlib.repr(key)} gives {reprlib.repr(expected)}, but {reprlib.repr(other)} if "
-            "some of its values are combined first. Remove combine(), or make sure that it can "
-            "run any number of times. For an average, pass on a sum and a count, and divide them "
-            "in reduce()."
-        )
-        others = [one for one in divided if one is not None]
-        if is_number and together and not all(_is_same(together, one, scale) for one in others):
-            raise AppError(message)
-        return [message]
-    return []
+    if trial.number_depends_on_division():
+        raise AppError(message)
+    return [message]
 
 
-def _start_with(key: Any, combined: list[Any], values: list[Any]) -> bool:
-    """Return True if combine() added the key to its values."""
-    has_key = [type(value) is tuple and value[:1] == (key,) for value in (*values[:1], *combined)]
-    return len(has_key) > 1 and not has_key[0] and all(has_key[1:])
+def _scalars(values: Iterable[Value]) -> Iterator[Value]:
+    """Yield the strings and numbers in some values, including those in nested tuples."""
+    for value in values:
+        if isinstance(value, tuple):
+            yield from _scalars(value)
+        else:
+            yield value
 
 
-def _items(value: Any) -> Iterator[Any]:
-    if isinstance(value, tuple):
-        for item in value:
-            yield from _items(item)
-    else:
-        yield value
+class _PrintedNumber(NamedTuple):
+    """A number in an app's output, and how many digits follow its decimal point."""
+
+    text: str
+    decimals: int
+
+    @property
+    def value(self) -> float:
+        return float(self.text)
 
 
-def _is_same(first: list[Any], second: list[Any], scale: float) -> bool:
-    """Compare two results, ignoring order and rounding. ``scale`` is the largest float involved."""
-    texts = [" ".join(fields(tuple(result))) for result in (first, second)]
-    if sorted(texts[0]) == sorted(texts[1]):
+def _is_same(first: list[Value], second: list[Value], largest_float: float) -> bool:
+    """Return True if two results would be printed alike, apart from order and rounding.
+
+    To ignore the order even within a joined string, texts are compared by sorting their characters.
+    """
+    first_text = " ".join(fields(tuple(first)))
+    second_text = " ".join(fields(tuple(second)))
+    if sorted(first_text) == sorted(second_text):
         return True
-    numbers = [sorted(_NUMBER.finditer(text), key=lambda match: float(match[0])) for text in texts]
-    rest = [sorted(_NUMBER.sub("", text)) for text in texts]
-    if rest[0] != rest[1] or len(numbers[0]) != len(numbers[1]):
+
+    # Only the numbers may differ.
+    if sorted(_NUMBER.sub("", first_text)) != sorted(_NUMBER.sub("", second_text)):
         return False
-    for one, other in zip(*numbers, strict=True):
-        a, b, decimals = float(one[0]), float(other[0]), max(len(one[1] or ""), len(other[1] or ""))
-        if decimals or scale or "e" in one[0]:  # The last digit may have been rounded either way.
-            if abs(a - b) > max(1.5 / 10**decimals, TOLERANCE * max(scale, abs(a))):
-                return False
-        elif one[0] != other[0]:
-            return False
-    return True
+
+    first_numbers = _sorted_numbers(first_text)
+    second_numbers = _sorted_numbers(second_text)
+    if len(first_numbers) != len(second_numbers):
+        return False
+
+    number_pairs = zip(first_numbers, second_numbers, strict=True)
+    return not any(_numbers_differ(*pair, largest_float) for pair in number_pairs)
+
+
+def _sorted_numbers(text: str) -> list[_PrintedNumber]:
+    numbers = []
+    for match in _NUMBER.finditer(text):
+        decimals = match["decimals"] or ""
+        numbers.append(_PrintedNumber(match.group(), len(decimals)))
+    return sorted(numbers, key=lambda number: number.value)
+
+
+def _numbers_differ(first: _PrintedNumber, second: _PrintedNumber, largest_float: float) -> bool:
+    """Return True if rounding cannot explain the difference between two numbers."""
+    decimals = max(first.decimals, second.decimals)
+    is_printed_as_float = decimals > 0 or "e" in first.text
+    if not is_printed_as_float and not largest_float:
+        return first.text != second.text  # Integer arithmetic is exact.
+
+    printing_error = 1.5 / 10**decimals  # The last digit may have been rounded either way.
+    arithmetic_error = TOLERANCE * max(largest_float, abs(first.value))
+    return abs(first.value - second.value) > max(printing_error, arithmetic_error)

@@ -25,10 +25,14 @@ from typing import Any
 
 from faultline_common.files.redaction import printable
 from wc.errors import AppError
-from wc.mapreduce.apps.reduce_values import REMEDY, Loops, Values
-from wc.mapreduce.ordered_encoding import NotEncodable, encode_typed
+from wc.mapreduce.apps.loop_analysis import Loops
+from wc.mapreduce.apps.reduce_values import REMEDY, Values
+from wc.mapreduce.ordered_encoding import KeyValue, NotEncodable, Value, encode_typed
 
+#: One of an app's functions. What it takes and yields is up to the app.
 Function = Callable[[Any, Any], Iterable[Any]]
+#: The names of the functions that an app can define.
+FUNCTIONS = ("map", "reduce", "combine")
 #: Types that can always be encoded (apart from integers larger than 255 bytes).
 PLAIN = frozenset((str, bytes, int, float))
 #: The exceptions to catch from app code. SystemExit is included so that an app can't make us exit.
@@ -55,15 +59,21 @@ class Locations:
         places = [(frame.filename, frame.lineno) for frame in frames]
         if isinstance(error, SyntaxError):
             places.append((error.filename or "", error.lineno))
+
         for file, line in reversed(places):
-            if file == self.app or any(map(Path(file).is_relative_to, self.modules)):
+            if self._is_user_code(file):
                 return self.format(file, line)
         return self.format(self.app, getattr(error, "lineno", None))
 
+    def _is_user_code(self, file: str) -> bool:
+        return file == self.app or any(Path(file).is_relative_to(path) for path in self.modules)
+
     def format(self, file: str, line: int | str | None) -> str:
         """Format a file and line number, naming the original file rather than its copy."""
-        if Path(file).is_relative_to(copy := Path(self.file).parent):
-            file = str(Path(self.app).parent / Path(file).relative_to(copy))
+        copy_directory = Path(self.file).parent
+        if Path(file).is_relative_to(copy_directory):
+            original_directory = Path(self.app).parent
+            file = str(original_directory / Path(file).relative_to(copy_directory))
         return f"{printable(file)}, line {line}" if line else printable(file)
 
 
@@ -89,12 +99,16 @@ class App:
 
     @property
     def warnings(self) -> set[str]:
-        return self.noticed | {
-            f"{self.locations.format(*loop)}: The app reads a key's values more than once, and it "
-            "is unclear whether it means to start again or to continue, so the output may be "
-            f"wrong. {REMEDY}"
-            for loop in (self.loops.unclear if self.loops else ())
-        }
+        """All the warnings about the app so far, including those about its loops."""
+        warnings = set(self.noticed)
+        if self.loops:
+            for file, line in self.loops.unclear:
+                warnings.add(
+                    f"{self.locations.format(file, line)}: The app reads a key's values more than "
+                    "once, and it is unclear whether it means to start again or to continue, so "
+                    f"the output may be wrong. {REMEDY}"
+                )
+        return warnings
 
     @property
     def combines(self) -> bool:
@@ -105,32 +119,36 @@ class App:
         """Whether the app uses `combine = sum` to add up integer values."""
         return self.functions.get("combine") is sum
 
-    def map(self, key: Any, value: str) -> Iterable[tuple[Any, Any]]:
+    def map(self, key: Value, value: Value) -> Iterable[KeyValue]:
         """Call the app's map function on a record and return the (key, value) pairs.
 
         Exceptions from the app propagate unchanged. Use ``failure`` to wrap them.
         """
         return self.functions["map"](key, value)
 
-    def combine(self, key: Any, values: Iterable[Any]) -> Iterator[Any]:
+    def combine(self, key: Value, values: Iterable[Value]) -> Iterator[Value]:
         """Call the app's combine function for a key. Raises AppError if it fails."""
         return self._call("combine", key, values)
 
-    def reduce(self, key: Any, values: Iterable[Any]) -> Iterator[Any]:
+    def reduce(self, key: Value, values: Iterable[Value]) -> Iterator[Value]:
         """Call the app's reduce function for a key. Raises AppError if it fails."""
         return self._call("reduce", key, values)
 
-    def _call(self, function: str, key: Any, items: Iterable[Any]) -> Iterator[Any]:
-        values = (
-            Values(items, self.loops) if self.loops and function in self.rereads else iter(items)
-        )
+    def _call(self, function: str, key: Value, values: Iterable[Value]) -> Iterator[Value]:
+        """Yield the results of combine() or reduce(). Raises AppError if one cannot be encoded."""
+        if self.loops and function in self.rereads:
+            iterator: Iterator[Value] = Values(values, self.loops)
+        else:
+            iterator = iter(values)
+
         try:
-            for value in self.functions[function](key, values):
-                if type(value) not in PLAIN and not (
-                    type(value) is tuple and PLAIN.issuperset(map(type, value))
-                ):
-                    encode_typed(value)  # raises NotEncodable
-                yield value
+            for result in self.functions[function](key, iterator):
+                # The surest check is to encode the result, but the common types do not need it.
+                if type(result) not in PLAIN:
+                    is_plain_tuple = type(result) is tuple and PLAIN.issuperset(map(type, result))
+                    if not is_plain_tuple:
+                        encode_typed(result)
+                yield result
         except AppError:
             raise
         except FAILURES as error:
@@ -147,7 +165,10 @@ class App:
 
 def describe(error: BaseException) -> str:
     """Format an app's exception, adding a remedy for the common mistakes."""
-    text = ": ".join(filter(None, (type(error).__name__, str(error))))
+    text = type(error).__name__
+    if message := str(error):
+        text = f"{text}: {message}"
+
     if isinstance(error, SystemExit):
         return (
             f"{text.rstrip('.')}. An app must not exit. To skip a record, return from map(). To "

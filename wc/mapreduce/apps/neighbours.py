@@ -18,23 +18,39 @@ FILE_ACCESS = SEARCHES | {"__file__", "open", "Path", "exists", "isfile"}
 
 def modules(tree: ast.Module, app: str, directories: Sequence[str]) -> dict[str, Path]:
     """Return the modules and packages in ``directories`` that an app imports, even indirectly."""
-    found: dict[str, Path] = {}
-    trees = [tree]
-    while trees:
-        for name in {name for node in ast.walk(trees.pop()) for name in imported(node)}:
-            if name not in found and (path := _find(name, app, directories)):
-                found[name] = path
-                trees += _parse(path)
-    return found
+    paths: dict[str, Path] = {}
+    pending_trees = [tree]
+    while pending_trees:
+        nodes = ast.walk(pending_trees.pop())
+        for name in _imported_names(nodes):
+            if name in paths:
+                continue
+            if path := _find(name, app, directories):
+                paths[name] = path
+                pending_trees += _parse(path)
+    return paths
 
 
 def imported(node: ast.AST) -> list[str]:
-    """Return the top-level names of the modules that a node imports."""
-    if isinstance(node, ast.Import):
-        return [alias.name.partition(".")[0] for alias in node.names]
-    if isinstance(node, ast.ImportFrom) and node.module and not node.level:
-        return [node.module.partition(".")[0]]
+    """Return the top-level names of the modules that a node imports, ignoring relative imports."""
+    match node:
+        case ast.Import(names=aliases):
+            return [top_level(alias.name) for alias in aliases]
+        case ast.ImportFrom(module=str(module), level=0):
+            return [top_level(module)]
     return []
+
+
+def top_level(module: str) -> str:
+    """Return the first part of a dotted module name."""
+    return module.partition(".")[0]
+
+
+def _imported_names(nodes: Iterable[ast.AST]) -> set[str]:
+    names: set[str] = set()
+    for node in nodes:
+        names.update(imported(node))
+    return names
 
 
 def mentioned(
@@ -46,64 +62,110 @@ def mentioned(
     advance, a worker that lacks it would silently produce different output.
     """
     imports = modules(tree, app, directories)
-    own = [path for name, path in imports.items() if name not in sys.stdlib_module_names]
-    nodes = _nodes(tree, own)
-    names = {getattr(node, "id", None) or getattr(node, "attr", None) for node in nodes}
-    paths = set(map(str, own))
-    if names & FILE_ACCESS:
-        exists = os.path.exists if names & SEARCHES else os.path.isfile
-        for string in {*arguments, *map(_as_path, nodes)}:
-            if not string.strip("./") or os.path.isabs(string) or ".." in string or "\0" in string:
-                continue
-            is_glob = "*." in string and names & SEARCHES
-            for directory in directories:
-                matches = glob.glob(string, root_dir=directory) if is_glob else [string]
-                paths.update(filter(exists, (f"{directory}/{name}" for name in matches)))
-    return sorted(set(map(os.path.normpath, paths)) - {app})
+    user_modules = [path for name, path in imports.items() if name not in sys.stdlib_module_names]
+    paths = {str(path) for path in user_modules}
+
+    nodes = _all_nodes(tree, user_modules)
+    identifiers = _identifiers(nodes)
+    if identifiers & FILE_ACCESS:
+        app_searches = bool(identifiers & SEARCHES)
+        strings = {_as_path(node) for node in nodes} | set(arguments)
+        for string in filter(_may_be_relative_path, strings):
+            paths.update(_existing_paths(string, directories, app_searches))
+
+    normalized_paths = {os.path.normpath(path) for path in paths}
+    return sorted(normalized_paths - {app})
+
+
+def _identifiers(nodes: Iterable[ast.AST]) -> set[str]:
+    """Return the names of all the variables and attributes among the nodes."""
+    identifiers = set()
+    for node in nodes:
+        if isinstance(node, ast.Name):
+            identifiers.add(node.id)
+        elif isinstance(node, ast.Attribute):
+            identifiers.add(node.attr)
+    return identifiers
+
+
+def _may_be_relative_path(string: str) -> bool:
+    """Return True if the string could name something inside a directory."""
+    has_name = bool(string.strip("./"))
+    leaves_directory = os.path.isabs(string) or ".." in string
+    return has_name and not leaves_directory and "\0" not in string
+
+
+def _existing_paths(name: str, directories: Sequence[str], app_searches: bool) -> list[str]:
+    """Return the files in ``directories`` that have a relative name.
+
+    If the app searches for files, the name can also be a glob, or the name of a directory.
+    """
+    is_glob = app_searches and "*." in name
+    candidates = []
+    for directory in directories:
+        matches = glob.glob(name, root_dir=directory) if is_glob else [name]
+        candidates += [f"{directory}/{match}" for match in matches]
+
+    exists = os.path.exists if app_searches else os.path.isfile
+    return [path for path in candidates if exists(path)]
 
 
 def _as_path(node: ast.AST) -> str:
     """Return the literal part of a path, such as data/a.txt for `HERE / "data" / "a.txt"`."""
     match node:
-        case ast.Constant(str(text)):
+        case ast.Constant(value=str(text)):
             return text
-        case ast.BinOp(left, ast.Div(), right):
-            return os.path.join(_as_path(left), _as_path(right))
-        case ast.Call(ast.Attribute(base, "join" | "joinpath" | "glob"), parts):
-            return os.path.join(_as_path(base), *map(_as_path, parts))
+        case ast.BinOp(op=ast.Div()):
+            return os.path.join(_as_path(node.left), _as_path(node.right))
+        case ast.Call(func=ast.Attribute(value=base, attr="join" | "joinpath" | "glob")):
+            parts = [_as_path(argument) for argument in node.args]
+            return os.path.join(_as_path(base), *parts)
     return ""
 
 
 def _find(name: str, app: str, directories: Sequence[str]) -> Path | None:
+    """Return the user's module that `import name` should load, if there is one."""
     if name == "wc":
         return None
-    # Only the working directory takes precedence over the standard library, as with `python -m`.
-    for directory in directories[:1] if name in sys.stdlib_module_names else directories:
-        path = module_in(directory, name)
+    if name in sys.stdlib_module_names:
+        # Only the working directory takes precedence over the standard library, like `python -m`.
+        directories = directories[:1]
+    return next(modules_named(name, app, directories), None)
+
+
+def modules_named(name: str, app: str, directories: Iterable[str]) -> Iterator[Path]:
+    """Yield the package or module with this name in each directory, except for the app itself."""
+    for directory in directories:
+        path = _module_in(directory, name)
         if path and os.path.realpath(path) != os.path.realpath(app):
-            return path
+            yield path
+
+
+def _module_in(directory: str, name: str) -> Path | None:
+    if os.path.isfile(f"{directory}/{name}/__init__.py"):
+        return Path(directory, name)
+    if os.path.isfile(f"{directory}/{name}.py"):
+        return Path(directory, f"{name}.py")
     return None
 
 
-def module_in(directory: str, name: str) -> Path | None:
-    """Return the package or module with this name in a directory, if there is one."""
-    if os.path.isfile(f"{directory}/{name}/__init__.py"):
-        return Path(directory, name)
-    return Path(directory, f"{name}.py") if os.path.isfile(f"{directory}/{name}.py") else None
+def imported_by(tree: ast.Module, user_modules: Iterable[Path]) -> set[str]:
+    """Return the top-level names that an app or its modules import."""
+    return _imported_names(_all_nodes(tree, user_modules))
 
 
-def imported_by(tree: ast.Module, own: Iterable[Path]) -> set[str]:
-    """Return the top-level names that an app or its ``own`` modules import."""
-    return {name for node in _nodes(tree, own) for name in imported(node)}
-
-
-def _nodes(tree: ast.Module, own: Iterable[Path]) -> list[ast.AST]:
-    trees = [tree, *(parsed for path in own for parsed in _parse(path))]
-    return [node for parsed in trees for node in ast.walk(parsed)]
+def _all_nodes(tree: ast.Module, user_modules: Iterable[Path]) -> list[ast.AST]:
+    """Return every node in an app's syntax tree, and in those of its modules."""
+    nodes = list(ast.walk(tree))
+    for module in user_modules:
+        for module_tree in _parse(module):
+            nodes += ast.walk(module_tree)
+    return nodes
 
 
 def _parse(module: Path) -> Iterator[ast.Module]:
     """Parse a module, or every module in a package. Errors are left for the import to report."""
-    for path in module.rglob("*.py") if module.is_dir() else [module]:
+    files = module.rglob("*.py") if module.is_dir() else [module]
+    for file in files:
         with suppress(OSError, SyntaxError, ValueError):
-            yield ast.parse(path.read_bytes())
+            yield ast.parse(file.read_bytes())

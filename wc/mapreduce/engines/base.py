@@ -17,9 +17,12 @@ from importlib import import_module
 from typing import Any, cast
 
 from wc.errors import AppError, CannotRunJob
-from wc.mapreduce.base_job import Job
+from wc.mapreduce.base_job import Counters, Job
 from wc.mapreduce.engines.pool import Pool, Reply, Request
 from wc.mapreduce.engines.remote_code import ROOT
+
+#: A map task's name, or a reduce task's number.
+TaskName = str | int
 
 ENGINES = ("sequential", "processes", "dask", "spark", "ray")
 TIMEOUT_VARIABLE = "FAULTLINE_WORKER_TIMEOUT"
@@ -43,11 +46,15 @@ def start_engine(name: str, address: str, job: Job) -> AbstractContextManager[En
 
 
 class Engine:
-    """The sequential engine, which has no workers. The other engines override both methods."""
+    """The sequential engine, which has no workers. The other engines override all its methods."""
 
-    def run(self, job: Job, method: str, names: Sequence[Any]) -> Iterator[Any]:
-        """Call a method of the job once for each task name, and yield the results in any order."""
-        return map(getattr(job, method), names)
+    def run(self, job: Job, phase: str, names: Sequence[TaskName]) -> Iterator[Counters]:
+        """Run tasks of the "map" or "reduce" phase, and yield their counters in any order."""
+        return map(getattr(job, phase), names)
+
+    def check_combiner(self, job: Job) -> list[str]:
+        """Try the app's combine function on the job's splits, and return any warning."""
+        return job.check_combiner()
 
     def ask_workers(self, job: Job, method: str) -> dict[str, Any]:  # noqa: ARG002
         """Call a method of the job on every worker, and return the results by worker name."""
@@ -68,66 +75,105 @@ class PoolEngine(Engine, ABC):
     def broadcast(self, request: Request) -> Iterable[Reply]:
         """Send a request to every worker, and return their replies."""
 
-    def run(self, job: Job, method: str, names: Sequence[Any]) -> Iterator[Any]:
-        if method == "map":
-            jobs = [pickle.dumps(job.replace(splits={name: job.splits[name]})) for name in names]
-        elif method == "reduce":  # The splits may list millions of files, and are rarely needed.
-            jobs = [pickle.dumps(job.replace(splits=dict.fromkeys(job.splits)))] * len(names)
+    def run(self, job: Job, phase: str, names: Sequence[TaskName]) -> Iterator[Counters]:
+        # The splits may list millions of files, so only send the ones that a task needs.
+        if phase == "map":
+            pickled_jobs = [_pickle_with_split(job, str(name)) for name in names]
         else:
-            jobs = [pickle.dumps(job)] * len(names)
-        again = []
-        for name, reply in self._send(jobs, method, names):
-            if reply[1] == "damaged":
-                again.append(name)
+            pickled_jobs = [_pickle_without_splits(job)] * len(names)
+
+        damaged = []
+        for name, reply in self._send(pickled_jobs, phase, names):
+            _, outcome, _ = reply
+            if outcome == "damaged":
+                damaged.append(name)
             else:
-                yield _result(job, reply, _activity(job, method, name))
-        if again:  # These reduce tasks need the splits, to rerun a map task.
-            for name, reply in self._send([pickle.dumps(job)] * len(again), method, again):
-                yield _result(job, reply, _activity(job, method, name))
+                yield _result(job, reply, _activity(job, phase, name))
+
+        # These reduce tasks found a damaged file. They need the splits to rerun its map task.
+        if damaged:
+            whole_jobs = [pickle.dumps(job)] * len(damaged)
+            for name, reply in self._send(whole_jobs, phase, damaged):
+                yield _result(job, reply, _activity(job, phase, name))
 
     def _send(
-        self, jobs: list[bytes], method: str, names: Sequence[Any]
-    ) -> Iterator[tuple[Any, Reply]]:
-        requests = [(pickled, method, (name,)) for pickled, name in zip(jobs, names, strict=True)]
-        for index, reply in self.distribute(requests) if requests else ():
+        self, pickled_jobs: list[bytes], phase: str, names: Sequence[TaskName]
+    ) -> Iterator[tuple[TaskName, Reply]]:
+        """Run each task with its own copy of the job, and yield its name and reply when it ends."""
+        if not names:
+            return
+
+        requests: list[Request] = []
+        for pickled_job, name in zip(pickled_jobs, names, strict=True):
+            requests.append((pickled_job, phase, (name,)))
+        for index, reply in self.distribute(requests):
             yield names[index], reply
 
+    def check_combiner(self, job: Job) -> list[str]:
+        request = (pickle.dumps(job), "check_combiner", ())
+        _, reply = next(iter(self.distribute([request])))
+        warnings: list[str] = _result(job, reply, "trying the app on a sample of the input")
+        return warnings
+
     def ask_workers(self, job: Job, method: str) -> dict[str, Any]:
-        replies = self.broadcast((pickle.dumps(job), method, ()))
-        return {reply[0]: _result(job, reply, "loading the job") for reply in replies}
+        request = (pickle.dumps(job), method, ())
+        results = {}
+        for reply in self.broadcast(request):
+            worker, _, _ = reply
+            results[worker] = _result(job, reply, "loading the job")
+        return results
 
 
-def _activity(job: Job, method: str, name: Any) -> str:
-    if method == "check_combiner":
-        return "trying the app on a sample of the input"
-    task = f"running {method} task {name}"
-    return f"{task} ({job.splits[name].describe()})" if method == "map" else task
+def _pickle_with_split(job: Job, name: str) -> bytes:
+    """Pickle a job with only one map task's input."""
+    return pickle.dumps(job.replace(splits={name: job.splits[name]}))
+
+
+def _pickle_without_splits(job: Job) -> bytes:
+    """Pickle a job with the names of its map tasks, but not their inputs."""
+    return pickle.dumps(job.replace(splits=dict.fromkeys(job.splits)))
+
+
+def _activity(job: Job, phase: str, name: TaskName) -> str:
+    """Describe what a task is doing, for use in error messages."""
+    if phase == "map":
+        return f"running map task {name} ({job.splits[str(name)].describe()})"
+    return f"running {phase} task {name}"
 
 
 def _result(job: Job, reply: Reply, activity: str) -> Any:
     """Return the result in a reply, or raise the error that it describes."""
-    worker, outcome, value = reply
-    where = f" on worker {worker}" if worker else ""
-    if outcome == "result":
-        return pickle.loads(value)  # noqa: S301 - from our own task process
-    if outcome in ("app error", "damaged"):
-        raise AppError(value)
-    if outcome == "os error":
-        raise OSError(f"A task failed{where}: {value}" if worker else value)
-    if outcome == "unusable":
-        raise UnusableWorker(f"Cannot run tasks{where}. {value}")
-    cause = f"exit code {value}" if value >= 0 else f"signal {-value} ({signal.strsignal(-value)})"
-    raise AppError(
-        f"A task process{where} exited unexpectedly with {cause} while {activity}. "
-        f"{job.crash_advice}"
-    )
+    worker, outcome, payload = reply
+    on_worker = f" on worker {worker}" if worker else ""
+    match outcome:
+        case "result":
+            return pickle.loads(payload)  # noqa: S301 - from our own task process
+        case "app error" | "damaged":
+            raise AppError(payload)
+        case "os error":
+            raise OSError(f"A task failed{on_worker}: {payload}" if worker else payload)
+        case "unusable":
+            raise UnusableWorker(f"Cannot run tasks{on_worker}. {payload}")
+        case "exited":
+            raise AppError(
+                f"A task process{on_worker} exited unexpectedly with {_describe_exit(payload)} "
+                f"while {activity}. {job.crash_advice}"
+            )
+
+
+def _describe_exit(status: int) -> str:
+    if status >= 0:
+        return f"exit code {status}"
+    signal_number = -status
+    return f"signal {signal_number} ({signal.strsignal(signal_number)})"
 
 
 class Processes(PoolEngine):
     """Runs tasks on this machine, in one process per core."""
 
     def __init__(self) -> None:
-        self._pool, self._threads = Pool(ROOT, attempts=1), ThreadPoolExecutor(os.cpu_count())
+        self._pool = Pool(ROOT, attempts=1)
+        self._threads = ThreadPoolExecutor(os.cpu_count())
 
     def distribute(self, requests: list[Request]) -> Iterator[tuple[int, Reply]]:
         indexes = {
@@ -157,27 +203,37 @@ class WorkerWatch:
             raise CannotRunJob(
                 f"{TIMEOUT_VARIABLE} must be a whole number of seconds, got {timeout!r}."
             )
-        self._problem, self._quiet_seconds, self._timeout = problem, quiet_seconds, int(timeout)
-        self._since: float | None = None
-        self._reported = False
+
+        self._problem = problem
+        self._quiet_seconds = quiet_seconds
+        self._timeout = int(timeout)
+        self._empty_since: float | None = None
+        self._has_reported = False
 
     def update(self, workers: int) -> None:
         """Record the number of workers. Raises CannotRunJob if it has been zero for too long."""
         if workers:
-            self._since, self._reported = None, False
+            self._empty_since = None
+            self._has_reported = False
             return
-        self._since = self._since or time.monotonic()
-        waited = time.monotonic() - self._since
+
+        if self._empty_since is None:
+            self._empty_since = time.monotonic()
+        waited = time.monotonic() - self._empty_since
+
         if waited >= self._timeout:
             raise CannotRunJob(
                 f"{self._problem} after {self._timeout} s. "
                 f"Start a worker, or set {TIMEOUT_VARIABLE} to the number of seconds to wait."
             )
-        if waited >= self._quiet_seconds and not self._reported:
-            self._reported = True
-            start = "\r" if sys.stderr.isatty() else ""  # Overwrite the progress line.
-            message = f"{start}{self._problem}. Waiting up to {self._timeout} s for one to start."
-            print(message, file=sys.stderr, flush=True)
+        if waited >= self._quiet_seconds and not self._has_reported:
+            self._report()
+
+    def _report(self) -> None:
+        self._has_reported = True
+        start = "\r" if sys.stderr.isatty() else ""  # Overwrite the progress line.
+        message = f"{start}{self._problem}. Waiting up to {self._timeout} s for one to start."
+        print(message, file=sys.stderr, flush=True)
 
 
 @contextmanager

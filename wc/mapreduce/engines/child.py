@@ -11,36 +11,32 @@ import sys
 from contextlib import suppress
 from importlib import import_module
 from multiprocessing.connection import Connection
-from typing import Any
 
 from wc.errors import AppError, CannotRunJob
 from wc.mapreduce.engines.pool import Outcome, Request
 
-#: The directories in a job's archive for the app's files, and for packages that a worker may lack.
-APP, FALLBACKS = "app", "fallbacks"
+#: The directory in a job's archive for the app's files.
+APP = "app"
+#: The directory in a job's archive for packages that a worker may lack.
+FALLBACKS = "fallbacks"
 #: The file in a job's archive that lists the packages that workers must have.
 REQUIREMENTS = "requirements.txt"
 
 
-class Tasks:
+class TaskRunner:
     """Runs requests. ``unpacked`` is the directory with the job's archive, on remote workers."""
 
     def __init__(self, unpacked: str, worker_path: list[str]) -> None:
         self._unpacked = unpacked
-        self._app: object = None
-        # Include the worker's own additions, such as Spark's --py-files, without shadowing others.
-        added = [os.path.abspath(entry) for entry in worker_path if entry not in sys.path]
-        if unpacked:
-            added = [os.path.join(unpacked, APP), *added, os.path.join(unpacked, FALLBACKS)]
-        sys.path += added
-        self._missing: list[str] = []
-        if unpacked:
-            with open(os.path.join(unpacked, REQUIREMENTS)) as file:
-                self._missing = [name for name in file.read().split() if _is_missing(name)]
+        self._loaded_app: object = None
+        _extend_import_path(unpacked, worker_path)
+        self._missing_packages = _missing_requirements(unpacked) if unpacked else []
 
-    def run(self, request: Request) -> tuple[Outcome, Any]:
-        if self._missing:
-            return "unusable", _not_installed(self._missing)
+    def run(self, request: Request) -> tuple[Outcome, bytes | str]:
+        """Return a request's outcome, with its pickled result or an error message."""
+        if self._missing_packages:
+            return "unusable", _not_installed(self._missing_packages)
+
         from wc.inputs.split_reader import BadInput  # noqa: PLC0415
         from wc.mapreduce.sorted_runs import DamagedRun  # noqa: PLC0415
 
@@ -51,29 +47,56 @@ class Tasks:
         except (OSError, CannotRunJob) as error:
             return "os error", str(error)
         except (AppError, BadInput, DamagedRun) as error:
-            return "damaged" if isinstance(error, DamagedRun) else "app error", str(error)
+            outcome: Outcome = "damaged" if isinstance(error, DamagedRun) else "app error"
+            return outcome, str(error)
         except BaseException as error:
             return "app error", f"A task failed with {error!r}."
 
-    def _call(self, pickled: bytes, method: str, arguments: tuple[Any, ...]) -> object:
-        job = pickle.loads(pickled)  # noqa: S301 - from the process that started this one
+    def _call(self, pickled_job: bytes, method: str, arguments: tuple[str | int, ...]) -> object:
+        """Call a method of a job, and return its result."""
+        job = pickle.loads(pickled_job)  # noqa: S301 - from the process that started this one
         if self._unpacked:
             job = job.unpacked_in(self._unpacked)
-        if self._app:  # Fill in the cached property, so that each process loads the app only once.
-            vars(job)["app"] = self._app
+
+        # `job.app` is a cached property. Carry it over, so that this process only loads it once.
+        if self._loaded_app:
+            vars(job)["app"] = self._loaded_app
+
         runner = job
-        if job.url:
+        if job.url:  # The intermediate files are in an object store.
             from wc.mapreduce.stored_job import StoredJob  # noqa: PLC0415
 
             runner = StoredJob(job)
+
         result = getattr(runner, method)(*arguments)
-        self._app = vars(job).get("app")
+        self._loaded_app = vars(job).get("app")
         return result
+
+
+def _extend_import_path(unpacked: str, worker_path: list[str]) -> None:
+    """Make the job's archive and the worker's additions, such as Spark's --py-files, importable.
+
+    They go at the end of sys.path, so that they do not hide any installed package.
+    """
+    worker_additions = [os.path.abspath(entry) for entry in worker_path if entry not in sys.path]
+    if unpacked:
+        app_directory = os.path.join(unpacked, APP)
+        fallbacks = os.path.join(unpacked, FALLBACKS)
+        sys.path += [app_directory, *worker_additions, fallbacks]
+    else:
+        sys.path += worker_additions
+
+
+def _missing_requirements(unpacked: str) -> list[str]:
+    """Return the packages that a job's archive requires, but this Python cannot import."""
+    with open(os.path.join(unpacked, REQUIREMENTS)) as file:
+        packages = file.read().split()
+    return [package for package in packages if _is_missing(package)]
 
 
 def _is_missing(package: str) -> bool:
     if package == "backports.zstd" and sys.version_info >= (3, 14):
-        return False
+        return False  # The standard library has its own zstd module.
     try:
         import_module(package)
     except ImportError:
@@ -91,13 +114,16 @@ def _not_installed(packages: list[str]) -> str:
 def main(descriptor: int) -> None:
     """Answer the requests that arrive on a socket until it is closed."""
     os.set_inheritable(descriptor, False)
-    tasks = None
+    runner = None
     with Connection(descriptor) as connection, suppress(EOFError, ConnectionError):
         while True:
             request, unpacked, worker_path = connection.recv()
-            tasks = tasks or Tasks(unpacked, worker_path)
-            reply = tasks.run(request)
-            for stream in (sys.stdout, sys.stderr):  # This process may be killed once it replies.
+            if runner is None:
+                runner = TaskRunner(unpacked, worker_path)
+            reply = runner.run(request)
+
+            # Flush the app's output first, because this process may be killed once it replies.
+            for stream in (sys.stdout, sys.stderr):
                 with suppress(OSError, ValueError):
                     stream.flush()
             connection.send(reply)

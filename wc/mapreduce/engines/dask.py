@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import CancelledError, wait
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
@@ -14,7 +14,7 @@ from queue import Empty, SimpleQueue
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from distributed import KilledWorker, SchedulerPlugin, WorkerPlugin
+from distributed import Client, Future, KilledWorker, SchedulerPlugin, WorkerPlugin
 
 from wc.errors import AppError, CannotRunJob
 from wc.mapreduce.base_job import Job
@@ -31,10 +31,14 @@ RETRIES = 3
 POLL_SECONDS = 0.5
 #: Tasks run in child processes, so a local cluster only needs one worker with a thread per core.
 LOCAL = {
-    "processes": False, "n_workers": 1, "memory_limit": None, "dashboard_address": None,
-    "protocol": "tcp://", "host": "127.0.0.1",
+    "processes": False,
+    "n_workers": 1,
+    "memory_limit": None,
+    "dashboard_address": None,
+    "protocol": "tcp://",
+    "host": "127.0.0.1",
     "scheduler_kwargs": {"dashboard": False, "dashboard_address": "127.0.0.1:0"},
-}  # fmt: skip
+}
 
 
 class RemoteWorkerPlugin(Remote, WorkerPlugin):
@@ -48,67 +52,93 @@ class RemoteSchedulerPlugin(Remote, SchedulerPlugin):
 
 
 class Dask(PoolEngine):
-    def __init__(self, client: Any) -> None:
-        self._client, self._name = client, f"faultline-{secrets.token_hex(8)}"
+    """Runs tasks in a pool that a plugin holds on each Dask worker (dask_plugins.py)."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._plugin_name = f"faultline-{secrets.token_hex(8)}"
         self._address = client.scheduler.address
         self._watch = WorkerWatch(f"The Dask scheduler at {self._address} has no workers")
-        self._futures: list[Any] = []
+        self._futures: list[Future] = []
 
     def install(self, code: str | bytes) -> None:
-        name, client, pool = self._name, self._client, Remote("pool.py", "Pool")
-        cleanup = RemoteSchedulerPlugin(PLUGINS, "Cleanup(*args)", args=(name, client.id))
-        plugin = RemoteWorkerPlugin(PLUGINS, "JobPlugin(*args)", args=(name, pool, code))
+        """Give each worker a pool that runs ``code``, and have the scheduler clean up after us."""
+        name = self._plugin_name
+        pool_class = Remote("pool.py", "Pool")
+        cleanup = RemoteSchedulerPlugin(PLUGINS, "Cleanup(*args)", args=(name, self._client.id))
+        job_plugin = RemoteWorkerPlugin(PLUGINS, "JobPlugin(*args)", args=(name, pool_class, code))
+
         with self._translate_errors():
-            client.register_plugin(cleanup, name=name)
+            self._client.register_plugin(cleanup, name=name)
             with suppress(OSError):  # A worker has just died. The others still get the plugin.
-                client.register_plugin(plugin, name=name)
+                self._client.register_plugin(job_plugin, name=name)
 
     def uninstall(self) -> None:
         """Stop the job's tasks now, before the caller removes the directory that they write to."""
         if self._client.status == "running":
             with suppress(Exception):  # The scheduler also cleans up when we disconnect.
                 self._client.cancel(self._futures)
-                self._client.unregister_worker_plugin(self._name)
+                self._client.unregister_worker_plugin(self._plugin_name)
 
     def distribute(self, requests: list[Request]) -> Iterator[tuple[int, Reply]]:
-        return self._evaluate(TASK, [{"name": self._name, "request": each} for each in requests])
+        scopes = [{"name": self._plugin_name, "request": request} for request in requests]
+        return self._evaluate(TASK, scopes)
 
     def broadcast(self, request: Request) -> list[Reply]:
         with self._translate_errors():
             for _ in range(RETRIES):
-                if not self._client.nthreads():
-                    # An autoscaling cluster only starts workers when it has a task to run.
-                    list(self._evaluate("None", [{}]))
+                if self._count_workers() == 0:
+                    self._wait_for_a_worker()
+
                 ask = Remote(PLUGINS, "ask")
-                replies = self._client.run(ask, self._name, request, on_error="ignore")
+                replies = self._client.run(ask, self._plugin_name, request, on_error="ignore")
                 if replies:
                     return list(replies.values())
+
         raise CannotRunJob(
             f"No worker of the Dask scheduler at {self._address} responded. Check their logs."
         )
 
-    def _evaluate(self, expression: str, scopes: list[dict[str, Any]]) -> Iterator[tuple[int, Any]]:
-        """Run a task for each scope, and yield its index and the value of the expression."""
+    def _count_workers(self) -> int:
+        return len(self._client.nthreads())
+
+    def _wait_for_a_worker(self) -> None:
+        """Run a task that does nothing. An autoscaling cluster only starts workers for a task."""
+        list(self._evaluate("None", [{}]))
+
+    def _evaluate(
+        self, expression: str, scopes: Sequence[Mapping[str, object]]
+    ) -> Iterator[tuple[int, Any]]:
+        """Evaluate an expression on the workers, once with each set of variables in ``scopes``.
+
+        Yields each scope's index and the expression's value, as they arrive.
+        """
         prefix = f"faultline-{secrets.token_hex(8)}"
-        indexes = {f"{prefix}-{index}": index for index in range(len(scopes))}
-        finished: SimpleQueue[Any] = SimpleQueue()
+        pending = {f"{prefix}-{index}": index for index in range(len(scopes))}
+        finished: SimpleQueue[Future] = SimpleQueue()
+
         with self._translate_errors():
-            task = partial(eval, expression, {})
-            self._futures = self._client.map(task, scopes, key=list(indexes), retries=RETRIES)
+            evaluate = partial(eval, expression, {})
+            self._futures = self._client.map(evaluate, scopes, key=list(pending), retries=RETRIES)
             for future in self._futures:
                 future.add_done_callback(finished.put)
-            while indexes:
-                try:
-                    future = finished.get(timeout=POLL_SECONDS)
-                except Empty:
-                    self._watch.update(len(self._client.nthreads()))
-                    continue
-                value = self._fetch(future)
-                self._watch.update(1)
-                future.release()
-                yield indexes.pop(future.key), value
 
-    def _fetch(self, future: Any) -> Any:
+            while pending:
+                future = self._next_finished(finished)
+                value = self._fetch(future)
+                self._watch.update(workers=1)  # At least one worker has just been running.
+                future.release()
+                yield pending.pop(future.key), value
+
+    def _next_finished(self, finished: SimpleQueue[Future]) -> Future:
+        """Wait for a task to finish. Raises CannotRunJob if there are no workers for too long."""
+        while True:
+            try:
+                return finished.get(timeout=POLL_SECONDS)
+            except Empty:
+                self._watch.update(self._count_workers())
+
+    def _fetch(self, future: Future) -> object:
         """Return a finished task's value, however long the transfer takes.
 
         If the value is lost with its worker, Dask runs the task again, which needs another worker.
@@ -117,16 +147,17 @@ class Dask(PoolEngine):
         transfer = asyncio.run_coroutine_threadsafe(self._gather(future), loop)
         try:
             while not wait([transfer], timeout=POLL_SECONDS).done:
-                self._watch.update(len(self._client.nthreads()))
+                self._watch.update(self._count_workers())
             return transfer.result()
         finally:
             transfer.cancel()
 
-    async def _gather(self, future: Any) -> Any:
+    async def _gather(self, future: Future) -> object:
         return await self._client.gather(future, asynchronous=True)
 
     @contextmanager
     def _translate_errors(self) -> Iterator[None]:
+        """Turn Dask's exceptions into AppError or CannotRunJob, with advice for the user."""
         try:
             yield
         except (AppError, CannotRunJob):
@@ -137,7 +168,8 @@ class Dask(PoolEngine):
                 f"{error.last_worker.address}. Check whether they ran out of memory."
             ) from None
         except Exception as error:
-            if isinstance(error, OSError | CancelledError) or self._client.status != "running":
+            is_connected = self._client.status == "running"
+            if isinstance(error, OSError | CancelledError) or not is_connected:
                 raise CannotRunJob(
                     f"The Dask scheduler at {self._address} disconnected or cancelled the job. "
                     "Check that it is running, and run the job again."
@@ -153,27 +185,39 @@ def start(address: str, job: Job) -> Iterator[Dask]:
     """Connect to the Dask scheduler at ``address``, or start a local one if it is empty."""
     # A closed client can leave timeouts behind, which asyncio logs whenever they are collected.
     logging.getLogger("asyncio").setLevel(logging.CRITICAL)
+
     with quiet(), ExitStack() as stack:
-        scratch = stack.enter_context(TemporaryDirectory())  # Dask leaves a directory behind.
+        # Dask leaves a directory behind, and would connect to a configured scheduler if it had one.
+        scratch = stack.enter_context(TemporaryDirectory())
         settings = {"temporary-directory": scratch, "scheduler-address": None}
         stack.enter_context(import_module("dask.config").set(settings))
-        try:
-            options = {"address": address} if address else LOCAL
-            client = import_module("distributed").Client(**options)
-        except Exception as error:
-            if not address:
-                raise CannotRunJob(f"Cannot start a local Dask cluster: {error}") from None
-            raise CannotRunJob(
-                f"Cannot connect to the Dask scheduler at {address}: {str(error).rstrip('.')}. "
-                "Check that it is running, and that --address has the form tcp://HOST:PORT."
-            ) from None
+
+        client = _connect(address) if address else _start_local_cluster()
         stack.callback(_disconnect, client)
+
         engine = Dask(client)
         stack.callback(engine.uninstall)
         engine.install(archive(job) if address else ROOT)
         yield engine
 
 
-def _disconnect(client: Any) -> None:
+def _connect(address: str) -> Client:
+    try:
+        return Client(address=address)
+    except Exception as error:
+        raise CannotRunJob(
+            f"Cannot connect to the Dask scheduler at {address}: {str(error).rstrip('.')}. "
+            "Check that it is running, and that --address has the form tcp://HOST:PORT."
+        ) from None
+
+
+def _start_local_cluster() -> Client:
+    try:
+        return Client(**LOCAL)
+    except Exception as error:
+        raise CannotRunJob(f"Cannot start a local Dask cluster: {error}") from None
+
+
+def _disconnect(client: Client) -> None:
     with suppress(Exception):  # This must not hide the job's result or error.
         client.close()

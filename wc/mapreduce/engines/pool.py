@@ -1,6 +1,7 @@
 """The child processes that run one job's tasks on one worker.
 
-Workers receive this module as source code, so it may only import the standard library.
+Workers receive this module as source code, so it may only import the standard library. For the same
+reason, requests and replies are plain tuples: the other side could not unpickle a class of ours.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from multiprocessing.connection import Pipe
 from typing import Any, Literal
 
 #: A pickled job, the name of one of its methods, and the arguments.
-Request = tuple[bytes, str, tuple[Any, ...]]
+Request = tuple[bytes, str, tuple["str | int", ...]]
 Outcome = Literal["result", "app error", "damaged", "os error", "unusable", "exited"]
 #: The worker's name, the outcome, and a pickled result, an error message or an exit status.
 Reply = tuple[str, Outcome, Any]
@@ -36,30 +37,39 @@ class Child:
     """A task process. It is killed, along with its subprocesses, if the current process dies."""
 
     def __init__(self, root: str) -> None:
-        self.connection, other_end = Pipe()
-        watched, self._lifeline = Pipe(duplex=False)
+        self.connection, child_connection = Pipe()
+        # Nothing is sent through this pipe. It closes when the current process dies.
+        child_lifeline, self._lifeline = Pipe(duplex=False)
+
         environment = {**os.environ, "PYTHONHASHSEED": "0"}
         environment.pop("PYTHONSAFEPATH", None)  # It would also affect scripts that the app runs.
-        with other_end, watched:
+
+        with child_connection, child_lifeline:
             self.process = subprocess.Popen(
-                [sys.executable, "-P", "-c", BOOTSTRAP, str(other_end.fileno()), root],
+                [sys.executable, "-P", "-c", BOOTSTRAP, str(child_connection.fileno()), root],
                 stdin=subprocess.DEVNULL,
                 env=environment,
-                pass_fds=(other_end.fileno(), watched.fileno()),
+                pass_fds=(child_connection.fileno(), child_lifeline.fileno()),
                 start_new_session=True,
             )
-            # The kernel sends SIGIO, which is fatal, to the process group when the lifeline closes.
-            # Unlike a watchdog thread, this works even if the app never releases the GIL.
-            fcntl.fcntl(watched, fcntl.F_SETOWN, -self.process.pid)
-            fcntl.fcntl(watched, fcntl.F_SETFL, os.O_ASYNC)
+            # Have the kernel send SIGIO, which is fatal, to the child's process group when the
+            # lifeline closes. Unlike a watchdog thread, this works even if the app holds the GIL.
+            fcntl.fcntl(child_lifeline, fcntl.F_SETOWN, -self.process.pid)
+            fcntl.fcntl(child_lifeline, fcntl.F_SETFL, os.O_ASYNC)
 
-    def call(self, message: object) -> tuple[Outcome, Any]:
+    def call(self, request: Request, unpacked: str) -> tuple[Outcome, bytes | str | int]:
+        """Return a request's outcome and payload, or "exited" and the status if the process dies.
+
+        ``unpacked`` is the directory with the job's archive, if there is one.
+        """
         with suppress(EOFError, OSError):
-            self.connection.send(message)
-            while self.process.poll() is None:  # A fork of the app may keep the connection open.
-                if self.connection.poll(1):
-                    outcome, value = self.connection.recv()
-                    return outcome, value
+            self.connection.send((request, unpacked, sys.path))
+
+            # Watch the process too, because a fork of the app may keep the connection open.
+            while self.process.poll() is None:
+                if self.connection.poll(timeout=1):
+                    outcome, payload = self.connection.recv()
+                    return outcome, payload
         return "exited", self.process.wait()
 
     def kill(self) -> None:
@@ -82,32 +92,46 @@ class Pool:
     def __init__(
         self, code: str | bytes, directory: str = "", worker: str = "", attempts: int = 3
     ) -> None:
-        self._archive = code if isinstance(code, bytes) else b""
-        self._root = code if isinstance(code, str) else os.path.abspath(directory)
-        self._worker, self._attempts = worker, attempts
+        if isinstance(code, bytes):
+            self._archive = code
+            self._root = os.path.abspath(directory)
+        else:
+            self._archive = b""
+            self._root = code
+
+        self._worker = worker
+        self._attempts = attempts
         self._children: list[Child] = []
         self._idle: list[Child] = []
-        self._lock, self._closed = threading.Lock(), False
+        self._lock = threading.Lock()
+        self._closed = False
 
     def call(self, request: Request) -> Reply:
         """Run a request in a task process. Raises RuntimeError if the pool has been closed."""
         if sys.version_info < (3, 11):  # noqa: UP036 - workers have their own Python
             return self._worker, "unusable", f"{sys.executable} must be Python 3.11 or later."
+
+        _, method, _ = request
         for _ in range(self._attempts):
             try:
                 child = self._acquire()
             except OSError as error:
                 return self._worker, "unusable", f"Starting a task process failed: {error}"
-            outcome, value = child.call((request, self._root if self._archive else "", sys.path))
-            is_check = request[1] == "check_combiner"
-            if outcome in ("result", "unusable") and not is_check:
-                self._idle.append(child)
+
+            unpacked = self._root if self._archive else ""
+            outcome, payload = child.call(request, unpacked)
+            self._release(child, method, outcome)
+            if not _is_worth_retrying(method, outcome):
                 break
+        return self._worker, outcome, payload
+
+    def _release(self, child: Child, method: str, outcome: Outcome) -> None:
+        """Keep a process for later calls, unless this one may have left state behind in the app."""
+        if outcome in ("result", "unusable") and method != "check_combiner":
+            self._idle.append(child)
+        else:
             with self._lock:
-                child.kill()  # A failed attempt or a check may have left state behind in the app.
-            if is_check or outcome == "damaged":  # The engine sends that task again.
-                break
-        return self._worker, outcome, value
+                child.kill()
 
     def close(self) -> None:
         """Kill the task processes and remove the unpacked files."""
@@ -119,25 +143,38 @@ class Pool:
                 shutil.rmtree(self._root, ignore_errors=True)
 
     def _acquire(self) -> Child:
+        """Return an idle task process, or start a new one."""
         with self._lock:
             if self._closed:
                 raise RuntimeError("The job has ended on this worker.")
             if self._idle:
                 return self._idle.pop()
+
             if self._archive and not os.path.exists(self._root):
                 self._unpack()
-            self._children.append(Child(self._root))
-            return self._children[-1]
+            child = Child(self._root)
+            self._children.append(child)
+            return child
 
     def _unpack(self) -> None:
+        """Unpack the archive atomically, because other pools may be sharing the directory."""
         with (
             tempfile.TemporaryDirectory(dir=os.path.dirname(self._root)) as scratch,
             tarfile.open(fileobj=io.BytesIO(self._archive)) as archive,
         ):
+            # The archive comes from the same sender as this code, so extract it unfiltered.
             archive.extraction_filter = lambda member, _: member
-            archive.extractall(scratch)  # noqa: S202 - it comes from the same sender as this code
+            archive.extractall(scratch)  # noqa: S202
+
             try:
                 os.rename(scratch, self._root)
             except OSError:
-                if not os.path.exists(self._root):  # Otherwise, another pool finished first.
+                another_pool_was_first = os.path.exists(self._root)
+                if not another_pool_was_first:
                     raise
+
+
+def _is_worth_retrying(method: str, outcome: Outcome) -> bool:
+    """Return True if a call has failed in a way that may be temporary."""
+    # "damaged" is not among these, because the engine sends that task again with more data.
+    return method != "check_combiner" and outcome in ("app error", "os error", "exited")

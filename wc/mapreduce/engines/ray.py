@@ -7,11 +7,10 @@ import logging
 import secrets
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from importlib import import_module
 from types import ModuleType
-from typing import Any
 
 from wc.errors import AppError
 from wc.mapreduce.base_job import Job
@@ -21,34 +20,49 @@ from wc.mapreduce.engines.remote_code import ROOT, Remote, archive
 
 
 class Ray(PoolEngine):
-    def __init__(self, ray: Any, code: str | bytes) -> None:
-        shared, name = ray.put((Remote("pool.py", "Pool"), code)), f"job_{secrets.token_hex(8)}"
+    """Runs tasks in a pool that each of Ray's worker processes keeps for the job."""
 
-        def task(request: Request) -> Any:  # This is pickled by value, and must not use `wc`.
-            state = vars(sys.modules.setdefault(name, ModuleType(name)))  # kept between tasks
-            if "pool" not in state:
-                pool_class, code = ray.get(shared)
-                directory = f"{tempfile.gettempdir()}/faultline-{secrets.token_hex(8)}"
-                state["pool"] = pool_class(code, directory, ray.get_runtime_context().get_node_id())
-                atexit.register(state["pool"].close)
-            return state["pool"].call(request)
-
-        self._ray, self._task = ray, ray.remote(task)
+    def __init__(self, ray: ModuleType, code: str | bytes) -> None:
+        self._ray = ray
+        self._task = ray.remote(_task_function(ray, code))
 
     def distribute(self, requests: list[Request]) -> Iterator[tuple[int, Reply]]:
-        indexes = {self._task.remote(request): index for index, request in enumerate(requests)}
-        while indexes:
-            (done,), _ = self._ray.wait(list(indexes))
-            yield indexes.pop(done), self._ray.get(done)
+        pending = {self._task.remote(request): index for index, request in enumerate(requests)}
+        while pending:
+            (finished,), _ = self._ray.wait(list(pending))
+            yield pending.pop(finished), self._ray.get(finished)
 
     def broadcast(self, request: Request) -> list[Reply]:
-        on_node = import_module("ray.util.scheduling_strategies").NodeAffinitySchedulingStrategy
-        tasks = [
-            self._task.options(num_cpus=0, scheduling_strategy=on_node(node["NodeID"], soft=True))
-            for node in self._ray.nodes()
-            if node["Alive"] and node["Resources"].get("CPU")
-        ]
-        return list(self._ray.get([task.remote(request) for task in tasks or [self._task]]))
+        strategies = import_module("ray.util.scheduling_strategies")
+        tasks = []
+        for node in self._ray.nodes():
+            if node["Alive"] and node["Resources"].get("CPU"):
+                on_this_node = strategies.NodeAffinitySchedulingStrategy(node["NodeID"], soft=True)
+                tasks.append(self._task.options(num_cpus=0, scheduling_strategy=on_this_node))
+
+        if not tasks:  # No node can run tasks yet, so wait for any that can.
+            tasks = [self._task]
+        return list(self._ray.get([task.remote(request) for task in tasks]))
+
+
+def _task_function(ray: ModuleType, code: str | bytes) -> Callable[[Request], Reply]:
+    """Return the function that workers run. It is pickled by value, and must not use `wc`."""
+    shared = ray.put((Remote("pool.py", "Pool"), code))
+    module_name = f"job_{secrets.token_hex(8)}"
+
+    def task(request: Request) -> Reply:
+        # A worker process keeps the pool between tasks, in a module that only this job uses.
+        state = vars(sys.modules.setdefault(module_name, ModuleType(module_name)))
+        if "pool" not in state:
+            pool_class, code = ray.get(shared)
+            directory = f"{tempfile.gettempdir()}/faultline-{secrets.token_hex(8)}"
+            state["pool"] = pool_class(code, directory, ray.get_runtime_context().get_node_id())
+            atexit.register(state["pool"].close)
+
+        reply: Reply = state["pool"].call(request)
+        return reply
+
+    return task
 
 
 @contextmanager

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import io
 import tarfile
+from collections.abc import Callable
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any
 
 from wc.inputs.storage import is_url
 from wc.mapreduce.base_job import Job
@@ -19,16 +19,15 @@ ROOT = str(HERE.parents[2])
 
 def archive(job: Job) -> bytes:
     """Return a tar archive with this package, its requirements and the job's own files."""
-    packages = {name: Path(ROOT, name) for name in ("wc", "faultline_common")}
-    if (packaging := find_spec("packaging")) and packaging.origin:  # checks the app's `pip` list
-        packages[f"{FALLBACKS}/packaging"] = Path(packaging.origin).parent
     content = io.BytesIO()
     with tarfile.open(fileobj=content, mode="w:gz", compresslevel=1, dereference=True) as tar:
-        for name, directory in packages.items():
+        for name, directory in _packages_to_ship().items():
             for path in directory.rglob("*.py"):
                 tar.add(path, f"{name}/{path.relative_to(directory)}")
+
         for name, path in job.shipped_files().items():
             tar.add(path, name)
+
         requirements = "\n".join(_requirements(job)).encode()
         member = tarfile.TarInfo(REQUIREMENTS)
         member.size = len(requirements)
@@ -36,9 +35,23 @@ def archive(job: Job) -> bytes:
     return content.getvalue()
 
 
+def _packages_to_ship() -> dict[str, Path]:
+    """Return the directories of the packages that workers get from us, by name in the archive."""
+    packages = {name: Path(ROOT, name) for name in ("wc", "faultline_common")}
+
+    # A worker needs `packaging` to check the app's `pip` list, and may not have it.
+    packaging = find_spec("packaging")
+    if packaging and packaging.origin:
+        packages[f"{FALLBACKS}/packaging"] = Path(packaging.origin).parent
+    return packages
+
+
 def _requirements(job: Job) -> list[str]:
+    """Return the packages that must already be installed on the workers."""
     packages = ["msgspec", "backports.zstd", *job.packages]
-    return [*packages, "fsspec", "obstore"] if any(map(is_url, job.paths())) else packages
+    if any(is_url(path) for path in job.paths()):
+        packages += ["fsspec", "obstore"]
+    return packages
 
 
 class Remote:
@@ -50,9 +63,10 @@ class Remote:
     """
 
     def __init__(self, module: str, expression: str, **values: object) -> None:
+        # exec() defines the module's names and returns None, so the value is the expression's.
         self._expression = f"exec(__source__, globals()) or {expression}"
         source = (HERE / module).read_text()
         self._globals = {"__name__": "faultline_job", "__source__": source, **values}
 
-    def __reduce__(self) -> tuple[Any, ...]:
+    def __reduce__(self) -> tuple[Callable[..., object], tuple[str, dict[str, object]]]:
         return eval, (self._expression, self._globals)

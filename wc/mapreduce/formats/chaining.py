@@ -13,6 +13,9 @@ from wc.inputs.expand import InputError
 from wc.mapreduce.formats.contents import Contents
 from wc.mapreduce.formats.output_directory import PART, SUCCESS
 
+#: The globs with which users select all the parts in a directory.
+ALL_PARTS = ("*", "part*", "part-*")
+
 
 def resolve(patterns: list[str]) -> list[str]:
     """Replace each output directory or URL in ``patterns`` with a glob that matches its parts.
@@ -20,33 +23,56 @@ def resolve(patterns: list[str]) -> list[str]:
     Raises InputError if an output is incomplete.
     """
     for pattern in patterns:
-        directory, _, name = pattern.rpartition("/")
-        is_all = name in ("*", "part*", "part-*") and is_literal(directory) and not is_link(pattern)
-        if is_all and (contents := Contents.find(names := _names_in(unescape(directory)))):
-            _require_parts(unescape(directory), names, contents)
-    return [f"{one.rstrip('/')}/part-*" if _is_output(one) else one for one in patterns]
+        _check_glob_of_parts(pattern)
+    return [_as_glob_of_parts(pattern) for pattern in patterns]
+
+
+def _check_glob_of_parts(pattern: str) -> None:
+    """Raise InputError if a pattern such as `output/part-*` selects an incomplete output."""
+    escaped_directory, _, name = pattern.rpartition("/")
+    selects_all_parts = name in ALL_PARTS and is_literal(escaped_directory)
+    if not selects_all_parts or is_link(pattern):
+        return
+
+    directory = unescape(escaped_directory)
+    names = _names_in(directory)
+    if contents := Contents.find(names):
+        _require_parts(directory, names, contents)
+
+
+def _as_glob_of_parts(pattern: str) -> str:
+    """Return a glob of the parts if ``pattern`` names an output, or else the pattern itself."""
+    names_one_path = is_literal(pattern) and not is_link(pattern)
+    if names_one_path and _is_output(unescape(pattern)):
+        return f"{pattern.rstrip('/')}/part-*"
+    return pattern
 
 
 def contents_of(path: str) -> Contents | None:
     """Return the record of the output that a file is a part of, if there is one."""
     directory, _, name = path.rpartition("/")
-    is_part = name.startswith("part-") and not is_link(path)
-    return Contents.find(_names_in(directory)) if is_part else None
+    if not name.startswith("part-") or is_link(path):
+        return None
+    return Contents.find(_names_in(directory))
 
 
-def _is_output(pattern: str) -> bool:
-    if not is_literal(pattern) or is_link(pattern):
-        return False
-    directory = unescape(pattern)
+def _is_output(directory: str) -> bool:
+    """Return True if a directory holds a job's output. Raises InputError if it is incomplete."""
     names = _names_in(directory)
-    numbers, contents = _numbers(names), Contents.find(names)
+    numbers = _part_numbers(names)
+    contents = Contents.find(names)
     if not numbers and not contents:
         return False
-    # An output without a record, such as Hadoop's, only needs consecutive parts and _SUCCESS.
-    _require_parts(directory, names, contents or Contents(len(set(numbers)), 0, True))
+
+    part_count = len(set(numbers))
+    if not contents:
+        # An output without a record, such as Hadoop's, only needs consecutive parts and _SUCCESS.
+        contents = Contents(parts=part_count, size=0, escapes=True)
+    _require_parts(directory, names, contents)
+
     if SUCCESS not in names:
         raise _incomplete(directory, f"{SUCCESS} is missing")
-    if len(numbers) > len(set(numbers)):
+    if len(numbers) > part_count:
         raise InputError(
             f"{printable(directory)} has several files for the same part. Remove the copies, or "
             "select the files with a glob."
@@ -54,20 +80,26 @@ def _is_output(pattern: str) -> bool:
     return True
 
 
-def _numbers(names: set[str]) -> list[int]:
+def _part_numbers(names: set[str]) -> list[int]:
     # Parts may have a suffix, for example because they were compressed afterwards.
     return [int(match[1]) for name in names if (match := re.match(r"part-(\d+)", name))]
 
 
 def _require_parts(directory: str, names: set[str], contents: Contents) -> None:
     """Raise InputError if a part is missing or has been cut short."""
-    hint = f" If you changed it on purpose, remove {contents.name}." * (contents.name in names)
-    expected = set(range(contents.parts))
-    if missing := expected - set(_numbers(names)):
+    hint = ""
+    if contents.name in names:
+        hint = f" If you changed it on purpose, remove {contents.name}."
+
+    expected_numbers = set(range(contents.parts))
+    if missing := expected_numbers - set(_part_numbers(names)):
         raise _incomplete(directory, f"{PART.format(min(missing))} is missing", hint)
-    parts = set(map(PART.format, expected))
-    if contents.size and parts <= names:
-        size = sum(storage.status(f"{directory.rstrip('/')}/{part}").size for part in parts)
+
+    # Parts that were renamed may have been compressed, so their size would tell us nothing.
+    original_names = {PART.format(number) for number in expected_numbers}
+    if contents.size and original_names <= names:
+        paths = [f"{directory.rstrip('/')}/{name}" for name in original_names]
+        size = sum(storage.status(path).size for path in paths)
         if size < contents.size:
             raise _incomplete(directory, f"it has only {size:,} of {contents.size:,} bytes", hint)
 

@@ -27,23 +27,27 @@ class Contents(NamedTuple):
 
     @property
     def name(self) -> str:
-        suffix = "" if self.escapes else "-unescaped"
+        """The name of the file that stores this record."""
+        name = f"_CONTENTS-{self.parts}-parts-{self.size}-bytes"
         if self.quoted:
-            suffix = "-quoted"
-        return f"_CONTENTS-{self.parts}-parts-{self.size}-bytes{suffix}"
+            return f"{name}-quoted"
+        return name if self.escapes else f"{name}-unescaped"
 
     @classmethod
     def find(cls, names: Iterable[str]) -> Contents | None:
         """Return the record among a directory's file names, if it has one."""
-        for match in filter(None, map(_NAME.fullmatch, sorted(names))):
-            return cls(int(match[1]), int(match[2]), not match[3], match[3] == "-quoted")
+        for name in sorted(names):
+            if match := _NAME.fullmatch(name):
+                parts, size, suffix = match.groups()
+                return cls(int(parts), int(size), escapes=not suffix, quoted=suffix == "-quoted")
         return None
 
 
 def record(folder: Path, *, escapes: bool, quoted: bool = False) -> None:
     """Add the record to a directory of finished parts. Raises OSError on failure."""
     sizes = [part.stat().st_size for part in folder.glob("part-*")]
-    (folder / Contents(len(sizes), sum(sizes), escapes, quoted).name).touch()
+    contents = Contents(len(sizes), sum(sizes), escapes, quoted)
+    (folder / contents.name).touch()
 
 
 def is_record(name: str) -> bool:

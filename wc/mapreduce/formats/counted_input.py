@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from faultline_common.files import atomic_file
 from faultline_common.files.redaction import without_secret, without_secrets
@@ -32,26 +32,43 @@ class CountedInput(NamedTuple):
 
     def save(self, folder: Path) -> None:
         """Add the record to a directory of finished parts. Raises OSError on failure."""
-        files = [file._replace(path=without_secret(file.path)) for file in self.files]
-        record = {"version": VERSION, "reading": self.reading._asdict(), "files": files}
-        record |= {"patterns": without_secrets(self.patterns), "listed": self.listed}
+        record = {
+            "version": VERSION,
+            "reading": self.reading._asdict(),
+            "files": [file._replace(path=without_secret(file.path)) for file in self.files],
+            "patterns": without_secrets(self.patterns),
+            "listed": self.listed,
+        }
         atomic_file.write(folder / INPUT_RECORD, json.dumps(record).encode())
 
     @classmethod
     def load(cls, output: str) -> CountedInput:
         """Read an output's record. Raises OSError, or ValueError if it cannot be understood."""
-        with storage.open_file(f"{output}/{INPUT_RECORD}") as file:
+        path = f"{output}/{INPUT_RECORD}"
+        with storage.open_file(path) as file:
             content = file.read()
+
         try:
-            record = json.loads(content)
-            if record["version"] == VERSION:
-                reading = Reading(**record["reading"])
-                files = [InputFile(*row) for row in record["files"]]
-                if all(type(file.path) is str and type(file.size) is int for file in files):
-                    patterns, listed = record.get("patterns", ""), record.get("listed", 0)
-                    return cls(files, reading, str(patterns), float(listed))
+            return cls._decode(json.loads(content))
         except (ValueError, LookupError, TypeError):
-            pass
-        raise ValueError(
-            f"{output}/{INPUT_RECORD} is corrupt, or was written by a newer version of faultline."
+            raise ValueError(
+                f"{path} is corrupt, or was written by a newer version of faultline."
+            ) from None
+
+    @classmethod
+    def _decode(cls, record: Any) -> CountedInput:
+        """Decode a record's JSON. Raises ValueError, LookupError or TypeError if it is invalid."""
+        if record["version"] != VERSION:
+            raise ValueError("The record has a different version.")
+
+        files = [InputFile(*row) for row in record["files"]]
+        for file in files:
+            if type(file.path) is not str or type(file.size) is not int:
+                raise TypeError("A file's path or size has the wrong type.")
+
+        return cls(
+            files=files,
+            reading=Reading(**record["reading"]),
+            patterns=str(record.get("patterns", "")),
+            listed=float(record.get("listed", 0)),
         )

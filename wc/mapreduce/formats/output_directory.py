@@ -4,9 +4,9 @@ The output is a directory with one part file per reduce task and a _SUCCESS file
 complete, as well as a record of its contents (contents.py) and, for a word count, of its input
 (counted_input.py).
 
-If the destination is a URL, the parts are uploaded first and _SUCCESS last. An
-interrupted upload can be repeated: parts that are already there are kept if they match ours, and
-different output is never overwritten.
+If the destination is a URL, the parts are uploaded first and _SUCCESS last. An interrupted upload
+can be repeated: parts that are already there are kept if they match ours, and different output is
+never overwritten.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ import os
 import re
 import secrets
 import shutil
-from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -27,42 +26,69 @@ from wc.inputs import listing, s3, storage
 from wc.mapreduce.formats.contents import is_record
 from wc.mapreduce.formats.counted_input import INPUT_RECORD
 
-PART, SUCCESS = "part-{:05}", "_SUCCESS"
+PART = "part-{:05}"
+SUCCESS = "_SUCCESS"
 PART_NAME = re.compile(r"part-\d{5,}")
 #: Temporary files that a job may have been unable to delete.
 LEFTOVER = re.compile(f"{storage.PROBE}|_temporary-[0-9a-f]+")
+#: How much of a part to copy or compare at a time.
+BLOCK_BYTES = 1 << 20
 
 
 def require_available(output: str) -> None:
     """Raise OSError if the output already exists or cannot be written."""
-    name = f"--output {printable(output)}"
+    if storage.is_url(output):
+        _require_available_url(output)
+    else:
+        _require_available_path(output)
+
+
+def _require_available_url(url: str) -> None:
     try:
-        if _is_taken(output) if storage.is_url(output) else os.path.lexists(output):
-            raise FileExistsError(f"{name} already exists. Remove it or choose a different path.")
-        if storage.is_url(output):
-            storage.require_writable(output)
-            return
-    except storage.StorageError as error:  # its message starts with the URL
+        if _is_taken(url):
+            raise _already_exists(url)
+        storage.require_writable(url)
+    except storage.StorageError as error:  # Its message starts with the URL.
         raise storage.StorageError(f"Cannot use --output {error}") from None
-    folder = Path(output).absolute().parent
+
+
+def _require_available_path(path: str) -> None:
+    if os.path.lexists(path):
+        raise _already_exists(path)
+
+    parent = Path(path).absolute().parent
     try:
-        folder.mkdir(parents=True, exist_ok=True)
-        TemporaryDirectory(dir=folder.resolve()).cleanup()
+        parent.mkdir(parents=True, exist_ok=True)
+        TemporaryDirectory(dir=parent.resolve()).cleanup()  # Check that we can write there.
     except OSError as error:
         raise OSError(
-            f"Cannot create {name} in {printable(str(folder))}: {error.strerror}."
+            f"Cannot create --output {printable(path)} in {printable(str(parent))}: "
+            f"{error.strerror}."
         ) from None
+
+
+def _already_exists(output: str) -> FileExistsError:
+    return FileExistsError(
+        f"--output {printable(output)} already exists. Remove it or choose a different path."
+    )
 
 
 def _is_taken(url: str) -> bool:
     """Return True if the URL holds anything other than the parts of an interrupted upload."""
     if names := _remote_names(url):
         return not all(PART_NAME.fullmatch(name) or _is_about_parts(name) for name in names)
+
+    # Nothing is stored under the URL, but it may be a file itself.
     system, path = storage.filesystem(url)
-    # Reading may be forbidden. That is safe, because we never write to this exact path.
-    with suppress(storage.StorageError), storage.translate_errors(url):
-        return "/" in path and bool(system.info(path)["type"] == "file")
-    return False
+    is_bucket = "/" not in path
+    if is_bucket:
+        return False
+    try:
+        with storage.translate_errors(url):
+            return bool(system.info(path)["type"] == "file")
+    except storage.StorageError:
+        # Reading may be forbidden. That is safe, because we never write to this exact path.
+        return False
 
 
 def _is_about_parts(name: str) -> bool:
@@ -78,6 +104,7 @@ def publish(folder: Path, output: str) -> None:
     if storage.is_url(output):
         _upload(folder, output.rstrip("/"))
         return
+
     (folder / SUCCESS).touch()
     sync(folder)
     try:
@@ -90,34 +117,62 @@ def publish(folder: Path, output: str) -> None:
 
 
 def _upload(folder: Path, url: str) -> None:
-    parts = {part.name: part for part in sorted(folder.iterdir()) if PART_NAME.match(part.name)}
-    existing = _remote_names(url)
-    for name in sorted(filter(PART_NAME.fullmatch, existing)):
-        if name not in parts or not _starts_with(parts[name], f"{url}/{name}"):
-            raise _conflict(url, name)
-        if storage.status(f"{url}/{name}").size == parts[name].stat().st_size:
-            del parts[name]
+    """Upload an output, or finish an interrupted upload of the same output.
+
+    Raises FileExistsError if the URL holds a different output.
+    """
+    remote_names = _remote_names(url)
+    missing_parts = _parts_to_upload(folder, url, remote_names)
+
     records = {path.name for path in folder.iterdir() if _is_about_parts(path.name)}
-    for name in sorted(set(filter(_is_about_parts, existing)) - records):
-        raise _conflict(url, name)
-    if parts and SUCCESS in existing:
+    remote_records = {name for name in remote_names if _is_about_parts(name)}
+    if foreign_records := remote_records - records:
+        raise _conflict(url, min(foreign_records))
+    if missing_parts and SUCCESS in remote_names:
         raise _conflict(url, SUCCESS)
-    for name, part in parts.items():
-        try:
-            storage.upload(part, f"{url}/{name}")
-        finally:  # Even if this attempt succeeds, an earlier one may have been killed.
-            if part.stat().st_size > storage.CHUNK_BYTES:
-                s3.abort_uploads(f"{url}/{name}")
+
+    for part in missing_parts:
+        _upload_part(part, f"{url}/{part.name}")
     for name in records:
         storage.upload((folder / name).read_bytes(), f"{url}/{name}")
     storage.upload(b"", f"{url}/{SUCCESS}")
 
 
+def _parts_to_upload(folder: Path, url: str, remote_names: set[str]) -> list[Path]:
+    """Return the parts that the URL lacks, or only has the beginning of.
+
+    Raises FileExistsError if it has a part of a different output.
+    """
+    parts = {part.name: part for part in sorted(folder.iterdir()) if PART_NAME.match(part.name)}
+    remote_parts = sorted(name for name in remote_names if PART_NAME.fullmatch(name))
+    for name in remote_parts:
+        part_url = f"{url}/{name}"
+        if name not in parts or not _starts_with(parts[name], part_url):
+            raise _conflict(url, name)
+
+        is_complete = storage.status(part_url).size == parts[name].stat().st_size
+        if is_complete:
+            del parts[name]
+    return list(parts.values())
+
+
+def _upload_part(part: Path, url: str) -> None:
+    try:
+        storage.upload(part, url)
+    finally:
+        # A large part is sent in chunks, which S3 keeps until the upload is finished or aborted.
+        # Even if this attempt succeeds, an earlier one may have been killed.
+        if part.stat().st_size > storage.CHUNK_BYTES:
+            s3.abort_uploads(url)
+
+
 def _starts_with(part: Path, url: str) -> bool:
     """Return True if the URL holds this part, or its beginning (HDFS keeps partial uploads)."""
     with part.open("rb") as local, storage.open_file(url) as remote:
-        blocks = iter(lambda: remote.read(1 << 20), b"")
-        return all(block == local.read(len(block)) for block in blocks)
+        while block := remote.read(BLOCK_BYTES):
+            if block != local.read(len(block)):
+                return False
+    return True
 
 
 def _conflict(url: str, name: str) -> FileExistsError:
@@ -134,7 +189,7 @@ def _copy(folder: Path, output: Path) -> None:
     try:
         for part in folder.iterdir():
             with part.open("rb") as source, replacing(unfinished / part.name) as target:
-                shutil.copyfileobj(source, target, 1 << 20)
+                shutil.copyfileobj(source, target, BLOCK_BYTES)
         unfinished.rename(output)
     except BaseException:
         shutil.rmtree(unfinished, ignore_errors=True)
@@ -143,9 +198,13 @@ def _copy(folder: Path, output: Path) -> None:
 
 def digests(output: str) -> dict[str, str]:
     """Return the SHA-256 hash of each part file, keyed by name. Raises OSError on failure."""
-    names = _remote_names(output) if storage.is_url(output) else os.listdir(output)
-    if not names and storage.is_url(output):
-        raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), output)
+    if storage.is_url(output):
+        names = _remote_names(output)
+        if not names:  # An object store lists a missing directory as empty.
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), output)
+    else:
+        names = set(os.listdir(output))
+
     digests = {}
     for name in sorted(names):
         if name != SUCCESS and not is_record(name):

@@ -21,8 +21,8 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cache, partial
 from io import BufferedReader, BytesIO
-from itertools import accumulate, count, islice
-from typing import Any, BinaryIO, NamedTuple
+from itertools import count, islice
+from typing import BinaryIO, NamedTuple
 
 from faultline_common.files.redaction import printable, without_secret
 from wc.inputs import encodings
@@ -35,8 +35,14 @@ from wc.mapreduce.formats import chaining, rows
 
 #: How many bytes the line readers read at a time.
 BLOCK_BYTES = 64 << 10
+#: A path, and a byte offset or line number.
+Position = tuple[str, int]
 #: The key and value to pass to map().
-Record = tuple[Any, Any]
+Record = tuple[Position | str, str | tuple[str, ...]]
+#: The ``end`` of a source that is to be read completely.
+END_OF_FILE = sys.maxsize
+#: A row of a word count's output with a CSV-quoted word, in which each quote is doubled.
+_QUOTED_ROW = re.compile(r'"(?P<word>(?:[^"]|"")*+)"\t(?P<count>\d+)')
 
 
 class ReadOptions(NamedTuple):
@@ -57,7 +63,7 @@ class ReadOptions(NamedTuple):
 class _Source(NamedTuple):
     """A file that is open at ``begin``. The records that start before ``end`` are to be read.
 
-    ``mark`` is the length of the file's byte order mark.
+    ``codec`` is "" for UTF-8, and ``mark_bytes`` is the length of the file's byte order mark.
     """
 
     file: BinaryIO
@@ -65,7 +71,7 @@ class _Source(NamedTuple):
     codec: str
     begin: int
     end: int
-    mark: int
+    mark_bytes: int
     options: ReadOptions
 
     @property
@@ -86,99 +92,167 @@ def records(
     file is read. Raises OSError if a file is unreadable or has changed, and BadInput if its
     contents are invalid.
     """
-    if isinstance(split, SharedSplit):
-        for path, size, mtime_ns in split.files:
-            on_file(path)
-            whole = FileSplit(path, 0, size, size, mtime_ns, "none")
-            yield from records(whole, reader, encoding=encoding, options=options)
-        return
+    if isinstance(split, FileSplit):
+        return _file_records(split, reader, encoding, options)
+    return _shared_records(split, reader, on_file, encoding, options)
+
+
+def _shared_records(
+    split: SharedSplit,
+    reader: str,
+    on_file: Callable[[str], object],
+    encoding: str,
+    options: ReadOptions,
+) -> Iterator[Record]:
+    """Yield the records in each of a split's small files, after passing its path to ``on_file``."""
+    for file in split.files:
+        on_file(file.path)
+        whole_file = FileSplit(file.path, 0, file.size, file.size, file.mtime_ns, "none")
+        yield from _file_records(whole_file, reader, encoding, options)
+
+
+def _file_records(
+    split: FileSplit, reader: str, encoding: str, options: ReadOptions
+) -> Iterator[Record]:
+    """Yield the records in a split of one file. May raise OSError or BadInput."""
     with open_split(split) as file:
         try:
             source = _source(file, split, encoding, options)
-            found = READERS[reader](source)
-            if source.mark and reader in SPLITTABLE and options.version >= 3:
-                for (path, offset), value in islice(found, 1):
-                    yield (path, 0 if offset == source.mark else offset), value
-            yield from found
+            remaining = READERS[reader](source)
+
+            # Since version 3, the first line is at offset 0 even if it follows a byte order mark.
+            keys_are_offsets = reader in SPLITTABLE
+            if source.mark_bytes and keys_are_offsets and options.version >= 3:
+                for key, value in islice(remaining, 1):
+                    is_first_line = key == (source.name, source.mark_bytes)
+                    yield (source.name, 0) if is_first_line else key, value
+
+            yield from remaining
         except WrongEncoding as error:
             raise BadInput(str(error)) from None
 
 
 def _source(file: BufferedReader, split: FileSplit, encoding: str, options: ReadOptions) -> _Source:
     """Determine a file's encoding, and move to the first line of the split."""
+    may_have_mark = split.compression != "none"
+    first_bytes = file.peek(encodings.MARK_BYTES) if may_have_mark else b""
+    codec, mark_bytes = encodings.codec_of(first_bytes, encoding)
+
+    if split.compression in DECOMPRESSORS:  # A compressed file is always a single split.
+        begin = len(file.read(mark_bytes))
+        end = END_OF_FILE
+    elif codec:
+        begin, end = _seek_in_other_encoding(file, split, codec, mark_bytes)
+    else:
+        begin, end = _seek_in_utf8(file, split, mark_bytes)
+    return _Source(file, split.path, codec, begin, end, mark_bytes, options)
+
+
+def _seek_in_utf8(file: BinaryIO, split: FileSplit, mark_bytes: int) -> tuple[int, int]:
+    """Move to a split's first line, and return the range of offsets in which its lines start."""
+    end = split.offset + split.length
+    if split.offset > 0:
+        # Skip the rest of the previous split's last line. Going back one byte ensures that a line
+        # which starts exactly at the offset is not skipped.
+        last_byte = file.seek(split.offset - 1)
+        return last_byte + len(file.readline()), end
+
+    if mark_bytes:
+        file.seek(mark_bytes)
+        end = max(end, mark_bytes + 1)  # Even a tiny first split owns the first line.
+    return mark_bytes, end
+
+
+def _seek_in_other_encoding(
+    file: BinaryIO, split: FileSplit, codec: str, mark_bytes: int
+) -> tuple[int, int]:
+    """Move to a split's first line. Return that offset, and the one at which its last line ends."""
 
     def read_at(offset: int, length: int) -> bytes:
         file.seek(offset)
         return file.read(length)
 
-    first = b"" if split.compression == "none" else file.peek(encodings.MARK_BYTES)
-    codec, mark = encodings.codec_of(first, encoding)
-    begin, end = split.offset, split.offset + split.length
-    if split.compression in DECOMPRESSORS:
-        begin, end = len(file.read(mark)), sys.maxsize
-    elif codec:
-        begin, end = line_range(read_at, split.size, begin, end, codec)
-        begin = file.seek(max(begin, mark))
-    elif begin:
-        file.seek(begin - 1)
-        begin += len(file.readline()) - 1
-    elif mark:
-        begin = file.seek(mark)
-        end = max(end, begin + 1)  # Even a tiny first split owns the first line.
-    return _Source(file, split.path, codec, begin, end, mark, options)
+    begin, end = line_range(read_at, split.size, split.offset, split.offset + split.length, codec)
+    begin = max(begin, mark_bytes)
+    file.seek(begin)
+    return begin, end
 
 
-def place(key: Any, reader: str) -> str:
+def place(key: Position | str, reader: str) -> str:
     """Format a record's position in the input for use in error messages."""
-    if reader == "file":
+    if isinstance(key, str):  # The record is a whole file.
         return printable(key)
-    return f"{printable(key[0])}, {'line' if reader == 'numbered-lines' else 'byte'} {key[1]}"
+
+    path, number = key
+    unit = "line" if reader == "numbered-lines" else "byte"
+    return f"{printable(path)}, {unit} {number}"
 
 
-def _lines(source: _Source) -> Iterator[Record]:
-    file, path, position, end = source.file, source.name, source.begin, source.end
-    if source.codec:
-        for position, text in _transcoded(source):
-            yield (path, position), _clean(text).removesuffix("\n")
-        return
-    while position < end and (
-        block := _whole_lines(file, position, min(BLOCK_BYTES, end - position))
-    ):
-        is_clean = b"\r" not in block and encodings.MARK not in block
-        for line in BytesIO(block):  # a hot loop
+def _lines(source: _Source) -> Iterator[tuple[Position, str]]:
+    return _transcoded_lines(source) if source.codec else _utf8_lines(source)
+
+
+def _transcoded_lines(source: _Source) -> Iterator[tuple[Position, str]]:
+    path = source.name
+    for offset, text in _transcoded(source):
+        yield (path, offset), _clean(text).removesuffix("\n")
+
+
+def _utf8_lines(source: _Source) -> Iterator[tuple[Position, str]]:
+    """Yield the position and text of each line, without its ending. This is a hot loop."""
+    path = source.name
+    offset = source.begin
+    while offset < source.end:
+        block = _whole_lines(source.file, offset, min(BLOCK_BYTES, source.end - offset))
+        if not block:
+            return
+
+        needs_cleaning = b"\r" in block or encodings.MARK in block
+        for line in BytesIO(block):
             try:
                 text = line.decode()
             except UnicodeDecodeError:
-                if (replaced := _text(source, line, position)) is None:
-                    position += len(line)
+                repaired = _decode_or_skip(source, line, offset)
+                if repaired is None:
+                    offset += len(line)
                     continue
-                text = replaced
-            if not is_clean:
+                text = repaired
+
+            if needs_cleaning:
                 text = _clean(text)
-            yield (path, position), text[:-1] if text[-1:] == "\n" else text
-            position += len(line)
+            yield (path, offset), text.removesuffix("\n")
+            offset += len(line)
 
 
 def _numbered_lines(source: _Source) -> Iterator[Record]:
-    numbers = count(1)
+    """Yield each line with its path and line number. Skipped lines keep their numbers."""
+    line_numbers = count(1)
 
     def skip(reason: str) -> bool:
-        next(numbers)  # A skipped line keeps its number.
+        next(line_numbers)
         return source.options.skip(reason)
 
-    for (path, _), line in _lines(source._replace(options=source.options._replace(skip=skip))):
-        yield (path, next(numbers)), line
+    options = source.options._replace(skip=skip)
+    for (path, _), line in _lines(source._replace(options=options)):
+        yield (path, next(line_numbers)), line
 
 
 def _fields(source: _Source) -> Iterator[Record]:
-    escapes = cache(partial(_escapes, source))
-    contents = cache(partial(chaining.contents_of, source.path))
+    """Yield each line of another job's output as a tuple of fields. May raise BadInput."""
+    # Answering these means listing the directory, so wait until a line needs the answer.
+    has_quoted_words = cache(partial(_has_quoted_words, source))
+    has_escapes = cache(partial(_has_escapes, source))
+
     for key, line in _lines(source):
-        if '"' in line and (record := contents()) and record.quoted:
+        if '"' in line and has_quoted_words():
             yield key, _unquoted(line, key)
             continue
+
         try:
-            yield key, rows.parse(line) if "\\" in line and escapes() else tuple(line.split("\t"))
+            if "\\" in line and has_escapes():
+                yield key, rows.parse(line)
+            else:
+                yield key, tuple(line.split("\t"))
         except ValueError as error:
             reason = (
                 f"{place(key, 'fields')}: {error} The `fields` reader expects escaped map-reduce "
@@ -188,22 +262,30 @@ def _fields(source: _Source) -> Iterator[Record]:
                 raise BadInput(reason) from None
 
 
-def _unquoted(line: str, key: object) -> tuple[str, str]:
+def _unquoted(line: str, key: Position) -> tuple[str, str]:
     """Parse a row of a word count's output whose word is quoted."""
-    if not (row := re.fullmatch(r'"((?:[^"]|"")*+)"\t(\d+)', line)):
+    row = _QUOTED_ROW.fullmatch(line)
+    if not row:
         raise BadInput(
             f"{place(key, 'fields')}: The word contains a line break, so the `fields` reader "
             "cannot read it. Use the `file` reader with Python's `csv` module."
         )
-    return row[1].replace('""', '"'), row[2]
+    return row["word"].replace('""', '"'), row["count"]
 
 
-def _escapes(source: _Source) -> bool:
+def _has_quoted_words(source: _Source) -> bool:
+    """Return True if a file is part of a word count's output, which quotes words as in CSV."""
+    contents = chaining.contents_of(source.path)
+    return contents is not None and contents.quoted
+
+
+def _has_escapes(source: _Source) -> bool:
     """Return True if the backslashes in a file should be read as escapes."""
-    if source.options.version < 3:
+    if source.options.version < 3:  # These jobs do not look for a record of the output's format.
         return True
     if contents := chaining.contents_of(source.path):
         return contents.escapes
+
     source.options.warn(
         f"The `fields` reader treated the backslashes in {printable(os.path.dirname(source.name))} "
         "as escapes, but these files do not record how they were written. If their app set "
@@ -213,7 +295,8 @@ def _escapes(source: _Source) -> bool:
 
 
 def _file(source: _Source) -> Iterator[Record]:
-    yield source.name, _all_text(source._replace(end=sys.maxsize))[1]
+    _, text = _all_text(source._replace(end=END_OF_FILE))
+    yield source.name, text
 
 
 def _chunk(source: _Source) -> Iterator[Record]:
@@ -225,19 +308,32 @@ def _chunk(source: _Source) -> Iterator[Record]:
 def _all_text(source: _Source) -> tuple[int, str]:
     """Return the offset and text of a source's lines, without any that are skipped."""
     if source.codec:
-        lines = _transcoded(source)
-    else:
-        size = -1 if source.end == sys.maxsize else max(0, source.end - source.begin)
-        block = _whole_lines(source.file, source.begin, size)
-        with suppress(UnicodeDecodeError):
-            return source.begin, _clean(block.decode("utf-8", source.options.errors))
-        offsets = accumulate(map(len, BytesIO(block)), initial=source.begin)
-        texts = (
-            (at, _text(source, raw, at)) for raw, at in zip(BytesIO(block), offsets, strict=False)
-        )
-        lines = ((at, text) for at, text in texts if text is not None)
-    offset, first = next(lines, (source.begin, ""))
-    return offset, _clean(first + "".join(text for _, text in lines))
+        return _joined(_transcoded(source), source.begin)
+
+    size = None if source.end == END_OF_FILE else max(0, source.end - source.begin)
+    block = _whole_lines(source.file, source.begin, size)
+    with suppress(UnicodeDecodeError):
+        return source.begin, _clean(block.decode("utf-8", source.options.errors))
+
+    # Decode the lines separately, so that the invalid ones can be skipped or reported.
+    return _joined(_valid_lines(source, block), source.begin)
+
+
+def _valid_lines(source: _Source, block: bytes) -> Iterator[tuple[int, str]]:
+    """Yield the offset and text of each line in a source's first block, unless it is skipped."""
+    offset = source.begin
+    for line in BytesIO(block):
+        text = _decode_or_skip(source, line, offset)
+        if text is not None:
+            yield offset, text
+        offset += len(line)
+
+
+def _joined(lines: Iterator[tuple[int, str]], default_offset: int) -> tuple[int, str]:
+    """Return the offset of the first line, and the text of all the lines."""
+    offset, first_line = next(lines, (default_offset, ""))
+    other_lines = "".join(text for _, text in lines)
+    return offset, _clean(first_line + other_lines)
 
 
 def _transcoded(source: _Source) -> Iterator[tuple[int, str]]:
@@ -245,45 +341,68 @@ def _transcoded(source: _Source) -> Iterator[tuple[int, str]]:
 
     Raises WrongEncoding if a line cannot be decoded and is not to be skipped.
     """
-    codec, position, options = source.codec, source.begin, source.options
-    decoder, newline = Decoder(source.path, codec, options.errors, position), "\n".encode(codec)
-    for raw in _divide(source.file, newline, source.end - position):
-        # If the first line has no newline, the file's lines end with "\r".
-        has_returns = position <= encodings.MARK_BYTES and not raw.endswith(newline)
-        for part in _divide(BytesIO(raw), "\r".encode(codec), len(raw)) if has_returns else [raw]:
+    offset = source.begin
+    decoder = Decoder(source.path, source.codec, source.options.errors, offset)
+    newline = "\n".encode(source.codec)
+    carriage_return = "\r".encode(source.codec)
+
+    for piece in _divide(source.file, newline, source.end - offset):
+        # If the file's first piece has no newline, it is the whole file, and lines end with "\r".
+        has_returns = offset <= encodings.MARK_BYTES and not piece.endswith(newline)
+        lines = _divide(BytesIO(piece), carriage_return, len(piece)) if has_returns else [piece]
+
+        for line in lines:
             try:
-                text = decoder.decode(part, final=True)
+                text = decoder.decode(line, final=True)
             except WrongEncoding as error:
-                is_one_line = isinstance(error.__context__, UnicodeDecodeError)
-                if not (is_one_line and options.skip(str(error))):
-                    raise
+                _skip_or_raise(error, source.options)
             else:
-                yield position, text.replace("\r", "\n") if has_returns else text
-            position += len(part)
+                yield offset, text.replace("\r", "\n") if has_returns else text
+            offset += len(line)
+
+
+def _skip_or_raise(error: WrongEncoding, options: ReadOptions) -> None:
+    """Skip the line that caused an error, if the error only affects that line."""
+    affects_one_line = isinstance(error.__context__, UnicodeDecodeError)
+    if not affects_one_line or not options.skip(str(error)):
+        raise error
 
 
 def _divide(file: BinaryIO, newline: bytes, size: int) -> Iterator[bytes]:
     """Read up to ``size`` bytes, and yield them one line at a time."""
-    rest = b""
-    # Read larger blocks during a long line, to avoid quadratic time.
-    while size > 0 and (block := file.read(min(size, BLOCK_BYTES + len(rest)))):
+    unfinished_line = b""
+    while size > 0:
+        # Read larger blocks during a long line, to avoid quadratic time.
+        block = file.read(min(size, BLOCK_BYTES + len(unfinished_line)))
+        if not block:
+            break
         size -= len(block)
-        block, start = rest + block, 0
-        while stop := line_end(block, newline, start):
-            yield block[start:stop]
+
+        buffer = unfinished_line + block
+        start = 0
+        while stop := line_end(buffer, newline, start):
+            yield buffer[start:stop]
             start = stop
-        rest = block[start:]
-    if rest:
-        yield rest
+        unfinished_line = buffer[start:]
+
+    if unfinished_line:
+        yield unfinished_line
 
 
-def _whole_lines(file: BinaryIO, position: int, size: int) -> bytes:
-    """Read ``size`` bytes plus the rest of the line, or everything if ``size`` is -1."""
-    block = file.read(size)
-    if block and block[-1:] != b"\n":
+def _whole_lines(file: BinaryIO, offset: int, size: int | None) -> bytes:
+    """Read ``size`` bytes plus the rest of the line, or everything if ``size`` is None.
+
+    ``offset`` is the file's current position.
+    """
+    block = file.read() if size is None else file.read(size)
+    if block and not block.endswith(b"\n"):
         block += file.readline()
-    is_first = position <= len(encodings.MARK)
-    return block.replace(b"\r", b"\n") if is_first and b"\n" not in block else block
+
+    # If the file's first block has no newline, it is the whole file, and lines end with "\r".
+    is_first_block = offset <= len(encodings.MARK)
+    if is_first_block and b"\n" not in block:
+        return block.replace(b"\r", b"\n")
+    return block
 
 
 def _clean(text: str) -> str:
@@ -291,15 +410,17 @@ def _clean(text: str) -> str:
     return text.replace("\r\n", "\n").replace("\ufeff", "")
 
 
-def _text(source: _Source, line: bytes, position: int) -> str | None:
-    """Decode a line. Returns None if it is invalid and has been skipped."""
+def _decode_or_skip(source: _Source, line: bytes, offset: int) -> str | None:
+    """Decode a line of UTF-8. If it is invalid, skip it and return None, or raise BadInput."""
     try:
         return line.decode("utf-8", source.options.errors)
     except UnicodeDecodeError as error:
-        offset = position + error.start
-    if source.options.skip(f"{printable(source.path)} is not valid UTF-8 at byte {offset}."):
+        bad_offset = offset + error.start
+
+    path = printable(source.path)
+    if source.options.skip(f"{path} is not valid UTF-8 at byte {bad_offset}."):
         return None
-    raise BadInput(f"{printable(source.path)} {explain_invalid_utf8(source.path, offset)}")
+    raise BadInput(f"{path} {explain_invalid_utf8(source.path, bad_offset)}")
 
 
 READERS: dict[str, Callable[[_Source], Iterator[Record]]] = {

@@ -10,63 +10,80 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from itertools import chain
-from typing import Any
+
+from wc.mapreduce.ordered_encoding import Value
 
 ESCAPES = {"\\": r"\\", "\t": r"\t", "\n": r"\n", "\r": r"\r"}
 _CHARACTERS = {escape.encode(): character.encode() for character, escape in ESCAPES.items()}
+#: The characters to escape. Python reads invalid bytes as the surrogates DC80 to DCFF.
 _SPECIAL = re.compile("[\\\\\t\n\r\0\ufeff\udc80-\udcff]")
 _ESCAPE = re.compile(rb"\\(?:x([0-9a-f]{2})|.?)")
 
 
-def line(key: Any, value: Any) -> bytes:
+def line(key: Value, value: Value) -> bytes:
     """Format a line of output. Raises UnicodeEncodeError if a string is not valid Unicode."""
+    # The first two cases are only shortcuts for the most common types.
     texts: tuple[str, ...]
-    if type(key) is str and type(value) is int:  # Use fast paths for the most common types.
+    if type(key) is str and type(value) is int:
         if key.isalnum():
             return f"{key}\t{value}\n".encode()
         texts = (key, str(value))
     elif type(key) is str and type(value) is tuple and set(map(type, value)) == {str}:
-        texts = (key, *value)
+        texts = (key, *value)  # type: ignore[arg-type]
     else:
         texts = fields(key) + fields(value)
+
+    # Escaping each field is slow, so first check whether the row as a whole needs it.
     row = "\t".join(texts)
-    is_simple = "\\" not in row and "\n" not in row and "\r" not in row and "\0" not in row
-    if not (is_simple and row.isascii() and row.count("\t") < len(texts)):
+    has_special_ascii = "\\" in row or "\n" in row or "\r" in row or "\0" in row
+    if has_special_ascii or not row.isascii() or row.count("\t") >= len(texts):
         row = "\t".join([_SPECIAL.sub(_escape, text) for text in texts])
     return f"{row}\n".encode()
 
 
-def raw_line(key: Any, value: Any, warn: Callable[[str], object] = lambda _: None) -> bytes:
+def raw_line(key: Value, value: Value, warn: Callable[[str], object] = lambda _: None) -> bytes:
     """Format a line for an app with `escape = False`.
 
     Only newlines are escaped, and tabs in a key that is followed by a value. This cannot be
     reversed, so ``warn`` is told about it.
     """
-    keys, values = fields(key), fields(value)
-    row = "\t".join(keys + values)
-    if "\n" in row or (values and "\t" in "".join(keys)):
+    key_fields = fields(key)
+    value_fields = fields(value)
+    row = "\t".join(key_fields + value_fields)
+
+    has_ambiguous_tab = value_fields and "\t" in "".join(key_fields)
+    if has_ambiguous_tab or "\n" in row:
         warn(
             r"The output has a newline or a key with a tab, which was written as \n or \t. With "
             "`escape = False`, it cannot be read back. Remove the character or that setting."
         )
-        keys = tuple(text.replace("\t", r"\t") for text in keys) if values else keys
-        row = "\t".join(keys + values).replace("\n", r"\n")
+        if has_ambiguous_tab:
+            key_fields = tuple(text.replace("\t", r"\t") for text in key_fields)
+        row = "\t".join(key_fields + value_fields).replace("\n", r"\n")
     return row.encode("utf-8", "surrogateescape") + b"\n"
 
 
-def fields(value: Any) -> tuple[str, ...]:
+def fields(value: Value) -> tuple[str, ...]:
     """Flatten a key or value into unescaped fields. An empty tuple produces no fields."""
     if isinstance(value, str):
         return (value,)
     if isinstance(value, tuple):
         return tuple(chain.from_iterable(map(fields, value))) if value else ()
-    return (value.decode("utf-8", "surrogateescape") if isinstance(value, bytes) else str(value),)
+    if isinstance(value, bytes):
+        return (value.decode("utf-8", "surrogateescape"),)
+    return (str(value),)
 
 
-def repeats_key(key: Any, value: Any) -> bool:
+def repeats_key(key: Value, value: Value) -> bool:
     """Return True if a value starts with the fields of its key."""
-    start = "".join(f"{text}\t" for text in fields(key))
-    return bool(start) and "\t".join((*fields(value), "")).startswith(start)
+    key_fields = fields(key)
+    if not key_fields:
+        return False
+
+    # The final tabs prevent a match with only the beginning of a field.
+    key_text = "\t".join(key_fields) + "\t"
+    value_text = "".join(f"{text}\t" for text in fields(value))
+    return value_text.startswith(key_text)
 
 
 def parse(text: str) -> tuple[str, ...]:
@@ -80,14 +97,17 @@ def parse(text: str) -> tuple[str, ...]:
 
 
 def _escape(match: re.Match[str]) -> str:
-    if match[0] in ESCAPES:
-        return ESCAPES[match[0]]
-    return "".join(rf"\x{byte:02x}" for byte in match[0].encode("utf-8", "surrogateescape"))
+    character = match.group()
+    if character in ESCAPES:
+        return ESCAPES[character]
+    return "".join(rf"\x{byte:02x}" for byte in character.encode("utf-8", "surrogateescape"))
 
 
 def _unescape(match: re.Match[bytes]) -> bytes:
-    if match[1]:
-        return bytes([int(match[1], 16)])
-    if match[0] not in _CHARACTERS:
-        raise ValueError(f"{match[0].decode(errors='replace')} is not a valid escape sequence.")
-    return _CHARACTERS[match[0]]
+    if hex_digits := match.group(1):
+        return bytes([int(hex_digits, 16)])
+
+    escape = match.group()
+    if escape not in _CHARACTERS:
+        raise ValueError(f"{escape.decode(errors='replace')} is not a valid escape sequence.")
+    return _CHARACTERS[escape]

@@ -34,6 +34,7 @@ class Target(NamedTuple):
     def check(self) -> None:
         """Raise CannotRunJob if the options conflict, or OSError if the output cannot be used."""
         output_directory.require_available(self.output)
+
         if self.folder and (storage.is_url(self.folder) or os.path.isfile(self.folder)):
             raise CannotRunJob(
                 f"--folder must be a directory, got {self.folder}. To keep the intermediate files "
@@ -48,9 +49,26 @@ class Target(NamedTuple):
     def new_folder(self) -> Path:
         """Choose a path for a job's working directory."""
         output = Path(self.output).absolute()
-        parent = self.folder or (gettempdir() if storage.is_url(self.output) else output.parent)
+        if self.folder:
+            parent = Path(self.folder)
+        elif storage.is_url(self.output):
+            parent = Path(gettempdir())
+        else:
+            parent = output.parent
+
         # The job deletes this folder, so it must be unique. Containers can share a process ID.
-        return Path(parent).resolve() / f".{output.name}.{secrets.token_hex(4)}"
+        return parent.resolve() / f".{output.name}.{secrets.token_hex(4)}"
+
+    @property
+    def prefers_object_store(self) -> bool:
+        """Whether the intermediate files should be kept in the output's object store."""
+        is_remote = bool(self.address)
+        return is_remote and storage.is_url(self.output) and not self.folder
+
+    def new_temporary_url(self) -> str:
+        """Choose a URL for a job's intermediate files."""
+        # Stay under the output's prefix, because the credentials may not allow anything else.
+        return f"{self.output.rstrip('/')}/_temporary-{secrets.token_hex(4)}"
 
 
 @contextmanager
@@ -62,6 +80,7 @@ def running(job: J, target: Target, cleanup: ExitStack) -> Iterator[tuple[Engine
     """
     cleanup.callback(shutil.rmtree, job.folder, ignore_errors=True)
     job.make_folder()
+
     with ExitStack() as stored_files:
         try:
             with start_engine(target.engine, target.address, job) as engine:
@@ -72,27 +91,31 @@ def running(job: J, target: Target, cleanup: ExitStack) -> Iterator[tuple[Engine
                 f"--engine {target.engine} requires {error.name}, which is not installed. "
                 "Run `pip install '/path/to/faultline[engines]'` to install it."
             ) from None
+
         if job.url:
             _fetch_output(job, stored_files)
 
 
 def _check_workers(engine: Engine, job: J, target: Target, cleanup: ExitStack) -> J:
     """Return a version of the job that every worker can run, or raise CannotRunJob."""
-    seen = engine.ask_workers(job, "sees_folder")
-    without = sorted(worker for worker, sees in seen.items() if not sees)
-    if seen and target.address and storage.is_url(target.output) and not target.folder:
-        # Prefer the store even if these workers see our directory, because others may join later.
-        # Stay under the output's prefix, because the credentials may not allow anything else.
-        stored = job.replace(url=f"{target.output.rstrip('/')}/_temporary-{secrets.token_hex(4)}")
-        cleanup.callback(StoredJob(stored).remove_stored_files)
-        if not (problem := _problem(engine, stored)):
-            return stored
-        if without:
-            raise CannotRunJob(problem)
-    if without:
+    sees_folder = engine.ask_workers(job, "sees_folder")
+    without_folder = sorted(worker for worker, sees in sees_folder.items() if not sees)
+
+    # Prefer the store even if these workers see our directory, because others may join later.
+    has_workers = bool(sees_folder)
+    if has_workers and target.prefers_object_store:
+        stored_job = job.replace(url=target.new_temporary_url())
+        cleanup.callback(StoredJob(stored_job).remove_stored_files)
+        store_problem = _problem(engine, stored_job)
+        if not store_problem:
+            return stored_job
+        if without_folder:  # There is nothing to fall back on.
+            raise CannotRunJob(store_problem)
+
+    if without_folder:
         raise CannotRunJob(
-            f"{_workers(without)} cannot write to {job.folder}. Set --folder to a directory that "
-            "is shared with all workers, or use an object store for --output."
+            f"{_workers(without_folder)} cannot write to {job.folder}. Set --folder to a directory "
+            "that is shared with all workers, or use an object store for --output."
         )
     if problem := _problem(engine, job):
         raise CannotRunJob(problem)
@@ -100,9 +123,13 @@ def _check_workers(engine: Engine, job: J, target: Target, cleanup: ExitStack) -
 
 
 def _problem(engine: Engine, job: Job) -> str:
+    """Explain why some workers cannot run the job, or return "" if they all can."""
     problems = engine.ask_workers(job, "problem")
     failed = sorted(worker for worker, problem in problems.items() if problem)
-    return f"{_workers(failed)} cannot run the job. {problems[failed[0]]}" if failed else ""
+    if not failed:
+        return ""
+    first_problem = problems[failed[0]]
+    return f"{_workers(failed)} cannot run the job. {first_problem}"
 
 
 def _workers(names: list[str]) -> str:
@@ -111,11 +138,13 @@ def _workers(names: list[str]) -> str:
 
 
 def _fetch_output(job: Job, stored_files: ExitStack) -> None:
+    """Download the reduce tasks' output and notes. ``stored_files`` would remove the originals."""
     parts = [PART.format(number) for number in range(job.reduces)]
+    names = [f"output/{part}" for part in parts] + [f"notes/{part}" for part in parts]
     try:
-        StoredJob(job).fetch(f"{name}/{part}" for name in ("output", "notes") for part in parts)
+        StoredJob(job).fetch(names)
     except OSError as error:
-        stored_files.pop_all()
+        stored_files.pop_all()  # Keep the files, so that the user can still collect them.
         raise CannotRunJob(
             f"Cannot collect the output. {sentence(error)} "
             f"The complete output was saved in {job.url}/output."

@@ -7,16 +7,16 @@ from __future__ import annotations
 
 import argparse
 import json
+import math
 import os
 import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, NamedTuple
 
 import msgspec
 
@@ -29,15 +29,17 @@ from wc.jobs.findings import Findings
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS, Option, Reading
 from wc.jobs.manifests.manifest import InputFile, Manifest, group_small_files
 from wc.jobs.manifests.splits import Split
+from wc.jobs.tasks import Workspace
 from wc.mapreduce import job_summary
 from wc.mapreduce.apps import app_environment, combiner_check
 from wc.mapreduce.apps.app_environment import STDERR, STDOUT, redirected
 from wc.mapreduce.apps.app_source import AppSource
 from wc.mapreduce.base_job import Counters
-from wc.mapreduce.engines.base import ENGINES
+from wc.mapreduce.engines.base import ENGINES, Engine
 from wc.mapreduce.formats import chaining, contents
 from wc.mapreduce.formats.readers import SPLITTABLE
 from wc.mapreduce.job import MapReduceJob
+from wc.mapreduce.job_summary import Summary
 from wc.mapreduce.sorted_runs import DamagedRun
 from wc.mapreduce.standalone import mit_lab_files
 from wc.mapreduce.standalone.engine_run import Target, publish, running
@@ -61,9 +63,14 @@ HELP = {
 PLACEHOLDERS = {"skip_bad_records": "N", "keep": "DIR", "folder": "FOLDER"}
 
 #: Without --maps, use one map task per SPLIT_BYTES of input, up to MAX_MAPS tasks.
-SPLIT_BYTES, MAX_MAPS = 16 << 20, 1000
+SPLIT_BYTES = 16 << 20
+MAX_MAPS = 1000
 #: Maximum number of small files in a map task, unless that would make more than MAX_MAPS tasks.
 FILES_PER_TASK = 64
+
+EXIT_APP_FAILED = 1
+EXIT_USAGE_ERROR = 2
+EXIT_INTERRUPTED = 130
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -74,9 +81,30 @@ def _parser() -> argparse.ArgumentParser:
         f"example: {EXAMPLE}",
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    add = parser.add_argument
-    add("--app", required=True, type=os.path.expanduser,
-        help="Python file that defines the map and reduce functions.")  # fmt: skip
+    _add_basic_arguments(parser)
+    for name, option in MAP_REDUCE_OPTIONS.items():
+        if option.engines != "cluster":
+            _add_job_option(parser, name, option)
+
+    parser.add_argument(
+        "--packages",
+        type=absolute,
+        metavar="DIR",
+        help="Directory in which the app's pip packages are installed.",
+    )
+    parser.add_argument("--json", action="store_true", help="Print the result as JSON.")
+    return parser
+
+
+def _add_basic_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments that choose the app, its input and output, and the engine."""
+    parser.add_argument(
+        "--app",
+        required=True,
+        type=os.path.expanduser,
+        help="Python file that defines the map and reduce functions.",
+    )
+
     inputs = parser.add_mutually_exclusive_group(required=True)
     inputs.add_argument(
         "--input", action="append", help="A quoted glob, or an output directory. Can be repeated."
@@ -84,66 +112,90 @@ def _parser() -> argparse.ArgumentParser:
     inputs.add_argument(
         "--stdin", action="store_true", help="Read a JSON list of globs from standard input."
     )
-    add("--output", required=True, type=os.path.expanduser,
-        help="Output directory to create, or a URL such as s3://bucket/words.")  # fmt: skip
-    add("--arg", action="append", default=[], metavar="KEY=VALUE",
-        help="Pass an argument to the app. Can be repeated.")  # fmt: skip
-    add("--engine", choices=ENGINES, default="sequential",
-        help="Engine to run the tasks on (default: sequential).")  # fmt: skip
-    for name, option in MAP_REDUCE_OPTIONS.items():
-        if option.engines != "cluster":
-            text = HELP.get(name, MAP_REDUCE_OPTIONS.help[name])
-            add(f"--{name.replace('_', '-')}", help=text, **_settings(name, option))
-    add("--packages", type=absolute, metavar="DIR",
-        help="Directory in which the app's pip packages are installed.")  # fmt: skip
-    add("--json", action="store_true", help="Print the result as JSON.")
-    return parser
+
+    parser.add_argument(
+        "--output",
+        required=True,
+        type=os.path.expanduser,
+        help="Output directory to create, or a URL such as s3://bucket/words.",
+    )
+    parser.add_argument(
+        "--arg",
+        action="append",
+        default=[],
+        metavar="KEY=VALUE",
+        help="Pass an argument to the app. Can be repeated.",
+    )
+    parser.add_argument(
+        "--engine",
+        choices=ENGINES,
+        default="sequential",
+        help="Engine to run the tasks on (default: sequential).",
+    )
 
 
-def _settings(name: str, option: Option) -> dict[str, Any]:
-    """Tell argparse how to parse an option."""
-    if option.default is False:
-        return {"action": "store_true"}
-    if option.choices:
-        return {"choices": option.choices, "default": option.default}
+def _add_job_option(parser: argparse.ArgumentParser, name: str, option: Option) -> None:
+    """Add one of the options that this command shares with `fab map-reduce`."""
+    flag = f"--{name.replace('_', '-')}"
+    help_text = HELP.get(name, MAP_REDUCE_OPTIONS.help[name])
     metavar = PLACEHOLDERS.get(name, option.placeholder or None)
-    if option.placeholder == "PATH":
-        return {"type": absolute, "metavar": metavar}
-    parse = _positive if type(option.default) is int else type(option.default)
-    return {"type": parse, "default": option.default, "metavar": metavar}
+
+    if option.default is False:
+        parser.add_argument(flag, help=help_text, action="store_true")
+    elif option.choices:
+        parser.add_argument(flag, help=help_text, choices=option.choices, default=option.default)
+    elif option.placeholder == "PATH":
+        parser.add_argument(flag, help=help_text, type=absolute, metavar=metavar)
+    else:
+        value_type = type(option.default)
+        parse = _positive if value_type is int else value_type
+        parser.add_argument(
+            flag, help=help_text, type=parse, default=option.default, metavar=metavar
+        )
 
 
 def _positive(text: str) -> int:
-    if not text.isdecimal() or not int(text):
+    if not text.isdecimal() or int(text) == 0:
         raise argparse.ArgumentTypeError(f"Expected a positive integer, got {text!r}.")
     return int(text)
 
 
 def main(words: list[str] | None = None, out: Callable[..., None] = print) -> int:
+    """Run the command with the arguments ``words``, and return its exit code."""
     options = _parser().parse_args(words)
-    descriptors = [STDOUT] if options.json else []  # Keep the app's output out of the JSON.
+
+    def fail(reason: str, exit_code: int) -> int:
+        if options.json:
+            out(json.dumps({"error": {"kind": "map-reduce", "message": reason}}))
+        print(reason, file=sys.stderr)
+        return exit_code
+
+    # With --json, send whatever the app prints to stderr, to keep it out of the JSON.
+    descriptors = [STDOUT] if options.json else []
     try:
         with redirected(STDERR, *descriptors):
-            figures = _run(options)
+            summary = _run(options)
     except (CannotRunJob, InputError, OSError) as error:
-        reason, code = str(error), 2
+        return fail(str(error), EXIT_USAGE_ERROR)
     except (AppError, BadInput, DamagedRun) as error:
-        reason, code = str(error), 1
+        return fail(str(error), EXIT_APP_FAILED)
     except KeyboardInterrupt:
-        reason, code = "The job was interrupted. No output was written.", 130
-    else:
-        for line in figures["warnings"]:
-            print(line, file=sys.stderr)
-        out(json.dumps(figures) if options.json else job_summary.line(figures))
-        return 0
-    if options.json:
-        out(json.dumps({"error": {"kind": "map-reduce", "message": reason}}))
-    print(reason, file=sys.stderr)
-    return code
+        return fail("The job was interrupted. No output was written.", EXIT_INTERRUPTED)
+
+    for warning in summary["warnings"]:
+        print(warning, file=sys.stderr)
+    out(json.dumps(summary) if options.json else job_summary.line(summary))
+    return 0
 
 
-class _Plan(NamedTuple):
-    """A job, the splits on which to check its combine function, and the warnings so far."""
+@dataclass(frozen=True)
+class _Plan:
+    """A job that is ready to run.
+
+    - ``sample``: the splits on which to check the app's combine function, if it has one.
+    - ``escapes``: the app's `escape` setting.
+    - ``warnings``: the warnings about the app and its input.
+    """
 
     job: MapReduceJob
     sample: dict[str, Split]
@@ -151,109 +203,186 @@ class _Plan(NamedTuple):
     warnings: list[str]
 
 
-def _run(options: argparse.Namespace) -> dict[str, Any]:
-    """Run a job and return its statistics (see wc/mapreduce/job_summary.py).
+def _run(options: argparse.Namespace) -> Summary:
+    """Run a job and return its statistics.
 
     May raise AppError, InputError, BadInput, DamagedRun, CannotRunJob or OSError.
     """
     target = Target(options.engine, options.address, options.output, options.folder)
     target.check()
-    if options.keep:
-        Path(options.keep).mkdir(parents=True, exist_ok=True)
-    began, output = time.monotonic(), absolute(options.output)
+    keep = Path(options.keep) if options.keep else None
+    if keep:
+        keep.mkdir(parents=True, exist_ok=True)
+
+    began = time.monotonic()
+    output = absolute(options.output)  # Loading the app may change the working directory.
     with ExitStack() as cleanup:
-        planned, sample, escapes, warnings = _plan(options, target.new_folder(), cleanup)
-        with running(planned, target, cleanup) as (engine, job):
-            if sample:
-                with app_environment.restored():  # The sequential engine loads the app here.
-                    trial = replace(planned, splits=sample)
-                    warnings += next(engine.run(trial, "check_combiner", [0]))
-            counted = _progress("map", engine.run(job, "map", list(job.splits)), len(job.splits))
-            job_summary.require_usable_records(counted)
-            if options.keep:
-                if job.url:
-                    StoredJob(job).fetch(job.splits)
-                mit_lab_files.write_intermediate(job, Path(options.keep))
-            reduced = engine.run(job, "reduce", range(job.reduces))
-            counted += _progress("reduce", reduced, job.reduces)
-        if options.keep:
-            mit_lab_files.write_results(job, Path(options.keep))
+        plan = _plan(options, target.new_folder(), cleanup)
+        with running(plan.job, target, cleanup) as (engine, job):
+            combiner_warnings = _check_combiner(engine, plan)
+            counters = _run_tasks(engine, job, keep)
+
+        if keep:
+            mit_lab_files.write_results(job, keep)
         notes = job.notes()
-        contents.record(job.output, escapes=escapes)
+        contents.record(job.output, escapes=plan.escapes)
         publish(job, output)
-    figures = job_summary.figures(counted, notes)
+
+    figures = job_summary.figures(counters, notes)
+    figures["warnings"] += plan.warnings + combiner_warnings
     return {
         "output": options.output,
         "maps": len(job.splits),
         "reduces": job.reduces,
         "seconds": round(time.monotonic() - began, 3),
         **figures,
-        "warnings": [*figures["warnings"], *warnings],
     }
+
+
+def _check_combiner(engine: Engine, plan: _Plan) -> list[str]:
+    """Return any warning about the app's combine function. Raises AppError if it is wrong."""
+    if not plan.sample:
+        return []
+    with app_environment.restored():  # The sequential engine loads the app in this process.
+        return engine.check_combiner(replace(plan.job, splits=plan.sample))
+
+
+def _run_tasks(engine: Engine, job: MapReduceJob, keep: Path | None) -> Counters:
+    """Run the map and reduce tasks, and return the sum of their counters.
+
+    If ``keep`` is set, readable copies of the intermediate files are written to that directory.
+    """
+    map_results = engine.run(job, "map", list(job.splits))
+    map_counters = _sum_with_progress("map", map_results, len(job.splits))
+    job_summary.require_usable_records(map_counters)
+
+    if keep:
+        if job.url:
+            StoredJob(job).fetch(job.splits)
+        mit_lab_files.write_intermediate(job, keep)
+
+    reduce_results = engine.run(job, "reduce", range(job.reduces))
+    return map_counters + _sum_with_progress("reduce", reduce_results, job.reduces)
 
 
 def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Plan:
     """Check the app and divide the input into map tasks. ``cleanup`` removes the app's copy."""
     if options.packages and not os.path.isdir(options.packages):
         raise CannotRunJob(f"--packages must be a directory, got {options.packages}.")
-    arguments = dict(argument.partition("=")[::2] for argument in options.arg)
+
     source = AppSource.read(options.app)
+    globs = _input_globs(options)
+    job = _job_without_input(options, source, folder, cleanup)
+
+    with app_environment.restored():
+        app = job.app
+    cleanup.enter_context(app_environment.restored())  # The sequential engine loads the app again.
+
+    findings = Findings()
+    files = _input_files(globs, job, findings, in_process=options.engine == "sequential")
+    splits = _splits(files, options.maps, skips_bad_records=bool(job.most_bad))
+    return _Plan(
+        job=replace(job, reader=app.reader, splits=splits),
+        sample=combiner_check.sample(files, app.reader) if app.combines else {},
+        escapes=app.escapes,
+        warnings=[
+            *source.warnings(job.arguments),
+            *job_summary.maps_warning(options.maps, files),
+            *findings.uncommitted_notes(),
+            *findings.lfs_warnings(),
+        ],
+    )
+
+
+def _input_globs(options: argparse.Namespace) -> list[str]:
     try:
-        globs = patterns(json.load(sys.stdin) if options.stdin else options.input)
+        return patterns(json.load(sys.stdin) if options.stdin else options.input)
     except ValueError as error:
         raise CannotRunJob(f"--input {error}") from None
+
+
+def _job_without_input(
+    options: argparse.Namespace, source: AppSource, folder: Path, cleanup: ExitStack
+) -> MapReduceJob:
+    """Return the job that the options describe, without any splits yet."""
     try:
         encoding = codec_name(options.encoding)
     except ValueError as error:
         raise CannotRunJob(str(error)) from None
+
+    arguments = {}
+    for assignment in options.arg:
+        name, _, value = assignment.partition("=")
+        arguments[name] = value
+
+    defaults = MAP_REDUCE_OPTIONS.extra
+    extra_options = {name: getattr(options, name, default) for name, default in defaults.items()}
+    return MapReduceJob(
+        app_path=source.path,
+        source=source.text,
+        arguments=arguments,
+        reader=options.reader,
+        splits={},
+        reduces=options.reduces,
+        folder=folder,
+        most_bad=options.skip_bad_records,
+        workspace=_prepare_workspace(source, arguments, options.packages or "", cleanup),
+        encoding=encoding,
+        errors=options.encoding_errors,
+        options=extra_options,
+    )
+
+
+def _prepare_workspace(
+    source: AppSource, arguments: dict[str, str], packages: str, cleanup: ExitStack
+) -> Workspace:
+    """Return the app's workspace, after copying its files to a temporary directory if necessary."""
     workspace = source.workspace(arguments)
     if workspace.is_copy:
         copy = cleanup.enter_context(TemporaryDirectory(prefix="faultline-app-"))
         archive.unpack(source.archive(), Path(copy))
         workspace = msgspec.structs.replace(workspace, directory=copy)
-    workspace = msgspec.structs.replace(workspace, packages=options.packages or "")
-    extra = MAP_REDUCE_OPTIONS.extra
-    job = MapReduceJob(
-        source.path, source.text, arguments, options.reader, {}, options.reduces, folder,
-        options.skip_bad_records, workspace, encoding=encoding, errors=options.encoding_errors,
-        options={name: getattr(options, name, default) for name, default in extra.items()},
-    )  # fmt: skip
-    with app_environment.restored():
-        reader, combines, escapes = job.app.reader, job.app.combines, job.app.escapes
-    cleanup.enter_context(app_environment.restored())  # The sequential engine loads the app again.
-    errors = "replace" if job.most_bad else job.errors  # The tasks can skip invalid lines.
-    findings = Findings()
-    reading = Reading(errors=errors, encoding=encoding)
-    in_process = options.engine == "sequential"
+    return msgspec.structs.replace(workspace, packages=packages)
+
+
+def _input_files(
+    globs: list[str], job: MapReduceJob, findings: Findings, *, in_process: bool
+) -> list[InputFile]:
+    """List and check the input files, and mark them as whole if the reader cannot split them."""
+    # If the tasks can skip invalid lines, the check must not reject a file for having them.
+    errors = "replace" if job.most_bad else job.errors
+    reading = Reading(errors=errors, encoding=job.encoding)
     files = expand_all(chaining.resolve(globs), reading, findings, in_process=in_process)
-    if reader not in SPLITTABLE:
-        files = [file._replace(whole=True) for file in files]
-    per_task = max(FILES_PER_TASK, -(-len(files) // MAX_MAPS))
-    # The limit on bad records is per task, so grouping files would allow fewer of them in total.
-    splits = _splits(files, options.maps, 1 if job.most_bad else per_task)
-    sample = combiner_check.sample(files, reader) if combines else {}
-    warnings = source.warnings(arguments)
-    warnings += job_summary.maps_warning(options.maps, files)
-    warnings += findings.uncommitted_notes()
-    warnings += findings.lfs_warnings()
-    return _Plan(replace(job, reader=reader, splits=splits), sample, escapes, warnings)
+
+    if job.app.reader in SPLITTABLE:
+        return files
+    return [file._replace(whole=True) for file in files]
 
 
-def _splits(files: list[InputFile], maps: int, files_per_task: int) -> dict[str, Split]:
-    size = sum(file.size for file in files)
-    maps = maps or min(MAX_MAPS, size // SPLIT_BYTES + 1)
-    # Use the same split size as the MIT course: input size / M + 1.
-    split_size = size // maps + 1
+def _splits(files: list[InputFile], maps: int, *, skips_bad_records: bool) -> dict[str, Split]:
+    """Divide the files into about ``maps`` map tasks, or into a number that suits their size."""
+    total_size = sum(file.size for file in files)
+    if not maps:
+        maps = min(MAX_MAPS, total_size // SPLIT_BYTES + 1)
+    split_size = total_size // maps + 1  # The MIT course uses the same formula.
+
+    if skips_bad_records:
+        # The limit on bad records is per task, so grouping files would allow fewer in total.
+        files_per_task = 1
+    else:
+        files_per_task = max(FILES_PER_TASK, math.ceil(len(files) / MAX_MAPS))
+
     manifest = Manifest(split_size, group_small_files(files, files_per_task, split_size))
+    # A manifest numbers its splits from 1, but map tasks are numbered from 0.
     return {str(seq - 1): split for seq, split in manifest.splits(1, manifest.total)}
 
 
-def _progress(phase: str, answers: Iterator[Counters], total: int) -> Counters:
+def _sum_with_progress(phase: str, results: Iterator[Counters], task_count: int) -> Counters:
     """Add up the task counters as they arrive, showing progress if stderr is a terminal."""
-    counted: Counters = Counter()
-    for number, answer in enumerate(answers, 1):
-        counted.update(answer)
+    totals: Counters = Counter()
+    for finished, counters in enumerate(results, 1):
+        totals.update(counters)
         if sys.stderr.isatty():
-            end = "\n" if number == total else ""
-            print(f"\r{phase} {number}/{total}", end=end, file=sys.stderr, flush=True)
-    return counted
+            end = "\n" if finished == task_count else ""
+            print(f"\r{phase} {finished}/{task_count}", end=end, file=sys.stderr, flush=True)
+    return totals
