@@ -6,6 +6,11 @@ from typing import NamedTuple
 
 from wc.jobs.manifests.splits import Split
 
+#: An argument of a Redis command or function.
+Argument = str | bytes | int | float
+#: The name of a Redis command, followed by its arguments.
+Command = tuple[Argument, ...]
+
 
 class Claim(NamedTuple):
     """A split that a worker has claimed from the queue on replica ``home``.

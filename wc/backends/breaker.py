@@ -15,8 +15,10 @@ from collections.abc import Callable
 from faultline_common import host_speed
 from wc.backends.heal_notice import HealNotice
 
-#: The initial and default maximum delay between probes, in seconds. It doubles after each failure.
-SHORTEST_PAUSE, LONGEST_PAUSE = 0.1, 2.0
+#: The delay before the first probe, in seconds. It doubles after each failure.
+SHORTEST_PAUSE = 0.1
+#: The default maximum delay between probes, in seconds.
+LONGEST_PAUSE = 2.0
 #: How long before its failure a call may have been sent: the timeouts for connecting and replying.
 CALL_SECONDS = 5.0
 
@@ -46,9 +48,12 @@ class Breaker:
     def reason(self) -> str:
         """The most recent error message, or an empty string if calls are allowed through."""
         error = self._error
-        if error and self.heal_notice and self.heal_notice.is_newer_than(self._attempted_at):
+        if error and self._was_healed_since_failure():
             return ""
         return error
+
+    def _was_healed_since_failure(self) -> bool:
+        return self.heal_notice is not None and self.heal_notice.is_newer_than(self._attempted_at)
 
     @property
     def closed(self) -> bool:
@@ -62,8 +67,9 @@ class Breaker:
     def failed(self, reason: str) -> None:
         """Open the breaker and start probing. ``reason`` must not be empty."""
         with self._lock:
-            if self._error or self._ended.is_set():
+            if self._error or self._ended.is_set():  # already open, or no longer in use
                 return
+
             self._opened_at = time.monotonic()
             self._attempted_at = time.time() - host_speed.timeout(CALL_SECONDS)
             self._error = reason
@@ -74,6 +80,7 @@ class Breaker:
         self._ended.set()
 
     def _watch(self) -> None:
+        """Probe the replica at growing intervals, and close the breaker once a probe succeeds."""
         pause = SHORTEST_PAUSE
         while not self._ended.wait(pause):
             began = time.time()
@@ -81,6 +88,7 @@ class Breaker:
             if not error:
                 self._error = ""
                 return
+
             self._attempted_at = began
             self._error = error
             pause = min(self._longest_pause, pause * 2)

@@ -8,7 +8,7 @@ mode.
 from __future__ import annotations
 
 import socket
-from contextlib import suppress
+from pathlib import Path
 
 from wc import plugins
 from wc.backends.redis.replica import Replica, local_server, server
@@ -23,9 +23,10 @@ def open_replicas(config: Config, user: str) -> list[Replica]:
     """Open all replicas as the given Redis user, listing this host's replica first."""
     if config.replication not in ("crdt", "single"):
         return [plugins.load(config.replication)(config, user)]
+
     password = config.password(user)
-    addresses = sorted(config.replicas, key=lambda address: address.name != config.host)
-    return [server(address, user, password, config.cuts, config.tls) for address in addresses]
+    local_first = sorted(config.replicas, key=lambda address: address.name != config.host)
+    return [server(address, user, password, config.cuts, config.tls) for address in local_first]
 
 
 def own_replica(config: Config) -> Replica:
@@ -47,11 +48,22 @@ def admin_server(config: Config) -> Replica:
     Provisioning must save Redis's data before a restart. The socket works even if the running
     server has an expired certificate, or a different TLS setting from ``config``.
     """
-    replica = own_server(config, "admin")
-    if config.data:
-        path = config.data / "redis/reader.sock"
-        with suppress(OSError), socket.socket(socket.AF_UNIX) as probe:
+    over_tcp = own_server(config, "admin")
+    if not config.data:
+        return over_tcp
+
+    path = config.data / "redis/reader.sock"
+    if not _is_listening(path):
+        return over_tcp
+    return local_server(over_tcp.name, path, "admin", config.password("admin"))
+
+
+def _is_listening(path: Path) -> bool:
+    """Return True if a Unix socket accepts a connection without making us wait."""
+    try:
+        with socket.socket(socket.AF_UNIX) as probe:
             probe.setblocking(False)
             probe.connect(str(path))
-            return local_server(replica.name, path, "admin", config.password("admin"))
-    return replica
+    except OSError:
+        return False
+    return True

@@ -28,13 +28,17 @@ from wc.host.config import Config
 
 T = TypeVar("T")
 
-#: The grace period is GRACE_SECONDS plus GRACE_TIMES times the latency of the first response.
-GRACE_SECONDS, GRACE_TIMES = 0.5, 3.0
+#: The shortest grace period, in seconds.
+GRACE_SECONDS = 0.5
+#: The grace period is extended by this many times the latency of the first response.
+GRACE_TIMES = 3.0
 #: Drivers and repair wait this many extra round trips so that distant replicas can respond. Workers
 #: do not, because repair will deliver any commits that a replica misses.
 GRACE_ROUND_TRIPS = 10
 #: The interval between background health checks, in seconds.
 WATCH_SECONDS = 1.0
+#: There are spare threads, because an abandoned call ties one up until it times out.
+THREADS_PER_REPLICA = 4
 
 
 class ReplicaSet:
@@ -44,8 +48,9 @@ class ReplicaSet:
         self.all = open_replicas(config, user)
         self.by_name = {replica.name: replica for replica in self.all}
         self.jobs = config.jobs
-        # An abandoned call ties up a thread until it times out.
-        self._pool = ThreadPoolExecutor(max(1, 4 * len(self.all)), thread_name_prefix="replica")
+
+        threads = max(1, THREADS_PER_REPLICA * len(self.all))
+        self._pool = ThreadPoolExecutor(threads, thread_name_prefix="replica")
         self._ended = threading.Event()
         self._grace_trips = 0 if user == "worker" else GRACE_ROUND_TRIPS
 
@@ -73,18 +78,20 @@ class ReplicaSet:
         """
         for replica in self.all:
             replica.breaker.heal_notice = HealNotice(self.jobs)
-        errors = ErrorFile(self.jobs, process)
-        watch = threading.Thread(
-            target=self._watch, args=(errors,), name="watch-replicas", daemon=True
-        )
-        watch.start()
 
-    def _watch(self, errors: ErrorFile) -> None:
+        error_file = ErrorFile(self.jobs, process)
+        watcher = threading.Thread(
+            target=self._watch, args=(error_file,), name="watch-replicas", daemon=True
+        )
+        watcher.start()
+
+    def _watch(self, error_file: ErrorFile) -> None:
         while not self._ended.wait(pacing.interval(WATCH_SECONDS, len(self.all))):
             with suppress(RuntimeError):  # the pool has just been closed
                 self._check_all()
+
             counts = {replica.name: replica.errors.kinds() for replica in self.all}
-            errors.write({name: kinds for name, kinds in counts.items() if kinds})
+            error_file.write({name: kinds for name, kinds in counts.items() if kinds})
 
     def _check_all(self) -> None:
         # Check in parallel so that an isolated host does not wait for each timeout in turn.
@@ -115,13 +122,23 @@ class ReplicaSet:
         replicas = self.available() if among is None else list(among)
         if len(replicas) == 1:
             return _attempt(replicas[0], work)
+
         calls = {self._pool.submit(_attempt, replica, work): replica for replica in replicas}
-        longest = max((replica.round_trip_seconds() for replica in replicas), default=0.0)
-        grace = host_speed.timeout(GRACE_SECONDS) + self._grace_trips * longest
-        late = _wait_with_grace(calls, grace)
-        for call in [call for call in calls if call in late]:
-            calls.pop(call).mark_slow()
-        return {name: answer for call in calls for name, answer in call.result().items()}
+        late_calls = _wait_with_grace(calls, self._grace_seconds(replicas))
+        for call, replica in calls.items():
+            if call in late_calls:
+                replica.mark_slow()
+
+        results: dict[str, T] = {}
+        for call in calls:
+            if call not in late_calls:
+                results |= call.result()
+        return results
+
+    def _grace_seconds(self, replicas: Iterable[Replica]) -> float:
+        """Return the minimum time to wait for the other replicas once one has responded."""
+        longest_trip = max((replica.round_trip_seconds() for replica in replicas), default=0.0)
+        return host_speed.timeout(GRACE_SECONDS) + self._grace_trips * longest_trip
 
     def close(self) -> None:
         self._ended.set()
@@ -146,18 +163,27 @@ class _ParallelCounter(ReplicatedCounter[ResultStore]):
 
 
 def _wait_with_grace(calls: Iterable[Future[T]], grace: float) -> set[Future[T]]:
-    """Wait for the calls and return any that are still pending after the grace period."""
+    """Wait for the calls, and return any that are still pending after the grace period.
+
+    The grace period starts with the first response, and is longer if that response was slow.
+    """
     started = time.monotonic()
-    waiting = set(calls)
-    while waiting:
-        done, waiting = wait(waiting, return_when=FIRST_COMPLETED)
-        if any(future.exception() or future.result() for future in done):
-            took = time.monotonic() - started
-            return wait(waiting, grace + GRACE_TIMES * took)[1]
-    return waiting
+    pending = set(calls)
+    while pending:
+        done, pending = wait(pending, return_when=FIRST_COMPLETED)
+        if any(_has_responded(call) for call in done):
+            latency = time.monotonic() - started
+            return wait(pending, timeout=grace + GRACE_TIMES * latency).not_done
+    return set()
+
+
+def _has_responded(attempt: Future[T]) -> bool:
+    """Return True unless a finished `_attempt` found its replica unavailable."""
+    return bool(attempt.exception() or attempt.result())
 
 
 def _attempt(replica: Replica, work: Callable[[Replica], T]) -> dict[str, T]:
+    """Return the result of ``work`` under the replica's name, or {} if it is unavailable."""
     try:
         return {replica.name: work(replica)}
     except Unavailable:

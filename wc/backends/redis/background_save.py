@@ -7,16 +7,18 @@ clients are only blocked during the fork.
 from __future__ import annotations
 
 import time
-from typing import Any, NamedTuple
+from dataclasses import dataclass
 
 import redis
 
 from faultline_common import host_speed
+from wc.backends.redis.server_info import ServerInfo
 
 POLL_SECONDS = 0.02
 
 
-class BackgroundSave(NamedTuple):
+@dataclass(frozen=True)
+class BackgroundSave:
     """The result of a background save."""
 
     at: float  # the start time, as a Unix timestamp
@@ -30,7 +32,7 @@ def unsaved_changes(client: redis.Redis) -> int:
 
     Raises Unavailable if Redis cannot be queried.
     """
-    return int(_persistence(client)["rdb_changes_since_last_save"])
+    return _persistence(client).rdb_changes_since_last_save
 
 
 def save(client: redis.Redis) -> BackgroundSave:
@@ -40,19 +42,23 @@ def save(client: redis.Redis) -> BackgroundSave:
     start a new save, so that the latest changes are included. Raises Unavailable if Redis exits
     during the save, or Rejected if it cannot fork.
     """
-    while (before := _persistence(client))["rdb_bgsave_in_progress"] or before[
-        "aof_rewrite_in_progress"
-    ]:
+    while (before := _persistence(client)).is_forked:
         time.sleep(host_speed.scaled(POLL_SECONDS))
-    at = time.time()
+
+    started_at = time.time()
     client.bgsave(schedule=False)
-    while (after := _persistence(client))["rdb_bgsave_in_progress"]:
+    while (after := _persistence(client)).rdb_bgsave_in_progress:
         time.sleep(host_speed.scaled(POLL_SECONDS))
-    # Redis also reports "ok" after being killed and restarted, so check the run_id too.
-    saved = after["run_id"] == before["run_id"] and after["rdb_last_bgsave_status"] == "ok"
-    return BackgroundSave(at, time.time() - at, after["latest_fork_usec"] / 1e6, saved)
+
+    # Redis also reports "ok" after being killed and restarted.
+    has_restarted = after.run_id != before.run_id
+    return BackgroundSave(
+        at=started_at,
+        seconds=time.time() - started_at,
+        fork_seconds=after.latest_fork_usec / 1e6,
+        saved=after.rdb_last_bgsave_status == "ok" and not has_restarted,
+    )
 
 
-def _persistence(client: redis.Redis) -> dict[str, Any]:
-    info: Any = client.info("server", "persistence", "stats")
-    return dict(info)
+def _persistence(client: redis.Redis) -> ServerInfo:
+    return ServerInfo.read(client, "server", "persistence", "stats")

@@ -11,7 +11,9 @@ This is done in the client because a proxy would slow down healthy connections t
 from __future__ import annotations
 
 import os
+import socket
 import time
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -21,20 +23,26 @@ from wc.backends.redis.tls_connection import Connection
 
 POLL_SECONDS = 0.02
 
+# The directions of a cut, as they appear in a file's name.
+TO_SERVER = "to"
+FROM_SERVER = "from"
+EITHER_WAY = ""  # a prefix of both
+
 
 class StallingConnection(Connection):
+    """A connection that stalls while the ``cuts`` directory has a file for its server."""
+
     def __init__(self, *, cuts: Path, **options: Any) -> None:
         self._cuts = cuts
         super().__init__(**options)
 
-    def _connect(self) -> Any:
-        if not self._passes("", time.monotonic(), self.socket_connect_timeout):
+    def _connect(self) -> socket.socket:
+        if not self._wait_until_open(EITHER_WAY, time.monotonic(), self.socket_connect_timeout):
             raise TimeoutError
         return super()._connect()
 
-    def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        if self._sock and not self._passes("to", time.monotonic(), self.socket_timeout):
-            raise self._timed_out()
+    def send_packed_command(self, command: Iterable[bytes], check_health: bool = True) -> None:
+        self._stall(TO_SERVER, began=time.monotonic())
         super().send_packed_command(command, check_health)  # type: ignore[no-untyped-call]
 
     def read_response(self, *arguments: Any, **options: Any) -> Any:
@@ -42,24 +50,25 @@ class StallingConnection(Connection):
         try:
             return super().read_response(*arguments, **options)
         finally:  # error responses must be held back too
-            if self._sock and not self._passes("from", began, self.socket_timeout):
-                raise self._timed_out()
+            self._stall(FROM_SERVER, began)
 
-    def _passes(self, direction: str, began: float, seconds: float | None) -> bool:
-        """Wait until traffic can flow in ``direction``, or return False on timeout.
+    def _stall(self, direction: str, began: float) -> None:
+        """Hold up an established connection while it is cut, and time out as a socket would."""
+        if self._sock and not self._wait_until_open(direction, began, self.socket_timeout):
+            self.disconnect()
+            raise redis.TimeoutError(f"Timeout reading from {self.host}:{self.port}")
 
-        An empty ``direction`` means both directions.
+    def _wait_until_open(self, direction: str, began: float, timeout: float | None) -> bool:
+        """Wait until traffic can flow in ``direction``.
+
+        Return False if it is still cut ``timeout`` seconds after the monotonic time ``began``.
         """
-        prefix = f"{self.host}:{self.port}_{direction}"
-        while any(name.startswith(prefix) for name in _names(self._cuts)):
-            if seconds is not None and time.monotonic() > began + seconds:
+        cut_prefix = f"{self.host}:{self.port}_{direction}"
+        while any(name.startswith(cut_prefix) for name in _names(self._cuts)):
+            if timeout is not None and time.monotonic() > began + timeout:
                 return False
             time.sleep(POLL_SECONDS)
         return True
-
-    def _timed_out(self) -> redis.TimeoutError:
-        self.disconnect()  # type: ignore[no-untyped-call]
-        return redis.TimeoutError(f"Timeout reading from {self.host}:{self.port}")
 
 
 def _names(folder: Path) -> list[str]:

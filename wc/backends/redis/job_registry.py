@@ -68,12 +68,17 @@ class JobRegistry:
         names = list(self._redis.smembers(keys.OPEN))
         if not names:
             return []
+
         pipe = self._redis.pipeline(transaction=False)
         pipe.hmget(keys.REGISTRY, *names)
         pipe.hmget(keys.DELETED, *names)
-        texts, deleted = pipe.execute()
-        rows = zip(names, texts, deleted, strict=True)
-        return _read({name: text for name, text, gone in rows if text is not None and gone is None})
+        texts, tombstones = pipe.execute()
+
+        live_texts = {}
+        for name, text, tombstone in zip(names, texts, tombstones, strict=True):
+            if text is not None and tombstone is None:
+                live_texts[name] = text
+        return _read(live_texts)
 
     def jobs(self) -> list[JobSpec]:
         """Return all jobs that this version of faultline can read, oldest first."""
@@ -82,14 +87,18 @@ class JobRegistry:
     def job(self, name: str) -> JobSpec | None:
         """Return a registered job, or None if there is none that this version can read."""
         text = self._redis.hget(keys.REGISTRY, name)
-        specs = _read({name.encode(): text}) if text else []
+        if not text:
+            return None
+        specs = _read({name.encode(): text})
         return specs[0] if specs else None
 
     def unreadable(self) -> dict[str, str]:
         """Return an error message for each job that this version of faultline cannot read."""
-        return _parse(self._texts())[1]
+        _, errors = _parse(self._texts())
+        return errors
 
     def _texts(self) -> dict[bytes, bytes]:
+        """Return the JSON specification of each job that has not been deleted, by name."""
         pipe = self._redis.pipeline(transaction=False)
         pipe.hgetall(keys.REGISTRY)
         pipe.hkeys(keys.DELETED)
@@ -115,21 +124,24 @@ class JobRegistry:
         # Deleting keys that do not exist does not trigger a checkpoint. Avoid a transaction,
         # because Redis refuses to queue one when it is out of memory.
         for batch in slices(list(tombstones.items()), BATCH_JOBS):
+            names = [name for name, _ in batch]
             pipe = self._redis.pipeline(transaction=False)
-            pipe.hdel(keys.REGISTRY, *(name for name, _ in batch))
-            pipe.srem(keys.OPEN, *(name for name, _ in batch))
+            pipe.hdel(keys.REGISTRY, *names)
+            pipe.srem(keys.OPEN, *names)
             for name, origins in batch:
                 pipe.unlink(*JobKeys(name).all(origins))
             pipe.execute()
 
     def memory(self, jobs: Iterable[JobSpec]) -> list[int]:
         """Estimate each job's memory usage in bytes, using a single round trip."""
-        names = [JobKeys(spec.name).all(spec.origins) for spec in jobs]
+        keys_by_job = [JobKeys(spec.name).all(spec.origins) for spec in jobs]
         pipe = self._redis.pipeline(transaction=False)
-        for key in chain.from_iterable(names):
+        for key in chain.from_iterable(keys_by_job):
             pipe.memory_usage(key)
-        sizes = iter(pipe.execute())
-        return [sum(size or 0 for size in islice(sizes, len(keys))) for keys in names]
+
+        # Redis replies with None for a key that does not exist.
+        key_sizes = (size or 0 for size in pipe.execute())
+        return [sum(islice(key_sizes, len(job_keys))) for job_keys in keys_by_job]
 
     def wait(self, seconds: float, since: bytes) -> bytes:
         """Wait up to ``seconds`` to be notified of new work, and return the latest notification ID.
@@ -137,8 +149,14 @@ class JobRegistry:
         Pass that ID as ``since`` in the next call so that no notification is missed. Use b"0" for
         the first call.
         """
-        reply = self._redis.xread({keys.WAKE: since}, block=max(1, int(seconds * 1000)))
-        return reply[0][1][-1][0] if reply else since
+        milliseconds = max(1, int(seconds * 1000))  # 0 would block forever
+        streams = self._redis.xread({keys.WAKE: since}, block=milliseconds)
+        if not streams:
+            return since
+
+        _, notifications = streams[0]
+        latest_id, _ = notifications[-1]
+        return bytes(latest_id)
 
     def repair_stats(self, host: str) -> RepairStats | None:
         """Return a host's background repair statistics, or None if repair has never run."""
@@ -161,16 +179,17 @@ def _read(texts: Mapping[bytes, bytes]) -> list[JobSpec]:
 
 def _parse(texts: Mapping[bytes, bytes]) -> tuple[list[JobSpec], dict[str, str]]:
     """Parse job specs, returning the valid specs and a dict of errors keyed by job name."""
-    specs, unreadable = [], {}
-    for raw, text in texts.items():
-        name = raw.decode(errors="backslashreplace")
+    specs = []
+    unreadable = {}
+    for encoded_name, text in texts.items():
+        name = encoded_name.decode(errors="backslashreplace")
         try:
             spec = JobSpec.from_json(text)
             if spec.name != name:
                 raise SpecError(f"The stored specification belongs to another job, {spec.name}.")
             specs.append(spec)
         except SpecError as error:
-            prefix = f"job {name}: "
+            prefix = f"job {name}: "  # some messages already start with this
             unreadable[name] = prefix + str(error).removeprefix(prefix)
     return specs, unreadable
 

@@ -8,8 +8,12 @@ from typing import Any, NamedTuple
 import hiredis
 from redis.connection import HiredisRespSerializer
 
-#: Arguments of LARGE_BYTES or more are sent in chunks. The socket timeout applies per chunk.
-LARGE_BYTES, PIECE_BYTES = 1 << 16, 4 << 20
+from wc.backends.backend_types import Command
+
+#: An argument of this size or more is sent in chunks, without being copied.
+LARGE_BYTES = 1 << 16
+#: The size of those chunks. The socket timeout applies to each chunk separately.
+PIECE_BYTES = 4 << 20
 
 
 class Encoded(NamedTuple):
@@ -27,16 +31,30 @@ class Packer(HiredisRespSerializer):
     packed word counts, is sent without being copied.
     """
 
-    def pack(self, *args: Any) -> list[Any]:
-        if isinstance(last := args[-1], Encoded):
-            _, _, head = b"".join(self.pack(*args[:-1])).partition(b"\r\n")
-            return [b"*%d\r\n%b%b" % (len(args) - 1 + last.arguments, head, last.data)]
-        with suppress(TypeError):
-            if isinstance(last, bytes) and len(last) >= LARGE_BYTES:
-                head = b"".join(self.pack(*args[:-1], b"")).removesuffix(b"0\r\n\r\n")
-                starts = range(0, len(last), PIECE_BYTES)
-                pieces = (memoryview(last)[start : start + PIECE_BYTES] for start in starts)
-                return [b"%b%d\r\n" % (head, len(last)), *pieces, b"\r\n"]
-            if " " not in args[0]:  # leave two-word commands to redis-py
+    def pack(self, *args: Any) -> list[bytes | memoryview]:
+        """Return the chunks to send for a command."""
+        last = args[-1]
+        if isinstance(last, Encoded):
+            return self._pack_with_encoded(args[:-1], last)
+        if isinstance(last, bytes) and len(last) >= LARGE_BYTES:
+            return self._pack_with_large(args[:-1], last)
+
+        with suppress(TypeError):  # redis-py converts or rejects the types that hiredis cannot pack
+            if " " not in args[0]:  # it also splits two-word commands, such as "CONFIG GET"
                 return [hiredis.pack_command(args)]
         return super().pack(*args)  # type: ignore[no-any-return]
+
+    def _pack_with_encoded(self, command: Command, rest: Encoded) -> list[bytes | memoryview]:
+        # A packed command starts with a line that counts its arguments. Replace that line.
+        _, _, first_arguments = b"".join(self.pack(*command)).partition(b"\r\n")
+        argument_count = len(command) + rest.arguments
+        return [b"*%d\r\n%b%b" % (argument_count, first_arguments, rest.data)]
+
+    def _pack_with_large(self, command: Command, value: bytes) -> list[bytes | memoryview]:
+        # Pack an empty string in place of the value, and then replace its length and contents.
+        with_placeholder = b"".join(self.pack(*command, b""))
+        head = with_placeholder.removesuffix(b"0\r\n\r\n") + b"%d\r\n" % len(value)
+
+        view = memoryview(value)
+        chunks = [view[start : start + PIECE_BYTES] for start in range(0, len(value), PIECE_BYTES)]
+        return [head, *chunks, b"\r\n"]

@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Any
 
 import redis
+from redis.client import Pipeline
 
 from wc.backends.backend_types import Extent
 from wc.backends.redis.keys import JobKeys
@@ -42,16 +43,19 @@ class Publication(CounterStore):
         already been truncated, pass the original number of words as ``distinct``.
         """
         words = min(limit, len(tally)) if limit else len(tally)
-        extent = Extent(words, len(tally) if distinct is None else distinct, limit)
+        if distinct is None:
+            distinct = len(tally)
+        extent = Extent(words, distinct, limit)
         temporary = self.keys.publishing(publisher)
 
         def replace(client: redis.Redis) -> None:
             client.unlink(temporary)
             _fill(client, temporary, tally, words)
-            pipe: Any = client.pipeline(transaction=True)
+
+            pipe = client.pipeline(transaction=True)
             if words:
                 pipe.rename(temporary, self.keys.counts)
-            else:
+            else:  # Redis has no empty sets, so there is nothing to rename
                 pipe.unlink(self.keys.counts)
             self._finish_publishing(pipe, state, extent)
 
@@ -76,14 +80,15 @@ class Publication(CounterStore):
         This is for jobs whose commits update the published counts directly.
         """
         words = int(self._redis.zcard(self.keys.counts))
-        extent = Extent(words, words, 0)
+        extent = Extent(words, distinct=words, limit=0)
         self._finish_publishing(self._redis.pipeline(transaction=True), state, extent)
         return extent
 
-    def _finish_publishing(self, pipe: Any, state: str, extent: Extent) -> None:
+    def _finish_publishing(self, pipe: Pipeline, state: str, extent: Extent) -> None:
+        """Record the digest and extent of the published counts, and execute the transaction."""
         pipe.set(self.keys.published, state)
         pipe.unlink(self.keys.extent)  # in case it has the wrong type
-        pipe.hset(self.keys.extent, mapping={"state": state, **extent._asdict()})
+        pipe.hset(self.keys.extent, mapping={"state": state, **extent._asdict()})  # type: ignore[dict-item]
         pipe.execute()
 
     def extent(self) -> Extent | None:
@@ -92,15 +97,18 @@ class Publication(CounterStore):
         self._queue_extent(pipe)
         return self._take_extent(iter(pipe.execute()))
 
-    def _queue_extent(self, pipe: Any) -> None:
+    def _queue_extent(self, pipe: Pipeline) -> None:
         """Add the commands whose replies ``_take_extent`` consumes to a pipeline."""
         pipe.get(self.keys.published)
         pipe.hmget(self.keys.extent, "state", *Extent._fields)
 
     def _take_extent(self, replies: Iterator[Any]) -> Extent | None:
-        published, (state, *numbers) = islice(replies, 2)
+        published_state = next(replies)
+        extent_state, *numbers = next(replies)
         # Older versions replace the set without updating the extent.
-        return Extent(*map(int, numbers)) if state is not None and state == published else None
+        if extent_state is None or extent_state != published_state:
+            return None
+        return Extent(*map(int, numbers))
 
     def is_publishing(self, publisher: str) -> bool:
         """Return True if ``publisher`` is currently building a new sorted set."""
@@ -119,18 +127,25 @@ class Publication(CounterStore):
 
         Redis stores the counts as doubles, so they are exact only up to 2^53.
         """
-        key, start = self.keys.counts, 0
+        key = self.keys.counts
+        start = 0
         while rows := self._redis.zrange(key, start, start + READ_ROWS - 1, withscores=True):
-            for word, count in rows:
-                yield word.decode(), int(count) if count == int(count) else count
+            for word, score in rows:
+                count = int(score)
+                yield word.decode(), count if count == score else score
             start += len(rows)
 
 
 def _fill(client: redis.Redis, key: str, tally: Tally, limit: int) -> None:
-    """Add words in descending order, which Redis inserts three times as fast as unsorted words."""
+    """Add the ``limit`` most frequent words to a sorted set, with several ZADDs per round trip.
+
+    The words are in descending order, which Redis inserts three times as fast as unsorted words.
+    """
     slices = iter(tally.resp(limit, SLICE))
-    while trip := list(islice(slices, TRIP // SLICE)):
-        pipe: Any = client.pipeline(transaction=False)
-        for words, pairs in trip:
-            pipe.execute_command("ZADD", key, Encoded(2 * words, pairs))
+    slices_per_trip = TRIP // SLICE
+    while trip := list(islice(slices, slices_per_trip)):
+        pipe = client.pipeline(transaction=False)
+        for word_count, encoded_pairs in trip:
+            scores_and_words = Encoded(arguments=2 * word_count, data=encoded_pairs)
+            pipe.execute_command("ZADD", key, scores_and_words)
         pipe.execute()

@@ -20,7 +20,7 @@ from typing import Any
 import hiredis
 
 from wc.backends.redis import functions, running_settings
-from wc.backends.redis.running_settings import Command
+from wc.backends.redis.running_settings import Command, Reply
 from wc.crdt import library
 
 ANSWER_SECONDS = 1.0
@@ -42,7 +42,8 @@ def check(socket_path: Path, password: str, redis_config: Path) -> dict[str, obj
         }
 
 
-def _transaction(server: socket.socket, commands: Sequence[Command]) -> list[Any]:
+def _transaction(server: socket.socket, commands: Sequence[Command]) -> list[Reply]:
+    """Run commands in a transaction, and return their replies. Raises the first error."""
     _call(server, ("MULTI",))
     for command in commands:
         _call(server, command)
@@ -55,9 +56,10 @@ def _transaction(server: socket.socket, commands: Sequence[Command]) -> list[Any
 
 
 def _call(server: socket.socket, command: Command) -> Any:
+    """Send one command and return its reply. Raises hiredis.ReplyError if Redis rejects it."""
     server.sendall(hiredis.pack_command(command))  # type: ignore[arg-type]  # typed as a 1-tuple
     reader = hiredis.Reader()
-    while (reply := reader.gets()) is False:
+    while (reply := reader.gets()) is False:  # the reply is incomplete
         data = server.recv(READ_BYTES)
         if not data:
             raise ConnectionError("Redis closed the connection.")

@@ -108,11 +108,14 @@ def server(
 
     def pool(seconds: float) -> redis.ConnectionPool:
         connection_options = options(user, password, seconds)
+
         # Stop the kernel from retransmitting a timed-out call and delivering it minutes later.
+        timeout_ms = round(1000 * connection_options["socket_timeout"])
         connection_options["socket_keepalive_options"] = {
-            socket.TCP_USER_TIMEOUT: round(1000 * connection_options["socket_timeout"]),
+            socket.TCP_USER_TIMEOUT: timeout_ms,
             socket.TCP_KEEPIDLE: IDLE_SECONDS,
         }
+
         connection_options |= {"connection_class": Connection, "tls": tls}
         if cuts:
             connection_options |= {"connection_class": StallingConnection, "cuts": cuts}
@@ -148,6 +151,28 @@ class DataVersion(NamedTuple):
     minute: int
 
 
+class _Rejections:
+    """The latest series of writes that a replica rejected, each soon after the previous one."""
+
+    def __init__(self) -> None:
+        # The times of the first and last rejection. Other threads must see them change together.
+        self._span = (0.0, -math.inf)
+
+    def add(self) -> None:
+        now = time.monotonic()
+        first, last = self._span
+        self._span = (first, now) if _is_recent(last) else (now, now)
+
+    def seconds(self) -> float:
+        """Return the duration of the series, or 0 if it has ended."""
+        first, last = self._span
+        return last - first if _is_recent(last) else 0.0
+
+
+def _is_recent(rejected_at: float) -> bool:
+    return time.monotonic() - rejected_at < host_speed.scaled(RELAPSE_SECONDS)
+
+
 class Replica:
     """A client for one replica. Any call may raise Unavailable or Rejected."""
 
@@ -158,15 +183,18 @@ class Replica:
 
     def __init__(self, name: str, user: str, pools: Pools) -> None:
         self.name = name
-        self._may_load = user == "driver"
+        self._may_load_library = user == "driver"
+
         self.breaker = Breaker(self.write_error, name, self.longest_pause)
-        self._refusal, self._refused_at = "", 0.0
-        self._rejecting = (0.0, -math.inf)  # the first and last in a series of rejected writes
-        self._round_trips = (0.0, 0.0)  # durations of the last two checks or probes, in seconds
         self.errors = ErrorCounts()
+        self._refusal = ""  # the most recent error response
+        self._refused_at = 0.0
+        self._rejections = _Rejections()
+        self._round_trips = (0.0, 0.0)  # durations of the last two checks or probes, in seconds
+
         #: For backends and admin tools. Other code should use ``job``, ``queue`` and so on.
         self.client = GuardedRedis(self._guard, pools(ANSWER_SECONDS))
-        self._watched = redis.Redis.from_pool(pools(WATCH_ANSWER_SECONDS))
+        self._check_client = redis.Redis.from_pool(pools(WATCH_ANSWER_SECONDS))
 
     def job(self, name: str) -> ResultStore:
         """Return the job's results on this replica."""
@@ -174,7 +202,7 @@ class Replica:
 
     def statuses(self, jobs: Sequence[JobSpec]) -> dict[str, JobStatus]:
         """Fetch the status of several jobs in one round trip, keyed by job name."""
-        pipe: Any = self.client.pipeline(transaction=False)
+        pipe = self.client.pipeline(transaction=False)
         for spec in jobs:
             pipe.fcall_ro(*self.job(spec.name).status_call(spec.origins))
         replies = zip(jobs, pipe.execute(), strict=True)
@@ -221,6 +249,7 @@ class Replica:
 
     def await_writes(self, seconds: float) -> None:
         """Wait up to ``seconds`` for the replica to accept writes."""
+        # A probe can take seconds, so unlike `wait_until`, start none after the deadline.
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and self.write_error():
             time.sleep(POLL_SECONDS)
@@ -235,13 +264,15 @@ class Replica:
         A server that is nearly out of memory can pass the breaker's small probe and still reject
         every split. A successful probe therefore does not end a series of rejections.
         """
-        first, last = self._rejecting
-        return max(self.breaker.open_for(), last - first if self._is_rejecting() else 0.0)
+        return max(self.breaker.open_for(), self._rejections.seconds())
 
     def failure_reason(self) -> str:
         """Return the replica's most recent error, or an empty string if the replica is healthy."""
-        recent = time.monotonic() - self._refused_at < REFUSAL_SECONDS
-        return self.breaker.reason or (self._refusal if recent else "")
+        if reason := self.breaker.reason:
+            return reason
+        if time.monotonic() - self._refused_at < REFUSAL_SECONDS:
+            return self._refusal
+        return ""
 
     def mark_slow(self) -> None:
         """Trip the circuit breaker because the replica is responding too slowly."""
@@ -259,69 +290,79 @@ class Replica:
         if not self.breaker.closed:
             return
         try:
-            self._timed(self._watched.ping)
+            self._timed(self._check_client.ping)
         except NO_ANSWER as error:
-            self.errors.add(error, error_message(error))
-            self.breaker.failed(error_message(error))
+            self._record_no_answer(error)
         except redis.RedisError:
             return  # It responded. The next write will show whether it accepts writes.
 
     def close(self) -> None:
         self.breaker.end()
         self.client.close()
-        self._watched.close()
+        self._check_client.close()
 
     def write_error(self) -> str:
         """Probe the replica with a no-op write, bypassing the breaker. Return the error or ""."""
+        # Drop no splits from the queue of a job that does not exist.
         keys = JobKeys("probe")
         names = [keys.tasks(""), keys.started(""), keys.copies("")]
         try:
             self._timed(lambda: self.client.unguarded.fcall("wc_drop", len(names), *names))
         except (redis.RedisError, OSError) as error:
             if functions.is_missing(error):
-                return ""
+                return ""  # let calls through, so that a driver can reload the library
             if isinstance(error, redis.ResponseError):
-                self._note_rejection()
+                self._rejections.add()
             return error_message(error)
         return ""
 
-    def _is_rejecting(self) -> bool:
-        return time.monotonic() - self._rejecting[1] < host_speed.scaled(RELAPSE_SECONDS)
-
-    def _note_rejection(self) -> None:
-        now = time.monotonic()
-        self._rejecting = self._rejecting[0] if self._is_rejecting() else now, now
-
     def _timed(self, call: Callable[[], object]) -> None:
+        """Make a call, and keep its duration as a sample of the round-trip time."""
         began = time.monotonic()
         call()
-        self._round_trips = self._round_trips[1], time.monotonic() - began
+        _, previous = self._round_trips
+        self._round_trips = (previous, time.monotonic() - began)
 
     def _guard(self, round_trip: Callable[[], T]) -> T:
+        """Make a round trip unless the breaker is open. Raises Unavailable or Rejected."""
         if reason := self.breaker.reason:
             raise Unavailable(self.name, reason)
+
         try:
             return self._with_library(round_trip)
         except NO_ANSWER as error:
-            self.errors.add(error, error_message(error))
-            self.breaker.failed(error_message(error))
+            self._record_no_answer(error)
             raise Unavailable(self.name, error_message(error)) from error
         except redis.RedisError as error:
-            self._refusal, self._refused_at = error_message(error), time.monotonic()
-            self.errors.add(error, self._refusal)
-            if reason := self.write_error():
-                self.breaker.failed(reason)
-            elif "maxmemory" in self._refusal or USERS_CHANGED in self._refusal:
-                self._note_rejection()
-            raise Rejected(self.name, self._refusal) from error
+            self._record_refusal(error)
+            raise Rejected(self.name, error_message(error)) from error
+
+    def _record_no_answer(self, error: Exception) -> None:
+        message = error_message(error)
+        self.errors.add(error, message)
+        self.breaker.failed(message)
+
+    def _record_refusal(self, error: redis.RedisError) -> None:
+        """Remember an error response, and open the breaker if the replica rejects all writes."""
+        message = error_message(error)
+        self._refusal = message
+        self._refused_at = time.monotonic()
+        self.errors.add(error, message)
+
+        if probe_error := self.write_error():
+            self.breaker.failed(probe_error)
+        elif "maxmemory" in message or USERS_CHANGED in message:
+            # The probe needs less memory and fewer permissions than real writes do.
+            self._rejections.add()
 
     def _with_library(self, round_trip: Callable[[], T]) -> T:
+        """Make a round trip. If Redis has lost the function library, reload it and try again."""
         try:
             return round_trip()
         except redis.ResponseError as error:
             if not functions.is_missing(error):
                 raise
-            if not self._may_load:
+            if not self._may_load_library:
                 raise Rejected(self.name, "the function library is not loaded") from error
             self.library.load(self.client.unguarded)
             return round_trip()
@@ -329,9 +370,17 @@ class Replica:
 
 def error_message(error: Exception) -> str:
     """Return a human-readable error message, including the server's error code if there is one."""
-    text = str(error).rpartition(" of pipeline caused error: ")[2] or type(error).__name__
+    # In a pipeline, redis-py puts the failed command and its arguments in front of the message.
+    _, _, text = str(error).rpartition(" of pipeline caused error: ")
+    if not text:
+        text = type(error).__name__
+
     text = _IN_FUNCTION.sub(r" (in \1)", text)
     if _NOT_ALLOWED.search(text):
         text = f"{text.rstrip('.')}. {USERS_CHANGED}"
+
+    # redis-py moves the codes that it knows, such as OOM, out of the message.
     code = getattr(error, "status_code", None)
-    return f"{code} {text}" if code and not text.startswith(code) else text
+    if code and not text.startswith(code):
+        return f"{code} {text}"
+    return text

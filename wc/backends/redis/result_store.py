@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from typing import Any
 
 import redis
+from redis.client import Pipeline
 
-from wc.backends.backend_types import Commit, Extent
+from wc.backends.backend_types import Argument, Command, Commit, Extent
 from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.publication import Publication
 from wc.counts.tally import new_tally, tally_of
@@ -20,9 +21,10 @@ from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import JobStatus
 
-#: Deltas of LARGE_BYTES or more are stored with HSETNX to avoid copying them into Lua. The function
-#: only receives the first HEAD_BYTES, which hold the version and checksum.
-LARGE_BYTES, HEAD_BYTES = 1 << 16, 20
+#: Deltas of this size or more are stored with HSETNX, to avoid copying them into Lua.
+LARGE_BYTES = 1 << 16
+#: The function only receives this much of a large delta, which covers its version and checksum.
+HEAD_BYTES = 20
 #: The number of deltas that Redis samples to estimate memory usage.
 SAMPLES = 50
 
@@ -50,8 +52,12 @@ class ReplicaReading:
         ``job_limit`` is the number of words that the job publishes, or 0 for all of them.
         """
         if self.extent is None:  # older versions do not store an extent
-            return not job_limit or 0 < limit <= job_limit
-        return self.extent.complete or 0 < limit <= self.extent.words
+            has_all_words = job_limit == 0
+            published_words = job_limit
+        else:
+            has_all_words = self.extent.complete
+            published_words = self.extent.words
+        return has_all_words or 0 < limit <= published_words
 
 
 class ResultStore(Publication):
@@ -70,25 +76,30 @@ class ResultStore(Publication):
         then released as part of the commit.
         """
         keys = self.keys
-        args: list[Any] = [origin]
-        commands: list[tuple[Any, ...]] = []
-        for seq, entry, delta in commits:
-            large = len(delta) >= LARGE_BYTES
-            if large:
-                commands.append(("HSETNX", keys.deltas(origin), seq, delta))
-            args += (seq, entry if settle else "", delta[:HEAD_BYTES] if large else delta)
-        names = [*keys.commit(origin), keys.injected(origin), keys.histogram]
-        commands.append(("FCALL", "wc_commit", len(names), *names, *args))
-        return [bool(applied) for applied in self._send_commit(commands)]
+        commands: list[Command] = []
+        args: list[Argument] = [origin]
+        for commit in commits:
+            inline_delta = commit.delta
+            if len(commit.delta) >= LARGE_BYTES:
+                # Store the delta directly, because copying it into Lua is slow.
+                commands.append(("HSETNX", keys.deltas(origin), commit.seq, commit.delta))
+                inline_delta = commit.delta[:HEAD_BYTES]
+            entry_to_release = commit.entry if settle else ""
+            args += (commit.seq, entry_to_release, inline_delta)
 
-    def _send_commit(self, commands: list[tuple[Any, ...]]) -> Any:
+        key_names = [*keys.commit(origin), keys.injected(origin), keys.histogram]
+        commands.append(("FCALL", "wc_commit", len(key_names), *key_names, *args))
+        return [bool(is_new) for is_new in self._send_commit(commands)]
+
+    def _send_commit(self, commands: list[Command]) -> list[int]:
         """Run a commit's commands atomically, and return the last reply."""
         if len(commands) == 1:
-            return self._redis.execute_command(*commands[0])
+            return list(self._redis.execute_command(*commands[0]))
+
         pipe = self._redis.pipeline(transaction=True)
         for command in commands:
             pipe.execute_command(*command)
-        return pipe.execute()[-1]
+        return list(pipe.execute()[-1])
 
     def commit_increments(
         self, origin: str, commits: Iterable[Commit], *, settle: bool
@@ -98,14 +109,18 @@ class ResultStore(Publication):
         This makes one atomic call per split. An empty placeholder is stored instead of the split's
         own counts. See docs/how-to/experiments.md.
         """
-        names, empty = [*self.keys.commit(origin), self.keys.counts], new_tally().pack()
-        new = []
-        for seq, entry, delta in commits:
-            args: list[Any] = [origin, seq, entry if settle else "", empty]
-            for word, count in tally_of(delta).items():
+        key_names = [*self.keys.commit(origin), self.keys.counts]
+        placeholder = new_tally().pack()
+
+        results = []
+        for commit in commits:
+            entry_to_release = commit.entry if settle else ""
+            args: list[Argument] = [origin, commit.seq, entry_to_release, placeholder]
+            for word, count in tally_of(commit.delta).items():
                 args += (count, word)
-            new.append(bool(self._call("wc_commit_increments", names, *args)))
-        return new
+            is_new = self._call("wc_commit_increments", key_names, *args)
+            results.append(bool(is_new))
+        return results
 
     # Reading the job's state.
 
@@ -118,32 +133,36 @@ class ResultStore(Publication):
         words as ``top`` (0 for all of them).
         """
 
-        def read_published(pipe: Any) -> None:
+        def queue_published(pipe: Pipeline) -> None:
             self._queue_extent(pipe)
             if words:
-                pipe.zmscore(self.keys.counts, words)
+                pipe.zmscore(self.keys.counts, list(words))
             elif top is not None:
                 pipe.zrevrange(self.keys.counts, 0, top - 1, withscores=True)
 
-        job_status, dots, replies = self.snapshot(origins, read_published)
+        job_status, dots, replies = self.snapshot(origins, queue_published)
         extent = self._take_extent(replies)
-        rows: list[Any] = next(replies, [])
-        scores = zip(words, rows, strict=True) if words else ((w.decode(), n) for w, n in rows)
-        return ReplicaReading(
-            job_status, dots, extent, {w: int(n) for w, n in scores if n is not None}
-        )
+
+        published = {}
+        if words:
+            scores = zip(words, next(replies), strict=True)
+            published = {word: int(score) for word, score in scores if score is not None}
+        elif top is not None:
+            published = {word.decode(): int(score) for word, score in next(replies)}
+        return ReplicaReading(job_status, dots, extent, published)
 
     def settled(self, origin: str, seqs: Sequence[int]) -> list[tuple[bool, bool]]:
         """Return a pair of booleans, (applied, retracted), for each split."""
         # Splits claimed together are adjacent, so only a small part of each bitmap is needed.
-        first, last = min(seqs) // 8, max(seqs) // 8
+        first_byte = min(seqs) // 8
+        last_byte = max(seqs) // 8
         pipe = self._redis.pipeline(transaction=False)
-        for key in (self.keys.applied(origin), self.keys.retracted(origin)):
-            pipe.getrange(key, first, last)
-        pieces = pipe.execute()
-        bits = [seq - 8 * first for seq in seqs]
-        applied, retracted = ([bitmap.contains(piece, bit) for bit in bits] for piece in pieces)
-        return list(zip(applied, retracted, strict=True))
+        pipe.getrange(self.keys.applied(origin), first_byte, last_byte)
+        pipe.getrange(self.keys.retracted(origin), first_byte, last_byte)
+        applied, retracted = pipe.execute()
+
+        bits = [seq - 8 * first_byte for seq in seqs]
+        return [(bitmap.contains(applied, bit), bitmap.contains(retracted, bit)) for bit in bits]
 
     def delta_bytes(self, origins: Sequence[str]) -> dict[str, int]:
         """Estimate the memory used by each host's uncompacted splits, in bytes."""
@@ -179,7 +198,8 @@ class ResultStore(Publication):
 
     def notes(self) -> dict[str, bytes]:
         """Return the encoded notes that this replica has, keyed by "ORIGIN/seq"."""
-        return {dot.decode(): one for dot, one in self._redis.hgetall(self.keys.notes).items()}
+        raw = self._redis.hgetall(self.keys.notes)
+        return {dot.decode(): note for dot, note in raw.items()}
 
     # Statistics.
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Sequence
+from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,8 +17,12 @@ if TYPE_CHECKING:  # slow to import, and quick_check.py uses this module
     import redis
 
 Command = tuple[str, ...]
+#: A reply that has not been parsed: a string, a number, nil, or an array of replies.
+Reply = bytes | str | int | list["Reply"] | None
 #: A function that runs commands in one transaction, and returns their unparsed replies.
-Transaction = Callable[[Sequence[Command]], list[Any]]
+Transaction = Callable[[Sequence[Command]], list[Reply]]
+#: A reply in which each string has been replaced by the set of its words.
+_Comparable = frozenset[str | bytes] | int | list["_Comparable"] | None
 
 #: A temporary user, created inside a transaction so that Redis normalizes the ACL file's rules.
 _SAMPLE = "faultline-sample"
@@ -27,8 +32,8 @@ _UNITS = {"k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 20, "g": 10**9, "gb":
 def transaction_on(client: redis.Redis) -> Transaction:
     """Return a function that runs transactions with a redis-py client."""
 
-    def run(commands: Sequence[Command]) -> list[Any]:
-        pipe: Any = client.pipeline(transaction=True)
+    def run(commands: Sequence[Command]) -> list[Reply]:
+        pipe = client.pipeline(transaction=True)
         for command in commands:
             pipe.execute_command(*command)
         return list(pipe.execute())
@@ -38,80 +43,114 @@ def transaction_on(client: redis.Redis) -> Transaction:
 
 def changed(run: Transaction, path: Path) -> list[str]:
     """List the settings and users (as "user NAME") that were changed at run time."""
-    return [*_changed_settings(run, path), *(f"user {name}" for name in _changed_users(run))]
+    settings = list(_changed_settings(run, path))
+    users = [f"user {name}" for name in _changed_users(run)]
+    return settings + users
 
 
 def restore(client: redis.Redis, path: Path) -> list[str]:
     """Reset the server's settings and users to match its files, and return what was reset."""
     run = transaction_on(client)
-    names = changed(run, path)
+    settings_and_users = changed(run, path)
+
     settings = _changed_settings(run, path)
     if settings:
-        client.config_set(*(word for pair in settings.items() for word in pair))
-    if len(names) > len(settings):
+        names_and_values = chain.from_iterable(settings.items())
+        client.config_set(*names_and_values)
+
+    has_changed_users = len(settings_and_users) > len(settings)
+    if has_changed_users:
         client.acl_load()
-    return names
+    return settings_and_users
 
 
 def _changed_settings(run: Transaction, path: Path) -> dict[str, str]:
     """Return the settings in redis.conf that have a different value on the running server."""
-    lines = [shlex.split(line, comments=True) for line in path.read_text().splitlines()]
-    wanted = {name: " ".join(values) for name, *values in filter(None, lines)}
-    if "dir" in wanted:  # Redis reports this path with symlinks resolved
-        wanted["dir"] = str(Path(wanted["dir"]).resolve())
-
-    running = _settings(run, *wanted)
+    wanted = _read_settings(path)
+    running = _running_settings(run, *wanted)
     return {
         name: value
         for name, value in wanted.items()
-        if name in running and _bytes(value) != _bytes(running[name])
+        if name in running and _in_bytes(value) != _in_bytes(running[name])
     }
+
+
+def _read_settings(path: Path) -> dict[str, str]:
+    """Return the settings in redis.conf, in the form in which CONFIG GET reports them."""
+    settings = {}
+    for line in path.read_text().splitlines():
+        if words := shlex.split(line, comments=True):
+            name, *values = words
+            settings[name] = " ".join(values)
+
+    if "dir" in settings:  # Redis reports this path with symlinks resolved
+        settings["dir"] = str(Path(settings["dir"]).resolve())
+    return settings
 
 
 def _changed_users(run: Transaction) -> list[str]:
     """Return the Redis users whose current settings do not match the ACL file."""
-    path = _settings(run, "aclfile").get("aclfile")
-    if not path:
+    acl_file = _running_settings(run, "aclfile").get("aclfile")
+    if not acl_file:
         return []
-    lines = [line.split() for line in Path(path).read_text().splitlines()]
-    rules = {words[1]: words[2:] for words in lines if words[:1] == ["user"]}
+    rules_by_user = _read_rules(Path(acl_file))
 
+    # Redis rewrites rules, so give each user's rules to a sample user, and compare the two users.
     commands: list[Command] = [("ACL", "USERS")]
-    for name, words in rules.items():
+    for name, rules in rules_by_user.items():
         commands.append(("ACL", "GETUSER", name))
-        commands.append(("ACL", "SETUSER", _SAMPLE, "reset", *words))
+        commands.append(("ACL", "SETUSER", _SAMPLE, "reset", *rules))
         commands.append(("ACL", "GETUSER", _SAMPLE))
     commands.append(("ACL", "DELUSER", _SAMPLE))
-    users, *replies, _ = run(commands)
+    replies = iter(run(commands))
 
-    comparisons = zip(rules, replies[::3], replies[2::3], strict=True)
-    modified = {name for name, running, wanted in comparisons if _words(running) != _words(wanted)}
-    added = {_text(user) for user in users} - rules.keys()
-    return sorted(modified | added)
+    running_users = set(_strings(next(replies)))
+    changed_users = running_users - rules_by_user.keys()
+    for name in rules_by_user:
+        running, _, wanted = islice(replies, 3)
+        if _normalized(running) != _normalized(wanted):
+            changed_users.add(name)
+    return sorted(changed_users)
 
 
-def _settings(run: Transaction, *names: str) -> dict[str, str]:
+def _read_rules(acl_file: Path) -> dict[str, list[str]]:
+    """Return each user's rules. A line of the file has the form `user NAME RULE...`."""
+    rules_by_user = {}
+    for line in acl_file.read_text().splitlines():
+        match line.split():
+            case ["user", name, *rules]:
+                rules_by_user[name] = rules
+    return rules_by_user
+
+
+def _running_settings(run: Transaction, *names: str) -> dict[str, str]:
     (reply,) = run([("CONFIG", "GET", *names)])
-    words = [_text(word) for word in reply]
-    return dict(zip(words[::2], words[1::2], strict=True))
+    names_and_values = _strings(reply)
+    return dict(zip(names_and_values[::2], names_and_values[1::2], strict=True))
 
 
-def _text(value: str | bytes) -> str:
-    return value if isinstance(value, str) else value.decode()
+def _strings(array: Any) -> list[str]:
+    """Decode a reply that is an array of strings."""
+    return [value if isinstance(value, str) else value.decode() for value in array]
 
 
-def _bytes(value: str) -> str:
+def _in_bytes(value: str) -> str:
     """Convert a size such as 64mb to bytes, as Redis does. Leave other values unchanged."""
     size = re.fullmatch(r"(\d+)([kmg]b?)", value.lower())
-    return str(int(size[1]) * _UNITS[size[2]]) if size else value
+    if not size:
+        return value
+    number, unit = size.groups()
+    return str(int(number) * _UNITS[unit])
 
 
-def _words(answer: Any) -> Any:
+def _normalized(reply: Reply) -> _Comparable:
     """Normalize an ACL GETUSER reply for comparison.
 
     The order of the rules is ignored, because it is arbitrary. The default `sanitize-payload` flag
     is ignored too, because Redis shows it only for some users.
     """
-    if isinstance(answer, list):
-        return [_words(each) for each in answer if each != b"sanitize-payload"]
-    return frozenset(answer.split()) if isinstance(answer, str | bytes) else answer
+    if isinstance(reply, list):
+        return [_normalized(part) for part in reply if part != b"sanitize-payload"]
+    if isinstance(reply, str | bytes):
+        return frozenset(reply.split())
+    return reply

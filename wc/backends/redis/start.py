@@ -16,6 +16,7 @@ import os
 import sys
 from datetime import datetime
 from pathlib import Path
+from typing import BinaryIO
 
 #: The number of bytes to read at a time.
 BLOCK_BYTES = 1 << 16
@@ -46,13 +47,24 @@ def _strip_trailing_zeros(path: Path) -> None:
     This cannot damage a complete command, because every command ends in a newline.
     """
     with path.open("rb") as file:
-        size = end = begin = file.seek(0, os.SEEK_END)
-        while end and end == begin:
-            begin = file.seek(max(0, end - BLOCK_BYTES))
-            end = begin + len(file.read(end - begin).rstrip(b"\0"))
-    if end < size:
-        os.truncate(path, end)
-        say(f"{path}: removed trailing zeros ({size - end} B)")
+        size = file.seek(0, os.SEEK_END)
+        data_size = _size_without_trailing_zeros(file, size)
+
+    if data_size < size:
+        os.truncate(path, data_size)
+        say(f"{path}: removed trailing zeros ({size - data_size} B)")
+
+
+def _size_without_trailing_zeros(file: BinaryIO, size: int) -> int:
+    """Search a file backward, a block at a time, for the end of its last nonzero byte."""
+    end = size
+    while end > 0:
+        start = max(0, end - BLOCK_BYTES)
+        file.seek(start)
+        if data := file.read(end - start).rstrip(b"\0"):
+            return start + len(data)
+        end = start
+    return 0
 
 
 if __name__ == "__main__":

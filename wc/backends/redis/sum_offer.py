@@ -11,8 +11,10 @@ import redis
 
 from wc.backends.redis.keys import JobKeys
 
-#: The sum's time to live in seconds, after the last write and after being withdrawn.
-KEPT_SECONDS, LAST_SECONDS = 60, 1
+#: The sum's time to live after the last write, in seconds.
+KEPT_SECONDS = 60
+#: Its time to live after it is withdrawn, in seconds.
+LAST_SECONDS = 1
 #: The chunk size. Redis can serve other clients between chunks.
 PIECE_BYTES = 4 << 20
 
@@ -32,10 +34,12 @@ class SumOffer:
         shared counts expire after a minute, even if this driver dies.
         """
         self._redis.unlink(self._key)
+
         whole = memoryview(packed)
         starts = range(0, len(packed), PIECE_BYTES)
         for number, start in enumerate(starts):
             self._write_expiring("HSET", number, whole[start : start + PIECE_BYTES])
+
         # Write the state last, so that readers never use partially written totals.
         fields = {"state": state, "pieces": len(starts), "distinct": distinct}
         self._redis.hset(self._key, mapping=fields)
@@ -45,15 +49,18 @@ class SumOffer:
 
         Return None if no counts were shared, or if their digest does not match ``state``.
         """
-        fields = "state", "pieces", "distinct"
-        header = offered, pieces, distinct = self._redis.hmget(self._key, fields)
-        # Ignore offers from older versions, which do not include the number of words.
-        if offered != state.encode() or None in header:
+        header_fields = ("state", "pieces", "distinct")
+        header = self._redis.hmget(self._key, header_fields)
+        if None in header:  # there is no offer, or it is from a version that stored no `distinct`
             return None
-        values = [self._redis.hget(self._key, number) for number in range(int(pieces))]
-        # The sum may have been overwritten while we were reading it.
-        is_whole = None not in values and self._redis.hmget(self._key, fields) == header
-        return (b"".join(values), int(distinct)) if is_whole else None
+        offered_state, piece_count, distinct = header
+        if offered_state != state.encode():
+            return None
+
+        pieces = [self._redis.hget(self._key, number) for number in range(int(piece_count))]
+        if None in pieces or self._redis.hmget(self._key, header_fields) != header:
+            return None  # the sum was overwritten while we were reading it
+        return b"".join(pieces), int(distinct)
 
     def withdraw(self) -> None:
         """Make the shared counts expire in one second, which gives readers time to finish.

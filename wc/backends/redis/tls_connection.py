@@ -7,12 +7,16 @@ authority. TLS failures are raised as redis-py's usual connection errors and tim
 
 from __future__ import annotations
 
+import socket
 import ssl
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import redis
 
 from wc.host.config import TLSFiles
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
 
 _FIX = "Run `fab provision` to update the certificates, and check the hosts' clocks."
 
@@ -28,10 +32,12 @@ class Connection(redis.Connection):
         self._tls = tls
         super().__init__(**options)  # type: ignore[no-untyped-call]
 
-    def _connect(self) -> Any:
-        plain = super()._connect()  # type: ignore[no-untyped-call]
+    def _connect(self) -> socket.socket:
+        """Open the socket, and perform the TLS handshake if the cluster uses TLS."""
+        plain: socket.socket = super()._connect()  # type: ignore[no-untyped-call]
         if self._tls is None:
             return plain
+
         server = f"{self.host}:{self.port}"
         try:
             with plain:  # wrap_socket takes over the file descriptor
@@ -53,23 +59,32 @@ class Connection(redis.Connection):
         try:
             super().on_connect_check_health(check_health)
         except redis.ConnectionError as error:
-            _, is_alert, alert = str(getattr(error.__context__, "reason", "")).partition("_ALERT_")
-            if not is_alert:
+            cause = _tls_alert(error)
+            if cause is None:
                 raise
-            cause = alert.lower().replace("_", " ")
             raise CertificateError(
                 f"{self.host}:{self.port} rejected this host's TLS certificate ({cause}). {_FIX}"
             ) from None
 
 
+def _tls_alert(error: redis.ConnectionError) -> str | None:
+    """Return the TLS alert that caused an error, such as "unknown ca", or None."""
+    # redis-py wraps the SSLError, whose reason is a name such as TLSV1_ALERT_UNKNOWN_CA.
+    reason = str(getattr(error.__context__, "reason", ""))
+    if "_ALERT_" not in reason:
+        return None
+    _, _, alert = reason.partition("_ALERT_")
+    return alert.lower().replace("_", " ")
+
+
 class _Socket(ssl.SSLSocket):
     """A socket that raises the server's TLS alert, if there is one, instead of a broken pipe."""
 
-    def sendall(self, data: Any, flags: int = 0) -> None:
+    def sendall(self, data: ReadableBuffer, flags: int = 0) -> None:
         try:
             super().sendall(data, flags)
         except (ssl.SSLEOFError, ssl.SSLZeroReturnError, ConnectionError):
-            self.recv(1)
+            self.recv(1)  # this raises the alert, if the server sent one before it hung up
             raise
 
 

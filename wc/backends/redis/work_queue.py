@@ -7,19 +7,27 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Sequence
-from itertools import chain
 from typing import Any
 
 import redis
 
-from wc.backends.backend_types import Claim, DueSplit, Latencies
+from wc.backends.backend_types import Argument, Claim, DueSplit, Latencies
 from wc.backends.redis.keys import JobKeys
 from wc.jobs.manifests.splits import Split, split_from_json
 from wc.protocol.replies import SplitError
 
-#: A split is a straggler once it has taken STRAGGLER_FACTOR times as long as expected, and at least
-#: STRAGGLER_SECONDS. Speculative copies of the same split start at least COPY_SECONDS apart.
-STRAGGLER_FACTOR, STRAGGLER_SECONDS, COPY_SECONDS = 1.5, 1.0, 2.0
+#: A split is a straggler once it has taken this many times as long as expected.
+STRAGGLER_FACTOR = 1.5
+#: The minimum time that a straggler has taken, in seconds.
+STRAGGLER_SECONDS = 1.0
+#: The minimum time between speculative copies of the same split, in seconds.
+COPY_SECONDS = 2.0
+
+
+def queued_at(entry: bytes) -> float:
+    """Return the Unix time at which a queue entry was added. Its ID is MILLISECONDS-NUMBER."""
+    milliseconds, _, _ = entry.partition(b"-")
+    return int(milliseconds) / 1e3
 
 
 class WorkQueue:
@@ -42,25 +50,26 @@ class WorkQueue:
         The pairs must be in ascending order. A split is added only if its sequence number is the
         highest so far.
         """
-        args = chain.from_iterable((seq, split.to_json()) for seq, split in splits)
-        names = [self.keys.tasks(origin), self.keys.manifest]
-        return int(self._redis.fcall("wc_enqueue", len(names), *names, origin, *args))
+        key_names = [self.keys.tasks(origin), self.keys.manifest]
+        return int(self._call("wc_enqueue", key_names, origin, *_as_arguments(splits)))
 
     def inject(self, origin: str, splits: Iterable[DueSplit]) -> int:
         """Enqueue streaming splits with latency tracking, and return the new backlog size."""
-        args: list[Any] = [origin]
+        args: list[Argument] = [origin]
         for due in splits:
             args += (due.seq, due.split.to_json(), f"{due.late:.6f}", due.inputs)
-        names = [self.keys.tasks(origin), self.keys.manifest, self.keys.injected(origin)]
-        return int(self._redis.fcall("wc_inject", len(names), *names, *args))
+        key_names = [self.keys.tasks(origin), self.keys.manifest, self.keys.injected(origin)]
+        return int(self._call("wc_inject", key_names, *args))
 
     def take_latencies(self) -> Latencies:
         """Return and reset this replica's latency histograms for the stream."""
         pipe = self._redis.pipeline(transaction=True)
         pipe.hgetall(self.keys.histogram)
         pipe.unlink(self.keys.histogram)
+        histogram, _ = pipe.execute()
+
         latencies: Latencies = {}
-        for field, inputs in pipe.execute()[0].items():
+        for field, inputs in histogram.items():
             stage, microseconds = field.decode().split()
             latencies.setdefault(stage, {})[int(microseconds)] = int(inputs)
         return latencies
@@ -73,8 +82,10 @@ class WorkQueue:
         (seconds, microseconds), entries = pipe.execute()
         if not entries:
             return 0.0
-        added = int(entries[0][0].partition(b"-")[0]) / 1e3
-        return float(max(0.0, seconds + microseconds / 1e6 - added))
+
+        now: float = seconds + microseconds / 1e6
+        oldest_entry, _ = entries[0]
+        return max(0.0, now - queued_at(oldest_entry))
 
     def requeue(self, origin: str, splits: Iterable[tuple[int, Split]]) -> int:
         """Requeue lost splits and return how many were added.
@@ -82,10 +93,9 @@ class WorkQueue:
         Splits that are already committed, retracted or queued are skipped. Afterward, workers can
         claim any entry in the queue that is not leased.
         """
-        args = chain.from_iterable((seq, split.to_json()) for seq, split in splits)
         keys = self.keys
-        names = [keys.tasks(origin), keys.applied(origin), keys.retracted(origin)]
-        return int(self._redis.fcall("wc_requeue", len(names), *names, *args))
+        key_names = [keys.tasks(origin), keys.applied(origin), keys.retracted(origin)]
+        return int(self._call("wc_requeue", key_names, *_as_arguments(splits)))
 
     def backlog(self, origin: str) -> int:
         """Return the number of queued splits, including those that are being counted."""
@@ -99,20 +109,21 @@ class WorkQueue:
 
     def claim(self, consumer: str, limit: int, origins: Sequence[str]) -> list[Claim]:
         """Lease up to ``limit`` unclaimed splits, all from the same host's queue."""
-        keys = self.keys
-        names = [name for o in origins for name in (keys.tasks(o), keys.started(o))]
-        reply = self._redis.fcall("wc_claim", len(names), *names, consumer, limit, *origins)
-        return [self._claim(row, 1) for row in reply]
+        key_names = []
+        for origin in origins:
+            key_names += [self.keys.tasks(origin), self.keys.started(origin)]
+        rows = self._call("wc_claim", key_names, consumer, limit, *origins)
+        return [self._decode_claim(row, deliveries=1) for row in rows]
 
     def join(self, consumer: str, limit: int, origins: Sequence[str]) -> list[Claim]:
         """Like ``claim``, but only once a worker has started on the splits of this queue's host."""
         has_begun = self._redis.exists(self.keys.started(self.home), self.keys.applied(self.home))
         return self.claim(consumer, limit, origins) if has_begun else []
 
-    def _claim(self, row: Sequence[bytes], deliveries: int) -> Claim:
-        origin, entry = row[0].decode(), row[1].decode()
-        split = split_from_json(row[3])
-        return Claim(self.home, origin, entry, int(row[2]), split, deliveries)
+    def _decode_claim(self, row: Sequence[bytes], deliveries: int) -> Claim:
+        origin, entry, seq, split_json = row
+        split = split_from_json(split_json)
+        return Claim(self.home, origin.decode(), entry.decode(), int(seq), split, deliveries)
 
     def takeover(
         self, consumer: str, lease_ms: int, limit: int, max_deliveries: int, origins: Sequence[str]
@@ -124,12 +135,15 @@ class WorkQueue:
         unless it has been committed or retracted on this replica.
         """
         keys = self.keys
-        names = [keys.dead, keys.errors, keys.stats]
-        names += [name for o in origins for name in (keys.tasks(o), keys.retracted(o))]
-        names += [*(keys.applied(o) for o in origins), keys.manifest]
-        args = [consumer, lease_ms, limit, max_deliveries, *origins]
-        reply = self._redis.fcall("wc_takeover", len(names), *names, *args)
-        return [self._claim(row, int(row[4])) for row in reply]
+        key_names = [keys.dead, keys.errors, keys.stats]
+        for origin in origins:
+            key_names += [keys.tasks(origin), keys.retracted(origin)]
+        key_names += [keys.applied(origin) for origin in origins]
+        key_names.append(keys.manifest)
+
+        args: list[Argument] = [consumer, lease_ms, limit, max_deliveries, *origins]
+        rows = self._call("wc_takeover", key_names, *args)
+        return [self._decode_claim(row, int(deliveries)) for *row, deliveries in rows]
 
     def speculate(self, consumer: str, limit: int, origins: Sequence[str]) -> list[Claim]:
         """Claim up to ``limit`` slow splits for a second, speculative attempt.
@@ -138,24 +152,27 @@ class WorkQueue:
         keep their leases.
         """
         keys = self.keys
-        names = [keys.pace, keys.stats]
+        key_names = [keys.pace, keys.stats]
         for origin in origins:
-            names += [keys.tasks(origin), keys.started(origin), keys.copies(origin)]
-        args = [consumer, STRAGGLER_FACTOR, STRAGGLER_SECONDS, COPY_SECONDS, limit, *origins]
-        reply = self._redis.fcall("wc_speculate", len(names), *names, *args)
-        return [self._claim(row, 0) for row in reply]
+            key_names += [keys.tasks(origin), keys.started(origin), keys.copies(origin)]
+
+        thresholds = (STRAGGLER_FACTOR, STRAGGLER_SECONDS, COPY_SECONDS)
+        rows = self._call("wc_speculate", key_names, consumer, *thresholds, limit, *origins)
+        return [self._decode_claim(row, deliveries=0) for row in rows]
 
     def renew(self, consumer: str, origin: str, entries: Sequence[str]) -> list[bool]:
         """Renew leases, returning True for each one renewed and False for each one lost."""
-        reply = self._redis.fcall("wc_renew", 1, self.keys.tasks(origin), consumer, *entries)
+        reply = self._call("wc_renew", [self.keys.tasks(origin)], consumer, *entries)
         return [bool(renewed) for renewed in reply]
 
     def drop(self, origin: str, claims: Iterable[Claim]) -> None:
         """Dequeue claimed splits that no longer need to be counted."""
         keys = self.keys
-        names = [keys.tasks(origin), keys.started(origin), keys.copies(origin)]
-        args = [value for claim in claims for value in (claim.seq, claim.entry)]
-        self._redis.fcall("wc_drop", len(names), *names, *args)
+        key_names = [keys.tasks(origin), keys.started(origin), keys.copies(origin)]
+        args: list[Argument] = []
+        for claim in claims:
+            args += (claim.seq, claim.entry)
+        self._call("wc_drop", key_names, *args)
 
     def fail(
         self,
@@ -177,9 +194,25 @@ class WorkQueue:
         immediately, and the failure becomes permanent only after the split has failed on all of
         them.
         """
-        keys, origin = self.keys, claim.origin
-        names = [keys.tasks(origin), keys.errors, keys.dead, keys.stats]
-        names += [keys.retracted(origin), keys.applied(origin), keys.manifest]
-        args = [origin, claim.seq, claim.entry, json.dumps(error), int(final), max_deliveries]
-        args += [consumer, *others] if others else []
-        return bool(self._redis.fcall("wc_fail", len(names), *names, *args))
+        keys = self.keys
+        origin = claim.origin
+        key_names = [keys.tasks(origin), keys.errors, keys.dead, keys.stats]
+        key_names += [keys.retracted(origin), keys.applied(origin), keys.manifest]
+
+        args: list[Argument] = [origin, claim.seq, claim.entry]
+        args += [json.dumps(error), int(final), max_deliveries]
+        if others:
+            args += [consumer, *others]
+        return bool(self._call("wc_fail", key_names, *args))
+
+    def _call(self, function: str, key_names: Sequence[str], *args: Argument) -> Any:
+        """Call one of the functions in lua/, which document their keys, arguments and replies."""
+        return self._redis.fcall(function, len(key_names), *key_names, *args)
+
+
+def _as_arguments(splits: Iterable[tuple[int, Split]]) -> list[Argument]:
+    """Return each split's sequence number, followed by its JSON."""
+    args: list[Argument] = []
+    for seq, split in splits:
+        args += (seq, split.to_json())
+    return args
