@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import redis
 
+from wc.backends.raft.node_info import NodeInfo
 from wc.backends.raft.raft_replica import open_replica
 from wc.backends.redis.replica import error_message
 from wc.host.config import Config, ConfigError
@@ -18,53 +17,61 @@ class Member:
         names = [server.name for server in config.servers]
         if config.host not in names:
             raise ConfigError(f"Host {config.host} does not run a Raft node.")
-        self.name, self._first = config.host, names[0]
+
+        self.name = config.host
         self.cluster = open_replica(config, "admin")
-        self._own = self.cluster.nodes.client(self.name)
+        self._local_node = self.cluster.nodes.client(self.name)
+        self._founder = names[0]
         self._others = [name for name in names if name != self.name]
 
     def missing(self) -> str:
         """Return the reason why this node cannot vote, or "" if it is a voting member."""
         try:
-            return self._state()[1]
+            return self._why_not_voting(NodeInfo.read(self._local_node))
         except (redis.RedisError, OSError) as error:
             return error_message(error)
 
-    def _state(self) -> tuple[str, str]:
-        info: Any = self._own.info("raft")
-        state: str = info["raft_state"]
-        if state != "up":
-            return state, f"{self.name} is {state}"
-        voting = info["raft_is_voting"] == "yes"
-        return state, "" if voting else f"{self.name} has joined and is catching up"
+    def _why_not_voting(self, info: NodeInfo) -> str:
+        if info.state != "up":
+            return f"{self.name} is {info.state}"
+        if not info.is_voting:
+            return f"{self.name} has joined and is catching up"
+        return ""
 
     def next_step(self) -> str:
         """Take the next step toward becoming a voting member.
 
         Return a status message, or an empty string once the node can vote.
+        """
+        try:
+            info = NodeInfo.read(self._local_node)
+            if info.state == "uninitialized":
+                return self._join_or_create()
+            return self._why_not_voting(info)
+        except (redis.RedisError, OSError) as error:
+            return error_message(error)
+
+    def _join_or_create(self) -> str:
+        """Join the cluster, or create it if there is none. Return a status message.
 
         The first node creates the cluster, but only after it has reached every node and confirmed
         that no cluster exists yet. Without this check, it could create a second cluster after
         losing its disk.
         """
-        try:
-            state, missing = self._state()
-            if state != "uninitialized":
-                return missing
-            states = {name: self._state_of(name) for name in self._others}
-            if "up" in states.values():
-                return self._join()
-            if silent := [name for name, state in states.items() if state is None]:
-                return (
-                    f"waiting for {', '.join(silent)} to respond before creating a cluster, in"
-                    " case one already exists"
-                )
-            if self.name != self._first:
-                return f"{self._first} has not created the cluster yet"
-            self._own.execute_command("RAFT.CLUSTER", "INIT")
-            return f"{self.name} has created the cluster and is about to become its leader"
-        except (redis.RedisError, OSError) as error:
-            return error_message(error)
+        states = {name: self._state_of(name) for name in self._others}
+        if "up" in states.values():
+            return self._join()
+
+        if silent := [name for name, state in states.items() if state is None]:
+            return (
+                f"waiting for {', '.join(silent)} to respond before creating a cluster, in"
+                " case one already exists"
+            )
+        if self.name != self._founder:
+            return f"{self._founder} has not created the cluster yet"
+
+        self._local_node.execute_command("RAFT.CLUSTER", "INIT")
+        return f"{self.name} has created the cluster and is about to become its leader"
 
     def _join(self) -> str:
         """Join the Raft cluster.
@@ -73,15 +80,18 @@ class Member:
         node is removed first.
         """
         nodes = self.cluster.nodes
-        nodes.find_leader(0)
-        if (former := nodes.member_id(self.name, nodes.leader.info("raft"))) is not None:
-            nodes.leader.execute_command("RAFT.NODE", "REMOVE", former)
-        self._own.execute_command("RAFT.CLUSTER", "JOIN", nodes.leader_address)
+        nodes.find_leader(seconds=0)
+
+        former_id = nodes.member_id(self.name, NodeInfo.read(nodes.leader))
+        if former_id is not None:
+            nodes.leader.execute_command("RAFT.NODE", "REMOVE", former_id)
+
+        self._local_node.execute_command("RAFT.CLUSTER", "JOIN", nodes.leader_address)
         return f"{self.name} is joining the cluster"
 
     def _state_of(self, name: str) -> str | None:
+        """Return another node's state, or None if it does not respond."""
         try:
-            info: Any = self.cluster.nodes.client(name).info("raft")
-            return str(info["raft_state"])
+            return NodeInfo.read(self.cluster.nodes.client(name)).state
         except (redis.RedisError, OSError):
             return None

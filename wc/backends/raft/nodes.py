@@ -13,9 +13,14 @@ from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
 import redis
+from redis.client import Pipeline
 
+from wc.backends.backend_types import Argument
+from wc.backends.raft.node_info import NodeInfo
 from wc.backends.redis import keys
+from wc.backends.redis.server_info import Endpoint
 from wc.backends.redis.tls_connection import CertificateError, Connection
+from wc.crdt.guarded_client import NO_ANSWER
 from wc.host.config import ReplicaAddress
 from wc.protocol.replies import RaftFacts
 
@@ -23,18 +28,18 @@ T = TypeVar("T")
 
 #: How many seconds a call waits for a leader. An election takes 1 s, and a split vote adds another.
 LEADER_SECONDS = 8.0
-#: The timeout for a leadership probe, and the delay between rounds of probes.
-PROBE_SECONDS, PAUSE_SECONDS = 1.0, 0.05
+#: The timeout for a leadership probe, in seconds.
+PROBE_SECONDS = 1.0
+#: The delay between rounds of probes, in seconds.
+PAUSE_SECONDS = 0.05
 #: The maximum number of attempts per call. The leader is looked up before each retry.
 ATTEMPTS = 5
 
 #: Error codes that trigger a retry, either on another node or after a delay.
 RETRY_ERRORS = ("MOVED", "CLUSTERDOWN", "LOADING", "NOCLUSTER", "NOTLEADER", "TIMEOUT")
 
-Place = tuple[str, int]
 
-
-def timed(command: Sequence[Any], now: Callable[[], float]) -> Sequence[Any]:
+def timed(command: Sequence[Any], now: Callable[[], float]) -> Sequence[Argument]:
     """Rewrite a Redis function call for Raft, leaving other commands unchanged.
 
     The current time becomes the first argument (lua/clock_argument.lua), and the hashes that hold
@@ -42,10 +47,14 @@ def timed(command: Sequence[Any], now: Callable[[], float]) -> Sequence[Any]:
     """
     if command[0] not in ("FCALL", "FCALL_RO"):
         return command
-    call, function, count, *rest = command
-    names, args = rest[: int(count)], rest[int(count) :]
-    entries = [keys.entries_of(name) for name in names if ":tasks:" in name]
-    return [call, function, len(names) + len(entries), *names, *entries, f"{now():.6f}", *args]
+
+    call, function, key_count, *keys_and_args = command
+    key_names = keys_and_args[: int(key_count)]
+    args = keys_and_args[int(key_count) :]
+
+    key_names += [keys.entries_of(name) for name in key_names if ":tasks:" in name]
+    timestamp = f"{now():.6f}"
+    return [call, function, len(key_names), *key_names, timestamp, *args]
 
 
 class NodeClient(redis.Redis):
@@ -56,10 +65,9 @@ class NodeClient(redis.Redis):
         super().__init__(**options)
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
-        caller: Any = super()
-        return caller.execute_command(*timed(args, self._now), **options)
+        return super().execute_command(*timed(args, self._now), **options)  # type: ignore[no-untyped-call]
 
-    def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> Any:  # noqa: ARG002
+    def pipeline(self, transaction: bool = True, shard_hint: str | None = None) -> Pipeline:  # noqa: ARG002
         return super().pipeline(True, shard_hint)
 
 
@@ -72,13 +80,17 @@ class Nodes:
     def __init__(self, nodes: Sequence[ReplicaAddress], options: dict[str, Any]) -> None:
         self._names = {(node.host, node.port): node.name for node in nodes}
         self._clients = {address: self._client(address, options) for address in self._names}
-        brief = options | {"socket_timeout": PROBE_SECONDS, "socket_connect_timeout": PROBE_SECONDS}
-        self._probes = {address: self._client(address, brief) for address in self._names}
-        self._leader: Place = next(iter(self._names))
-        self._ahead: float | None = None
 
-    def _client(self, address: Place, options: dict[str, Any]) -> NodeClient:
-        pool = redis.ConnectionPool(Connection, host=address[0], port=address[1], **options)
+        short_timeouts = {"socket_timeout": PROBE_SECONDS, "socket_connect_timeout": PROBE_SECONDS}
+        probe_options = options | short_timeouts
+        self._probes = {address: self._client(address, probe_options) for address in self._names}
+
+        self._leader = next(iter(self._names))  # a guess, until a call fails
+        self._clock_offset: float | None = None  # how many seconds the leader's clock is ahead
+
+    def _client(self, address: Endpoint, options: dict[str, Any]) -> NodeClient:
+        host, port = address
+        pool = redis.ConnectionPool(Connection, host=host, port=port, **options)
         return NodeClient(self.now, connection_pool=pool)
 
     @property
@@ -88,54 +100,59 @@ class Nodes:
 
     @property
     def leader_address(self) -> str:
-        return f"{self._leader[0]}:{self._leader[1]}"
+        host, port = self._leader
+        return f"{host}:{port}"
 
     def client(self, name: str) -> NodeClient:
         """Return the client for the named node, whether or not it is the leader."""
-        return next(self._clients[node] for node, other in self._names.items() if other == name)
+        address = next(address for address in self._names if self._names[address] == name)
+        return self._clients[address]
 
     def now(self) -> float:
         """Return the time on the leader's clock, in seconds.
 
         All hosts use this clock, so that clock skew does not affect leases.
         """
-        if self._ahead is None:
-            self._ahead = self._clock_ahead(self._leader)
-        return time.time() + self._ahead
+        if self._clock_offset is None:
+            self._clock_offset = self._measure_clock_offset(self._leader)
+        return time.time() + self._clock_offset
 
-    def _clock_ahead(self, address: Place) -> float:
-        before = time.time()
+    def _measure_clock_offset(self, address: Endpoint) -> float:
+        """Return how many seconds a node's clock is ahead of ours."""
+        sent_at = time.time()
         seconds, microseconds = self._probes[address].time()
-        return float(seconds + microseconds / 1e6 - (before + time.time()) / 2)
+        halfway = (sent_at + time.time()) / 2
+        return seconds + microseconds / 1e6 - halfway
 
     def call(self, work: Callable[[], T]) -> T:
         """Run ``work`` against the leader, finding the new leader and retrying if necessary.
 
         Raises ConnectionError if there is no leader. Errors that cannot be retried are propagated.
         """
-        text = ""
+        last_error = ""
         for _ in range(ATTEMPTS):
             try:
                 return work()
             except (redis.RedisError, OSError) as error:
                 if not is_retryable(error):
                     raise
-                text = str(error) or type(error).__name__
+                last_error = str(error) or type(error).__name__
             self.find_leader()
-        raise redis.ConnectionError(f"no response after {ATTEMPTS} attempts: {text}")
+        raise redis.ConnectionError(f"no response after {ATTEMPTS} attempts: {last_error}")
 
     def find_leader(self, seconds: float = LEADER_SECONDS) -> None:
         """Poll the nodes until a leader is found, or raise ConnectionError after ``seconds``."""
+        # A round of probes can take seconds, so unlike `attempts`, add none after the deadline.
         deadline = time.monotonic() + seconds
         while not any(self._leads(address) for address in self._leader_first()):
             if time.monotonic() > deadline:
                 raise redis.ConnectionError(self._why_no_leader())
             time.sleep(PAUSE_SECONDS)
 
-    def _leader_first(self) -> list[Place]:
+    def _leader_first(self) -> list[Endpoint]:
         return sorted(self._names, key=lambda address: address != self._leader)
 
-    def _leads(self, address: Place) -> bool:
+    def _leads(self, address: Endpoint) -> bool:
         """Check whether a node is the leader, and if so, route future calls to it.
 
         The check is a read, which only succeeds on a leader that can reach a majority. Raises
@@ -143,51 +160,53 @@ class Nodes:
         """
         try:
             self._probes[address].exists(keys.REGISTRY)
-            ahead = self._clock_ahead(address)
+            clock_offset = self._measure_clock_offset(address)
         except (redis.RedisError, OSError) as error:
             if is_retryable(error):
                 return False
             raise
-        self._leader, self._ahead = address, ahead
+
+        self._leader = address
+        self._clock_offset = clock_offset
         return True
 
-    def cluster(self, info: dict[str, Any]) -> RaftFacts:
-        """Summarize the leader's `INFO raft` output.
+    def cluster(self, leader_info: NodeInfo) -> RaftFacts:
+        """Summarize the cluster as the leader sees it."""
+        states = {}
+        for address, name in self._names.items():
+            if address == self._leader:
+                states[name] = "leads"
+            elif address in leader_info.peers:
+                states[name] = leader_info.peers[address].describe()
+            else:
+                states[name] = "no member"
+        return {"leader": self._names[self._leader], "term": leader_info.term, "nodes": states}
 
-        The result has the form {"leader", "term", "nodes": {name: state}}. Nodes that have not
-        joined the cluster have the state "no member".
-        """
-        states = {
-            address: row["state"].replace("_", " ") if row["voting"] == "yes" else "catching up"
-            for address, row in _members(info).items()
-        }
-        states[self._leader] = "leads"
-        return {
-            "leader": self._names[self._leader],
-            "term": info["raft_current_term"],
-            "nodes": {
-                name: states.get(address, "no member") for address, name in self._names.items()
-            },
-        }
-
-    def member_id(self, name: str, info: dict[str, Any]) -> int | None:
-        """Return a node's ID from the leader's `INFO raft` output, or None if it is not listed."""
-        ids = {self._names.get(address): row["id"] for address, row in _members(info).items()}
-        return ids.get(name)
+    def member_id(self, name: str, leader_info: NodeInfo) -> int | None:
+        """Return the ID under which the leader knows a node, or None if it is not a member."""
+        for address, peer in leader_info.peers.items():
+            if self._names.get(address) == name:
+                return peer.id
+        return None
 
     def _why_no_leader(self) -> str:
+        """Ping the nodes, and return an error message that names those that are unreachable."""
         errors = {name: self._ping_error(address) for address, name in self._names.items()}
         silent = [name for name, error in errors.items() if error]
         if not silent:
             return "no leader has been elected, although all nodes are reachable"
-        verb = "is" if len(silent) == 1 else "are"
-        cause = next((f". {e}" for e in errors.values() if isinstance(e, CertificateError)), "")
-        return (
-            f"the cluster has no leader, and {len(silent)} of {len(self._names)} nodes {verb}"
-            f" unreachable ({', '.join(silent)}){cause}"
-        )
 
-    def _ping_error(self, address: Place) -> Exception | None:
+        verb = "is" if len(silent) == 1 else "are"
+        message = (
+            f"the cluster has no leader, and {len(silent)} of {len(self._names)} nodes {verb}"
+            f" unreachable ({', '.join(silent)})"
+        )
+        for error in errors.values():
+            if isinstance(error, CertificateError):  # this one says how to fix it
+                return f"{message}. {error}"
+        return message
+
+    def _ping_error(self, address: Endpoint) -> Exception | None:
         try:
             self._probes[address].ping()
         except (redis.RedisError, OSError) as error:
@@ -199,16 +218,13 @@ class Nodes:
             client.connection_pool.disconnect()
 
 
-def _members(info: dict[str, Any]) -> dict[Place, dict[str, Any]]:
-    """Return the peers listed in a node's `INFO raft` output, keyed by address."""
-    rows = [row for row in info.values() if isinstance(row, dict) and "addr" in row]
-    return {(row["addr"], row["port"]): row for row in rows}
-
-
 def is_retryable(error: Exception) -> bool:
     """Return True if the call might succeed on another node or after a delay."""
-    if isinstance(error, (redis.ConnectionError, redis.TimeoutError, OSError)):
-        # A wrong password is a ConnectionError too.
-        return not isinstance(error, redis.AuthenticationError)
+    if isinstance(error, redis.AuthenticationError):  # a subclass of ConnectionError
+        return False
+    if isinstance(error, (*NO_ANSWER, redis.exceptions.MovedError)):
+        return True
+
+    # redis-py moves the codes that it knows from the start of the message to `status_code`.
     code = getattr(error, "status_code", None) or str(error)
-    return isinstance(error, redis.exceptions.MovedError) or code.startswith(RETRY_ERRORS)
+    return code.startswith(RETRY_ERRORS)

@@ -8,19 +8,21 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from functools import partial
+from typing import Any, TypeVar, cast
 
 import msgspec
 import redis
 
 from faultline_common import host_speed
 from faultline_common.waiting import attempts
+from wc.backends.raft.node_info import NodeInfo
 from wc.backends.raft.nodes import NodeClient, Nodes, timed
 from wc.backends.redis import functions, keys
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.replica import ANSWER_SECONDS, Replica, error_message, options
 from wc.backends.redis.server_info import ServerInfo
-from wc.backends.redis.work_queue import WorkQueue
+from wc.backends.redis.work_queue import WorkQueue, queued_at
 from wc.crdt.guarded_client import Guard, GuardedPipeline, GuardedRedis
 from wc.host.config import Config, ReplicaAddress, TLSFiles
 from wc.protocol.replies import RaftFacts
@@ -47,7 +49,8 @@ class RaftRedis(GuardedRedis):
     pipelines = RaftPipeline
 
     def __init__(self, guard: Guard, nodes: Nodes) -> None:
-        self.guard, self.nodes = guard, nodes
+        self.guard = guard
+        self.nodes = nodes
         redis.Redis.__init__(self, connection_pool=nodes.leader.connection_pool)
 
     @property
@@ -61,10 +64,11 @@ class RaftRedis(GuardedRedis):
     def execute_command(self, *args: Any, **options: Any) -> Any:
         return self.guard(lambda: self.nodes.leader.execute_command(*args, **options))
 
-    def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> GuardedPipeline:  # noqa: ARG002
-        pipeline: Any = super().pipeline(True, shard_hint)
+    def pipeline(self, transaction: bool = True, shard_hint: str | None = None) -> RaftPipeline:  # noqa: ARG002
+        """Return a pipeline that is always a transaction, and so becomes one Raft log entry."""
+        pipeline = cast(RaftPipeline, super().pipeline(True, shard_hint))
         pipeline.nodes = self.nodes
-        return pipeline  # type: ignore[no-any-return]
+        return pipeline
 
 
 class RaftJobRegistry(JobRegistry):
@@ -92,8 +96,10 @@ class RaftWorkQueue(WorkQueue):
 
     def oldest(self, origin: str) -> float:
         entries = self._redis.hkeys(self.keys.entries(origin))
-        added = min((int(entry.partition(b"-")[0]) / 1e3 for entry in entries), default=None)
-        return 0.0 if added is None else max(0.0, time.time() - added)
+        if not entries:
+            return 0.0
+        first_queued_at = min(queued_at(entry) for entry in entries)
+        return max(0.0, time.time() - first_queued_at)
 
 
 class RaftReplica(Replica):
@@ -135,8 +141,8 @@ class RaftReplica(Replica):
     def _describe_cluster(self) -> RaftFacts:
         # Every node responds to INFO, but only a leader with a majority can serve a read.
         self.nodes.leader.exists(keys.REGISTRY)
-        info: Any = self.nodes.leader.info("raft")
-        if info["raft_role"] != "leader":  # it has just been deposed
+        info = NodeInfo.read(self.nodes.leader)
+        if not info.is_leader:  # it has just been deposed
             raise redis.ResponseError("NOTLEADER")
         return self.nodes.cluster(info)
 
@@ -146,14 +152,14 @@ class RaftReplica(Replica):
 
     def write_error(self) -> str:
         try:
-            self.nodes.find_leader(0)
+            self.nodes.find_leader(seconds=0)
         except (redis.RedisError, OSError) as error:
             return error_message(error)
         return super().write_error()
 
     def _with_library(self, round_trip: Callable[[], T]) -> T:
-        attempt: Any = super()._with_library
-        return self.nodes.call(lambda: attempt(round_trip))  # type: ignore[no-any-return]
+        attempt = partial(super()._with_library, round_trip)
+        return self.nodes.call(attempt)
 
 
 def open_replica(config: Config, user: str) -> RaftReplica:

@@ -204,7 +204,7 @@ class Replica:
         """Fetch the status of several jobs in one round trip, keyed by job name."""
         pipe = self.client.pipeline(transaction=False)
         for spec in jobs:
-            pipe.fcall_ro(*self.job(spec.name).status_call(spec.origins))
+            pipe.execute_command("FCALL_RO", *self.job(spec.name).status_call(spec.origins))
         replies = zip(jobs, pipe.execute(), strict=True)
         return {spec.name: status.parse(reply) for spec, reply in replies}
 

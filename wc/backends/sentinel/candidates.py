@@ -15,21 +15,20 @@ return, however long that takes.
 from __future__ import annotations
 
 import os
-import re
 import shlex
 import sys
 import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import redis
 
 from wc.backends.redis import keys
+from wc.backends.redis.server_info import ServerInfo
 from wc.backends.redis.start import say
 from wc.backends.sentinel import sentinels
-from wc.backends.sentinel.sentinels import Login, Setup
+from wc.backends.sentinel.sentinels import Login, Setup, States
 from wc.host import host_program
 from wc.host.config import ReplicaAddress
 
@@ -43,7 +42,7 @@ PRIORITY = 100
 POLL_SECONDS = 0.2
 
 #: The INFO output of each server that has responded.
-Infos = Mapping[ReplicaAddress, Mapping[str, Any]]
+Infos = Mapping[ReplicaAddress, ServerInfo]
 
 
 def script(config: Path) -> str:
@@ -54,56 +53,59 @@ def script(config: Path) -> str:
 
 
 def survey(servers: tuple[ReplicaAddress, ...], login: Login) -> Infos:
+    """Return the INFO output of each of these servers that is up and has loaded its data."""
     return {server: info for server in servers if (info := sentinels.server_info(server, login))}
 
 
-def size(info: Mapping[str, Any]) -> int:
-    """Return the number of keys and functions on a server."""
-    stored = sum(value["keys"] for name, value in info.items() if re.fullmatch(r"db\d+", name))
-    return int(stored + info["number_of_functions"])
-
-
-def eligible(setup: Setup, infos: Infos, states: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """Return the names of the replicas that the Sentinels, whose ``states`` are given, accept."""
-    away = min((int(state.get("s-down-time", 0)) for state in states.values()), default=0) / 1000
-    longest = away + LINK_DOWN_FACTOR * setup.down_after
+def eligible(setup: Setup, infos: Infos, states: States) -> list[str]:
+    """Return the names of the replicas that the Sentinels would agree to promote."""
+    # Sentinel rules out a replica that lost its link long before the primary went down.
+    primary_downtime = min((state.down_seconds for state in states.values()), default=0)
+    max_link_downtime = primary_downtime + LINK_DOWN_FACTOR * setup.down_after
     return [
         server.name
         for server, info in infos.items()
-        if info.get("slave_priority") and info.get("master_link_down_since_seconds", 0) < longest
+        if info.slave_priority and info.master_link_down_since_seconds < max_link_downtime
     ]
 
 
 def nominate(infos: Infos, login: Login) -> None:
     """Make the most up-to-date of these replicas eligible. It must have some data."""
-    progress = {}
     with suppress(redis.RedisError, OSError):  # a server has just gone, so decide next time
-        for server, info in infos.items():
-            with login.client(server) as client:
-                commits: Any = client.hget(keys.FENCE, "commits")
-            progress[server] = int(commits or 0), size(info)
-        best = max(progress, key=lambda server: progress[server])
-        if infos[best].get("master_link_status") == "down":
-            with login.client(best) as client:
-                # Reconnecting resets the link's downtime. The transaction keeps writes out.
-                pipe: Any = client.pipeline()
-                pipe.config_set("replica-priority", PRIORITY)
-                pipe.execute_command("SLAVEOF", "NO", "ONE")
-                primary = infos[best]["master_host"], infos[best]["master_port"]
-                pipe.execute_command("SLAVEOF", *primary)
-                pipe.execute()
+        commits = {server: _count_commits(server, login) for server in infos}
+        best = max(infos, key=lambda server: (commits[server], infos[server].size))
+        if infos[best].master_link_status == "down":
+            _make_eligible(best, infos[best], login)
             say(f"{best.name} has the most recent data, and is now eligible for failover")
+
+
+def _count_commits(server: ReplicaAddress, login: Login) -> int:
+    with login.client(server) as client:
+        return int(client.hget(keys.FENCE, "commits") or 0)
+
+
+def _make_eligible(replica: ReplicaAddress, info: ServerInfo, login: Login) -> None:
+    with login.client(replica) as client:
+        pipe = client.pipeline(transaction=True)
+        pipe.config_set("replica-priority", PRIORITY)
+        # Reconnecting resets the link's downtime. The transaction keeps writes out meanwhile.
+        pipe.execute_command("SLAVEOF", "NO", "ONE")
+        pipe.execute_command("SLAVEOF", info.master_host, info.master_port)
+        pipe.execute()
 
 
 def readmit(setup: Setup, login: Login) -> None:
     """Nominate a replica if none is eligible and a majority of the servers can be compared."""
     infos = survey(setup.servers, login)
-    if eligible(setup, infos, sentinels.states(setup.sentinels, setup.service, login)):
+    states = sentinels.states(setup.sentinels, setup.service, login)
+    if eligible(setup, infos, states):
         return
-    if len(full := [server for server in infos if size(infos[server])]) >= setup.quorum:
+
+    with_data = [server for server, info in infos.items() if info.size]
+    if len(with_data) >= setup.quorum:
         nominate(infos, login)
     else:
-        others = ", ".join(server.name for server in setup.servers if server not in full)
+        others = ", ".join(server.name for server in setup.servers if server not in with_data)
         say(f"no replica is eligible for failover, because newer data could be on {others}")
 
 
@@ -112,29 +114,39 @@ def admit_when_caught_up(setup: Setup, login: Login) -> None:
 
     Call this just before the current process becomes the Redis server.
     """
-    server = os.getpid()
-    if child := os.fork():
-        os.waitpid(child, 0)
+    redis_pid = os.getpid()
+
+    # Fork twice, because Redis must not have a child that it does not know about.
+    if child_pid := os.fork():
+        os.waitpid(child_pid, 0)
         return
+
     try:
-        if os.fork():  # Redis must not have a child that it does not know about
-            return
-        while not _admit(setup.own, login):
-            os.kill(server, 0)  # raises an exception once Redis has exited
-            time.sleep(POLL_SECONDS)
+        is_grandchild = os.fork() == 0
+        if is_grandchild:
+            while not _admit(setup.local_server, login):
+                os.kill(redis_pid, 0)  # raises an exception once Redis has exited
+                time.sleep(POLL_SECONDS)
     finally:
         os._exit(0)
 
 
 def _admit(server: ReplicaAddress, login: Login) -> bool:
+    """Make a server eligible for failover if it has caught up, and return True if that worked."""
     info = sentinels.server_info(server, login)
-    is_current = info.get("master_link_status") == "up" or info.get("role") == "master"
-    # After copying the primary's data, a replica still has to write it to its own disk.
-    if not is_current or info["aof_rewrite_in_progress"] or info["aof_rewrite_scheduled"]:
+    if info is None:
         return False
-    with login.client(server) as client, suppress(redis.RedisError, OSError):
-        return bool(client.config_set("replica-priority", PRIORITY))
-    return False
+
+    # After copying the primary's data, a replica still has to write it to its own disk.
+    has_current_data = info.is_linked or info.is_primary
+    if not has_current_data or info.is_rewrite_pending:
+        return False
+
+    with login.client(server) as client:
+        try:
+            return bool(client.config_set("replica-priority", PRIORITY))
+        except (redis.RedisError, OSError):
+            return False
 
 
 def main(argv: list[str] | None = None) -> int:

@@ -7,11 +7,10 @@ A demoted primary rejects writes, which causes the client to disconnect from it.
 
 from __future__ import annotations
 
-from typing import Any
-
 import redis
 from redis.sentinel import SentinelConnectionPool, SentinelManagedConnection
 
+from wc.backends.backend_types import Command
 from wc.backends.redis import keys
 from wc.backends.redis.replica import Replica
 from wc.backends.redis.result_store import ResultStore
@@ -40,15 +39,13 @@ class SentinelReplica(Replica):
 
     def __init__(self, config: Config, user: str) -> None:
         self._config = config
-        self._login = login = Login(user, config.password(user), config.tls)
+        self._login = Login(user, config.password(user), config.tls)
+        super().__init__(config.replicas[0].name, user, self._open_pool)
 
-        def pool(seconds: float) -> redis.ConnectionPool:
-            servers = Sentinels(config.sentinels, login)
-            connection_options = login.options(seconds) | {"connection_class": _PrimaryConnection}
-            create: Any = SentinelConnectionPool
-            return create(config.cluster, servers, **connection_options)  # type: ignore[no-any-return]
-
-        super().__init__(config.replicas[0].name, user, pool)
+    def _open_pool(self, seconds: float) -> redis.ConnectionPool:
+        finder = Sentinels(self._config.sentinels, self._login)
+        options = self._login.options(seconds) | {"connection_class": _PrimaryConnection}
+        return SentinelConnectionPool(self._config.cluster, finder, **options)
 
     def job(self, name: str) -> ResultStore:
         servers = len(self._config.servers)
@@ -58,23 +55,30 @@ class SentinelReplica(Replica):
         reason = super().write_error()
         if not reason:
             return ""
-        silent = sentinels.silent(self._config.servers, self._login)
-        return f"{reason.rstrip('.')} (no response from {', '.join(silent)})" if silent else reason
+
+        if silent := sentinels.silent(self._config.servers, self._login):
+            return f"{reason.rstrip('.')} (no response from {', '.join(silent)})"
+        return reason
 
     def sync_error(self) -> str:
+        """Return why this host's server could not take over as the primary, or "" if it could."""
         config = self._config
-        own = next(server for server in config.servers if server.name == config.host)
-        if not (info := sentinels.server_info(own, self._login)):
-            return f"Redis on {own.name} is not responding."
-        is_linked = info.get("master_link_status") == "up" and info["slave_priority"]
-        if info["role"] != "master" and not is_linked:
-            return f"Redis on {own.name} has not finished copying the primary's data."
+        local_server = next(server for server in config.servers if server.name == config.host)
+        info = sentinels.server_info(local_server, self._login)
+        if info is None:
+            return f"Redis on {config.host} is not responding."
+
+        is_eligible_replica = info.is_linked and info.slave_priority != 0
+        if not (info.is_primary or is_eligible_replica):
+            return f"Redis on {config.host} has not finished copying the primary's data."
+
         states = sentinels.states(config.sentinels, config.cluster, self._login)
-        if own.name not in states:
-            return f"The Sentinel on {own.name} is not responding."
+        if config.host not in states:
+            return f"The Sentinel on {config.host} is not responding."
         return self.write_error()
 
     def servers(self) -> list[ServerFacts]:
+        """Report each server's role and lag, and whether its Sentinel is responding."""
         config = self._config
         states = sentinels.states(config.sentinels, config.cluster, self._login)
         primary = sentinels.primary(states)
@@ -123,31 +127,36 @@ class _WaitingResultStore(ResultStore):
 
     def __init__(self, client: GuardedRedis, job: str, quorum: int, servers: int) -> None:
         super().__init__(client, job)
-        self._quorum, self._servers = quorum, servers
+        self._quorum = quorum
+        self._servers = servers
 
-    def _send_commit(self, commands: list[tuple[Any, ...]]) -> Any:
-        return self._redis.guarded(lambda bare: self._acknowledged(bare, commands))
+    def _send_commit(self, commands: list[Command]) -> list[int]:
+        client: GuardedRedis = self._redis
+        return client.guarded(lambda unguarded: self._commit_and_wait(unguarded, commands))
 
-    def _acknowledged(self, client: redis.Redis, commands: list[tuple[Any, ...]]) -> list[int]:
-        """Run commands in a transaction, wait for the quorum, and return the last reply.
+    def _commit_and_wait(self, client: redis.Redis, commands: list[Command]) -> list[int]:
+        """Run commands in a transaction, wait for the quorum, and return the last command's reply.
 
         Raises redis.ResponseError if the quorum is not reached in time.
         """
-        pipe: Any = client.pipeline(transaction=False)
+        replicas_needed = self._quorum - 1  # the primary counts too
+
         # Send MULTI and EXEC explicitly, because WAIT does not block inside a transaction.
+        pipe = client.pipeline(transaction=False)
         pipe.execute_command("MULTI")
         for command in commands:
             pipe.execute_command(*command)
         pipe.execute_command("HINCRBY", keys.FENCE, "commits", 1)
         pipe.execute_command("EXEC")
-        pipe.execute_command("WAIT", self._quorum - 1, int(WAIT_SECONDS * 1000))
-        *_, replies, replicas = pipe.execute()
-        for reply in replies:
+        pipe.execute_command("WAIT", replicas_needed, int(WAIT_SECONDS * 1000))
+        *_, transaction_replies, replicas_reached = pipe.execute()
+
+        for reply in transaction_replies:
             if isinstance(reply, Exception):
                 raise reply
-        if replicas < self._quorum - 1:
+        if replicas_reached < replicas_needed:
             raise redis.ResponseError(
-                f"NOREPLICAS Only {replicas + 1} of {self._servers} servers acknowledged the commit"
-                f" within {WAIT_SECONDS:g} s, but the write quorum is {self._quorum}."
+                f"NOREPLICAS Only {replicas_reached + 1} of {self._servers} servers acknowledged"
+                f" the commit within {WAIT_SECONDS:g} s, but the write quorum is {self._quorum}."
             )
-        return list(replies[-2])
+        return list(transaction_replies[len(commands) - 1])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,6 +13,7 @@ import msgspec
 import redis
 
 from wc.backends.redis.replica import options
+from wc.backends.redis.server_info import Endpoint, ServerInfo
 from wc.backends.redis.tls_connection import CertificateError, Connection
 from wc.host.config import ReplicaAddress, TLSFiles
 
@@ -41,6 +43,40 @@ class Login:
         return redis.Redis.from_pool(pool)
 
 
+class SentinelState(msgspec.Struct, frozen=True):
+    """What one Sentinel believes about the primary."""
+
+    primary: Endpoint
+    #: The number of the configuration, which grows with every failover.
+    epoch: int
+    is_primary_up: bool = True
+    #: How long the Sentinel has considered the primary to be down, in seconds.
+    down_seconds: float = 0.0
+    is_failing_over: bool = False
+
+    @classmethod
+    def read(cls, sentinel: redis.Redis, service: str) -> SentinelState | None:
+        """Ask a Sentinel about a service. Return None if it does not monitor that service."""
+        services: Any = sentinel.sentinel_masters()
+        reply = services.get(service)
+        if not reply:
+            return None
+
+        # "sdown" is this Sentinel's own opinion, and "odown" is that of a quorum.
+        is_down = reply["is_sdown"] or reply["is_odown"]
+        return cls(
+            primary=(str(reply["ip"]), int(reply["port"])),
+            epoch=int(reply["config-epoch"]),
+            is_primary_up=reply["is_master"] and not is_down,
+            down_seconds=int(reply.get("s-down-time", 0)) / 1000,
+            is_failing_over="failover_in_progress" in reply["flags"],
+        )
+
+
+#: The state of each Sentinel that has responded, by host name.
+States = Mapping[str, SentinelState]
+
+
 class Sentinels:
     """Finds the primary for a SentinelConnectionPool.
 
@@ -48,10 +84,10 @@ class Sentinels:
     """
 
     def __init__(self, addresses: tuple[ReplicaAddress, ...], login: Login) -> None:
-        self._clients: list[Any] = [login.client(address) for address in addresses]
+        self._clients = [login.client(address) for address in addresses]
         self._lock = threading.Lock()
 
-    def discover_master(self, service_name: str) -> tuple[str, int]:
+    def discover_master(self, service_name: str) -> Endpoint:
         """Return the primary's address, or raise redis.ConnectionError if none is found."""
         reason = (
             "The Sentinels cannot find a reachable primary. Either a failover is in"
@@ -60,34 +96,34 @@ class Sentinels:
         with self._lock:
             for index, client in enumerate(self._clients):
                 try:
-                    state = client.sentinel_masters().get(service_name)
+                    state = SentinelState.read(client, service_name)
                 except (redis.ConnectionError, redis.TimeoutError) as error:
                     if isinstance(error, CertificateError):
                         reason = str(error)
                     continue
-                if state and state["is_master"] and not (state["is_sdown"] or state["is_odown"]):
+
+                if state and state.is_primary_up:
                     self._clients.insert(0, self._clients.pop(index))  # ask it first next time
-                    return str(state["ip"]), int(state["port"])
+                    return state.primary
         raise redis.ConnectionError(reason)
 
 
-def primary(states: dict[str, dict[str, Any]]) -> tuple[str, int] | None:
-    """Return the primary's address according to the most up-to-date Sentinel.
-
-    ``states`` contains the replies to SENTINEL MASTER. Return None if there are no replies.
-    """
+def primary(states: States) -> Endpoint | None:
+    """Return the primary according to the most up-to-date Sentinel, or None if none responded."""
     if not states:
         return None
-    newest = max(states.values(), key=lambda state: int(state["config-epoch"]))
-    return str(newest["ip"]), int(newest["port"])
+    newest = max(states.values(), key=lambda state: state.epoch)
+    return newest.primary
 
 
-def server_info(server: ReplicaAddress, login: Login) -> dict[str, Any]:
-    """Return a server's INFO, or {} if it is unreachable or is still loading its data."""
-    with login.client(server) as client, suppress(redis.RedisError, OSError):
-        info: Any = client.info()
-        return {} if info["loading"] else dict(info)
-    return {}
+def server_info(server: ReplicaAddress, login: Login) -> ServerInfo | None:
+    """Return a server's INFO, or None if it is unreachable or is still loading its data."""
+    with login.client(server) as client:
+        try:
+            info = ServerInfo.read(client)
+        except (redis.RedisError, OSError):
+            return None
+    return None if info.loading else info
 
 
 def silent(servers: tuple[ReplicaAddress, ...], login: Login) -> list[str]:
@@ -102,17 +138,14 @@ def silent(servers: tuple[ReplicaAddress, ...], login: Login) -> list[str]:
     return names
 
 
-def states(
-    addresses: tuple[ReplicaAddress, ...], service: str, login: Login
-) -> dict[str, dict[str, Any]]:
+def states(addresses: tuple[ReplicaAddress, ...], service: str, login: Login) -> States:
     """Return each reachable Sentinel's view of the primary, keyed by host name."""
-    answers = {}
+    by_host = {}
     for address in addresses:
         with login.client(address) as client, suppress(redis.RedisError, OSError):
-            masters: Any = client.sentinel_masters()
-            if service in masters:
-                answers[address.name] = masters[service]
-    return answers
+            if state := SentinelState.read(client, service):
+                by_host[address.name] = state
+    return by_host
 
 
 class Setup(msgspec.Struct, frozen=True):
@@ -143,8 +176,12 @@ class Setup(msgspec.Struct, frozen=True):
         return msgspec.json.decode(path.read_bytes(), type=cls, dec_hook=lambda _, path: Path(path))
 
     @property
-    def own(self) -> ReplicaAddress:
+    def local_server(self) -> ReplicaAddress:
         return next(server for server in self.servers if server.name == self.host)
+
+    @property
+    def other_servers(self) -> tuple[ReplicaAddress, ...]:
+        return tuple(server for server in self.servers if server != self.local_server)
 
     def password(self) -> str:
         return self.secret.read_text().strip()

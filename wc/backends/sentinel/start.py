@@ -20,18 +20,20 @@ import os
 import sys
 import time
 from pathlib import Path
-from typing import Any
 
 from faultline_common.files import atomic_file
+from wc.backends.redis.server_info import Endpoint
 from wc.backends.redis.start import repair_files, say
 from wc.backends.sentinel import candidates, sentinels
 from wc.backends.sentinel.candidates import Infos
-from wc.backends.sentinel.sentinels import Login, Setup
+from wc.backends.sentinel.sentinels import Login, Setup, States
 from wc.host import host_program
 from wc.host.config import ReplicaAddress
 
-#: How often to poll the other servers, and to repeat a message while waiting, in seconds.
-POLL_SECONDS, MESSAGE_SECONDS = 0.1, 10.0
+#: How often to poll the other servers, in seconds.
+POLL_SECONDS = 0.1
+#: How often to repeat a message while waiting, in seconds.
+MESSAGE_SECONDS = 10.0
 #: Sentinel promotes a replica on the strength of an INFO reply that is up to five seconds old.
 INFO_EXPIRY_SECONDS = 5.5
 #: An append-only file up to this size is considered to hold no keys or functions.
@@ -40,8 +42,8 @@ EMPTY_BYTES = 1024
 EVENTS = "on-event"
 #: A file in the ``etc`` directory, which exists while `fab provision` is creating a new cluster.
 NEW_CLUSTER = "new-cluster"
-#: The directives that Sentinel uses to save its state in its configuration file.
-STATE_DIRECTIVES = ("myid", "config-epoch", "leader-epoch", "current-epoch", "known-sentinel")
+#: The directives in which Sentinel saves its ID and its epochs in its configuration file.
+STATE_DIRECTIVES = ("myid", "config-epoch", "leader-epoch", "current-epoch")
 
 
 def redis_text(provisioned: str, secret: str, primary: ReplicaAddress | None) -> str:
@@ -59,73 +61,117 @@ def sentinel_text(provisioned: str, before: str, secret: str, setup: Setup) -> s
     because Sentinel can only promote a replica that it knows about, and discovering one can take
     ten seconds.
     """
-    primary, learned = setup.servers[0], []
-    servers = {f"{each.host} {each.port}": each for each in setup.servers}
-    others = {f"{each.host} {each.port}" for each in setup.sentinels}
-    for line in before.splitlines():
-        key, *values = line.removeprefix("sentinel ").split() or [""]
-        place = " ".join(values[1:3])
-        if key == "monitor":
-            primary = servers.get(place, primary)
-        elif key in STATE_DIRECTIVES and (key != "known-sentinel" or place in others):
-            learned.append(line)
     service = setup.service
-    monitor = f"sentinel monitor {service} {primary.host} {primary.port} {setup.quorum}"
-    replicas = [
-        f"sentinel known-replica {service} {each.host} {each.port}"
-        for each in setup.servers
-        if each != primary
+    primary = _monitored_server(before, setup)
+    replicas = [server for server in setup.servers if server != primary]
+    lines = [
+        f"sentinel monitor {service} {primary.host} {primary.port} {setup.quorum}",
+        provisioned.rstrip(),
+        f"sentinel notification-script {service} {setup.work / EVENTS}",
+        f"sentinel auth-pass {service} {secret}",
+        f"sentinel sentinel-pass {secret}",
     ]
-    secrets = [f"sentinel auth-pass {service} {secret}", f"sentinel sentinel-pass {secret}"]
-    events = f"sentinel notification-script {service} {setup.work / EVENTS}"
-    return "\n".join([monitor, provisioned.rstrip(), events, *secrets, *replicas, *learned, ""])
+    for replica in replicas:
+        lines.append(f"sentinel known-replica {service} {replica.host} {replica.port}")
+    lines += _saved_state(before, setup)
+    return "\n".join(lines) + "\n"
+
+
+def _monitored_server(sentinel_conf: str, setup: Setup) -> ReplicaAddress:
+    """Return the primary that sentinel.conf names, or the first server if it names none of ours."""
+    servers = {(server.host, str(server.port)): server for server in setup.servers}
+    primary = setup.servers[0]
+    for line in sentinel_conf.splitlines():
+        match line.removeprefix("sentinel ").split():
+            case ["monitor", _service, host, port, *_] if (host, port) in servers:
+                primary = servers[host, port]
+    return primary
+
+
+def _saved_state(sentinel_conf: str, setup: Setup) -> list[str]:
+    """Return the lines of sentinel.conf with the Sentinel's ID, epochs and current peers."""
+    peers = {(sentinel.host, str(sentinel.port)) for sentinel in setup.sentinels}
+    lines = []
+    for line in sentinel_conf.splitlines():
+        match line.removeprefix("sentinel ").split():
+            case ["known-sentinel", _service, host, port, *_] if (host, port) in peers:
+                lines.append(line)
+            case [directive, *_] if directive in STATE_DIRECTIVES:
+                lines.append(line)
+    return lines
+
+
+class _WaitingLog:
+    """Logs why the server is waiting whenever the reason changes, and every MESSAGE_SECONDS."""
+
+    def __init__(self) -> None:
+        self._reason = ""
+        self._repeat_at = 0.0
+
+    def report(self, reason: str) -> None:
+        if reason != self._reason or time.monotonic() >= self._repeat_at:
+            self._reason = reason
+            self._repeat_at = time.monotonic() + MESSAGE_SECONDS
+            say(f"this server {reason}")
 
 
 def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
     """Wait until this server's role is known. Return its primary, or None if it is the primary."""
-    has_data, said, speak_at = _has_data(setup), "", 0.0
-    others = tuple(server for server in setup.servers if server != setup.own)
-    was_replica = _remembered(setup) not in (None, (setup.own.host, setup.own.port))
-    forgotten_at = time.monotonic() + INFO_EXPIRY_SECONDS * was_replica
+    has_data = _has_data(setup)
+    waiting_log = _WaitingLog()
+
+    # Until this time, the Sentinels may promote a replica for the data it had before its restart.
+    old_info_expires_at = time.monotonic()
+    if _was_replica(setup):
+        old_info_expires_at += INFO_EXPIRY_SECONDS
+
     while True:
         # Ask the Sentinels last, so that they know about any promotion that the servers show.
-        infos = candidates.survey(others, login)
+        infos = candidates.survey(setup.other_servers, login)
         states = sentinels.states(setup.sentinels, setup.service, login)
-        if (primary := _named(setup, states)) != setup.own:
-            if (has_data and primary in infos) or time.monotonic() >= forgotten_at:
+        primary = _designated_primary(setup, states)
+
+        if primary == setup.local_server:
+            reason = obstacle(setup, has_data, infos, states)
+            if not reason:
+                return None
+            if not has_data:
+                _nominate_successor(setup, login, infos, states)
+        else:
+            can_catch_up = has_data and primary in infos
+            if can_catch_up or time.monotonic() >= old_info_expires_at:
                 return primary
             reason = "is waiting a few seconds, so that it cannot be promoted by mistake"
-        elif not (reason := obstacle(setup, has_data, infos, states)):
-            return None
-        else:
-            # A Sentinel would not know that this server is empty, and would keep waiting for it.
-            can_compare = not has_data and len(infos) == len(others) and len(states) >= setup.quorum
-            if can_compare and not candidates.eligible(setup, infos, states):
-                candidates.nominate(infos, login)
-        if reason != said or time.monotonic() >= speak_at:
-            said, speak_at = reason, time.monotonic() + MESSAGE_SECONDS
-            say(f"this server {reason}")
+
+        waiting_log.report(reason)
         time.sleep(POLL_SECONDS)
 
 
-def obstacle(setup: Setup, has_data: bool, infos: Infos, states: dict[str, dict[str, Any]]) -> str:
+def _nominate_successor(setup: Setup, login: Login, infos: Infos, states: States) -> None:
+    """Make sure that the Sentinels have a replica to promote in place of this empty server.
+
+    They do not know that it is empty, and would keep waiting for it.
+    """
+    has_heard_from_all_servers = len(infos) == len(setup.other_servers)
+    has_sentinel_quorum = len(states) >= setup.quorum
+    if not (has_heard_from_all_servers and has_sentinel_quorum):
+        return
+
+    if not candidates.eligible(setup, infos, states):
+        candidates.nominate(infos, login)
+
+
+def obstacle(setup: Setup, has_data: bool, infos: Infos, states: States) -> str:
     """Return why the designated primary cannot start in that role yet, or "" if it can.
 
     ``infos`` describes the other servers that have responded, and ``states`` the Sentinels.
     """
-    full = [server.name for server, info in infos.items() if candidates.size(info)]
-    silent = [s.name for s in setup.servers if s != setup.own and s not in infos]
     if not has_data:
-        if silent and not (setup.etc / NEW_CLUSTER).exists():
-            return f"is empty and is waiting for {' and '.join(silent)}, which may have data"
-        if full:
-            return f"has no data and is waiting for the Sentinels to promote {' or '.join(full)}"
-        return ""
+        return _obstacle_when_empty(setup, infos)
     if len(states) < setup.quorum:  # a minority may have missed a failover
         return "is waiting for a majority of the Sentinels to confirm that it is the primary"
-    is_failing_over = any("failover_in_progress" in state["flags"] for state in states.values())
-    promoted = [s.name for s, info in infos.items() if is_failing_over and info["role"] == "master"]
-    if successors := promoted or candidates.eligible(setup, infos, states):
+
+    if successors := _successors(setup, infos, states):
         return (
             "was the primary and may have lost writes, so it is waiting for the Sentinels to"
             f" promote {' or '.join(successors)}"
@@ -133,30 +179,64 @@ def obstacle(setup: Setup, has_data: bool, infos: Infos, states: dict[str, dict[
     return ""
 
 
+def _obstacle_when_empty(setup: Setup, infos: Infos) -> str:
+    """Return why an empty server cannot be the primary, or "" if no other server can have data."""
+    silent = [server.name for server in setup.other_servers if server not in infos]
+    if silent and not (setup.etc / NEW_CLUSTER).exists():
+        return f"is empty and is waiting for {' and '.join(silent)}, which may have data"
+
+    with_data = [server.name for server, info in infos.items() if info.size]
+    if with_data:
+        return f"has no data and is waiting for the Sentinels to promote {' or '.join(with_data)}"
+    return ""
+
+
+def _successors(setup: Setup, infos: Infos, states: States) -> list[str]:
+    """Return the servers that a failover has just promoted, or else those that it could promote."""
+    is_failing_over = any(state.is_failing_over for state in states.values())
+    promoted = [server.name for server, info in infos.items() if info.is_primary]
+    if is_failing_over and promoted:
+        return promoted
+    return candidates.eligible(setup, infos, states)
+
+
 def _has_data(setup: Setup) -> bool:
     files = (setup.data / "appendonlydir").glob("*")
     return any(file.stat().st_size > EMPTY_BYTES for file in files)
 
 
-def _named(setup: Setup, states: dict[str, dict[str, Any]]) -> ReplicaAddress:
+def _designated_primary(setup: Setup, states: States) -> ReplicaAddress:
     """Return the primary according to a majority of the Sentinels.
 
     Fall back to the last known primary, then to any Sentinel's view, and then to the first host.
     """
-    named = sentinels.primary(states)
-    place = named if len(states) >= setup.quorum else _remembered(setup) or named
-    return next((s for s in setup.servers if (s.host, s.port) == place), setup.servers[0])
+    primary = sentinels.primary(states)
+    if len(states) < setup.quorum and (previous := _previous_primary(setup)):
+        primary = previous
+
+    for server in setup.servers:
+        if (server.host, server.port) == primary:
+            return server
+    return setup.servers[0]
 
 
-def _remembered(setup: Setup) -> tuple[str, int] | None:
+def _was_replica(setup: Setup) -> bool:
+    previous = _previous_primary(setup)
+    return previous is not None and previous != (setup.local_server.host, setup.local_server.port)
+
+
+def _previous_primary(setup: Setup) -> Endpoint | None:
+    """Return the primary at the time when this server last ran, or None if it has never run."""
     try:
         lines = (setup.work / "redis.conf").read_text().splitlines()
     except FileNotFoundError:
         return None
-    followed = [line.split() for line in lines if line.startswith("replicaof ")]
-    if followed:
-        return followed[-1][1], int(followed[-1][2])
-    return setup.own.host, setup.own.port
+
+    for line in reversed(lines):  # the last setting wins
+        if line.startswith("replicaof "):
+            _, host, port, *_ = line.split()
+            return host, int(port)
+    return setup.local_server.host, setup.local_server.port
 
 
 def prepare(program: str, setup: Setup, config: Path) -> Path:
@@ -167,20 +247,29 @@ def prepare(program: str, setup: Setup, config: Path) -> Path:
     secret = setup.password()
     path = setup.work / f"{program}.conf"
     provisioned = (setup.etc / path.name).read_text()
+
     if program == "redis":
         repair_files(setup.data)
-        primary = choose_primary(setup, setup.login())
-        role = "the primary" if primary is None else f"a replica of {primary.name}"
-        say(f"starting as {role}")
+        primary = _assume_role(setup)
         text = redis_text(provisioned, secret, primary)
-        if primary:
-            candidates.admit_when_caught_up(setup, setup.login())
     else:
         before = path.read_text() if path.exists() else ""
         text = sentinel_text(provisioned, before, secret, setup)
         atomic_file.write(setup.work / EVENTS, candidates.script(config), mode=0o700)
+
     atomic_file.write(path, text, mode=0o600)
     return path
+
+
+def _assume_role(setup: Setup) -> ReplicaAddress | None:
+    """Wait for this server's role and log it. Return its primary, or None if it is the primary."""
+    primary = choose_primary(setup, setup.login())
+    if primary is None:
+        say("starting as the primary")
+    else:
+        say(f"starting as a replica of {primary.name}")
+        candidates.admit_when_caught_up(setup, setup.login())
+    return primary
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -189,6 +278,7 @@ def main(argv: list[str] | None = None) -> int:
     )
     parser.add_argument("program", choices=("redis", "sentinel"))
     arguments = parser.parse_args(argv)
+
     try:
         setup = Setup.read(arguments.config)
         path = prepare(arguments.program, setup, arguments.config)
@@ -196,8 +286,11 @@ def main(argv: list[str] | None = None) -> int:
         print(f"Cannot start {arguments.program} with {arguments.config}: {error}", file=sys.stderr)
         print("Run `fab provision` to restore the configuration.", file=sys.stderr)
         return 2
-    mode = ["--sentinel"] if arguments.program == "sentinel" else []
-    return os.execvp(setup.program, [setup.program, str(path), *mode])  # noqa: S606 - no shell
+
+    command = [setup.program, str(path)]
+    if arguments.program == "sentinel":
+        command.append("--sentinel")
+    return os.execvp(setup.program, command)  # noqa: S606 - no shell
 
 
 if __name__ == "__main__":

@@ -9,7 +9,9 @@ import pytest
 import redis
 from msgspec.structs import replace
 
+from wc.backends.redis.server_info import ServerInfo
 from wc.backends.sentinel import start
+from wc.backends.sentinel.sentinels import SentinelState
 from wc.host.config import ReplicaAddress
 
 SERVERS = tuple(ReplicaAddress(f"h{i}", f"10.0.0.{i}", 6379) for i in (1, 2, 3))
@@ -81,9 +83,9 @@ def test_a_replica_starts_out_ineligible_for_promotion() -> None:
     assert text == "port 1\nmasterauth s\nreplicaof 10.0.0.2 6379\nreplica-priority 0\n"
 
 
-EMPTY = {"role": "slave", "number_of_functions": 0, "slave_priority": 0}
-RESTARTED = EMPTY | {"db0": {"keys": 5}}
-CURRENT = RESTARTED | {"slave_priority": 100}
+EMPTY = ServerInfo(role="slave", number_of_functions=0, slave_priority=0)
+RESTARTED = replace(EMPTY, key_count=5)
+CURRENT = replace(RESTARTED, slave_priority=100)
 
 
 @pytest.mark.parametrize(
@@ -104,7 +106,8 @@ def test_a_server_resumes_as_the_primary_only_when_that_is_safe(
     has_data, others, sentinels, reason
 ):
     infos = dict(zip(SERVERS[1:], others, strict=False))
-    states = {sentinel.name: {"flags": "master"} for sentinel in SENTINELS[:sentinels]}
+    state = SentinelState(primary=("10.0.0.1", 6379), epoch=0)
+    states = {sentinel.name: state for sentinel in SENTINELS[:sentinels]}
     found = start.obstacle(SETUP, has_data, infos, states)
     assert reason in found
     assert bool(found) == bool(reason)
@@ -143,7 +146,7 @@ def test_a_restarted_replica_is_not_promoted_for_the_data_that_it_used_to_have(
         (tmp_path / "redis.conf").write_text(start.redis_text("port 1", "secret", SERVERS[0]))
     (tmp_path / "appendonlydir").mkdir()
     (tmp_path / "appendonlydir/aof").write_bytes(bytes(2 * start.EMPTY_BYTES * has_data))
-    infos = {SERVERS[0]: CURRENT | {"role": "master"}} if is_primary_up else {}
+    infos = {SERVERS[0]: replace(CURRENT, role="master")} if is_primary_up else {}
     monkeypatch.setattr(start.candidates, "survey", lambda *_: infos)
     monkeypatch.setattr(start.sentinels, "states", lambda *_: {})
     setup = replace(SETUP, host="h2", work=tmp_path, data=tmp_path)
