@@ -24,6 +24,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import redis
 from redis.backoff import NoBackoff
+from redis.client import Pipeline
 from redis.retry import Retry
 
 from faultline_common import host_speed
@@ -202,7 +203,7 @@ class Replica:
 
     def statuses(self, jobs: Sequence[JobSpec]) -> dict[str, JobStatus]:
         """Fetch the status of several jobs in one round trip, keyed by job name."""
-        pipe = self.client.pipeline(transaction=False)
+        pipe: Pipeline = self.client.pipeline(transaction=False)
         for spec in jobs:
             pipe.execute_command("FCALL_RO", *self.job(spec.name).status_call(spec.origins))
         replies = zip(jobs, pipe.execute(), strict=True)
