@@ -60,28 +60,35 @@ def begin(
     To save a fork, pass the socket of a command that has just finished as ``used``. The result is
     then also None if that command's process has exited.
     """
-    if "--config" not in words[:-1]:
+    if "--config" not in words[:-1]:  # the option must be followed by its value
         return None
-    path = socket_path(words[words.index("--config") + 1])
-    line = "\0".join(words).encode(errors="surrogateescape")
+    config_path = words[words.index("--config") + 1]
+    command_line = "\0".join(words).encode(errors="surrogateescape")
+
     server = used or socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    try:
-        server.settimeout(host_speed.timeout(GREETING_SECONDS))
-        if used:
-            server.send(b".", socket.MSG_NOSIGNAL)
-        else:
-            server.connect(path)
-        if server.recv(LONGEST) != identity or len(line) >= LONGEST:
-            server.close()
-            return None
-    except OSError:
+    server_identity = _greet(server, socket_path(config_path), is_connected=used is not None)
+    if server_identity != identity or len(command_line) >= LONGEST:
         server.close()
         return None
+
     # Past this point the command may have started, so it must not be retried.
     server.settimeout(None)
     with suppress(ConnectionError):  # the server's child was killed
-        socket.send_fds(server, [line], files)
+        socket.send_fds(server, [command_line], files)
     return server
+
+
+def _greet(server: socket.socket, path: str, *, is_connected: bool) -> bytes | None:
+    """Ask the server to take a command. Return its identity, or None if it does not respond."""
+    try:
+        server.settimeout(host_speed.timeout(GREETING_SECONDS))
+        if is_connected:
+            server.send(b".", socket.MSG_NOSIGNAL)  # ask the previous command's process for more
+        else:
+            server.connect(path)
+        return server.recv(LONGEST)
+    except OSError:
+        return None
 
 
 def run(words: list[str]) -> int | None:
@@ -89,11 +96,13 @@ def run(words: list[str]) -> int | None:
 
     Returns the exit code, or None if the server does not respond.
     """
-    server = begin(words, (0, 1, 2), own_identity())
+    standard_streams = (0, 1, 2)
+    server = begin(words, standard_streams, own_identity())
     if server is None:
         return None
+
     with server, suppress(ConnectionError):
-        if code := server.recv(1):
-            return code[0]
+        if exit_code := server.recv(1):
+            return ord(exit_code)
     sys.stderr.write("The command was killed.\n")
     return 1

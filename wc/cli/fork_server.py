@@ -35,13 +35,19 @@ def serve(path: str) -> None:
     """Serve commands forever on a socket that only this user and root can access."""
     with suppress(FileNotFoundError):
         os.unlink(path)
+
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener:
-        os.umask(0o177)
+        os.umask(0o177)  # create the socket with mode 600
         listener.bind(path)
         os.umask(0o022)
         listener.listen(BACKLOG)
         print(f"{path}: ready", flush=True)
-        clients = iter(lambda: listener.accept()[0], None)
+
+        def accept() -> socket.socket:
+            client, _ = listener.accept()
+            return client
+
+        clients = iter(accept, None)
         identity = fork_client.own_identity()
         forks.serve(listener, clients, _run, identity, signal.SIGKILL, LINGER_SECONDS)
 
@@ -51,16 +57,24 @@ def _preload() -> None:
 
     This does not read the host's configuration, which can change while the server is running.
     """
-    for path in Path(requests.__file__).parent.glob("*.py"):  # find the imports in `run` methods
-        for node in ast.walk(ast.parse(path.read_bytes())):
-            if isinstance(node, ast.ImportFrom) and node.module and node.module != NOT_PRELOADED:
-                __import__(node.module, fromlist=[alias.name for alias in node.names])
+    for path in Path(requests.__file__).parent.glob("*.py"):
+        _import_dependencies(path)
     for mode in ("wait", "raft"):
         plugins.load(mode)
+
     "".encode("idna")  # the first connection to Redis would load this codec
     # The parser is cached, and argparse compiles its regular expressions on first use.
     main.parser().parse_args(["top", "--config", "wc.json", "--repair"])
     msgspec.json.Decoder(Config)  # msgspec keeps its analysis of each type
+
+
+def _import_dependencies(source_file: Path) -> None:
+    """Run a module's `from ... import` statements, including those inside its functions."""
+    for node in ast.walk(ast.parse(source_file.read_bytes())):
+        if not isinstance(node, ast.ImportFrom):
+            continue
+        if node.module and node.module != NOT_PRELOADED:
+            __import__(node.module, fromlist=[alias.name for alias in node.names])
 
 
 def _run(line: bytes) -> int:

@@ -11,7 +11,7 @@ import errno
 import gc
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from typing import Any, Literal, get_args, get_origin
@@ -30,28 +30,50 @@ from wc.requests import (  # noqa: F401 - importing a request adds it to COMMAND
     word_requests,
 )
 from wc.requests.local_host import LocalHost
-from wc.requests.word_count_request import COMMANDS, Stdin, WordCountRequest, option_name
+from wc.requests.word_count_request import (
+    COMMANDS,
+    Field,
+    RequestClass,
+    Stdin,
+    WordCountRequest,
+    option_name,
+)
 
 
 def main(argv: list[str] | None = None) -> int:
+    """Run the request that a command line describes, print its reply and return the exit code."""
     options = vars(parser().parse_args(argv))
+    config_path = options.pop("config")
+    request_classes = COMMANDS[options.pop("command")]
+
     try:
-        host = LocalHost(config.load(options.pop("config")))
+        host = LocalHost(config.load(config_path))
         hold_points.enable(host.config.jobs)
-        reply = _request(COMMANDS[options.pop("command")], options).run(host)
-        for line in reply if isinstance(reply, Iterator) else [reply]:
-            if isinstance(line, bytes):  # see wc/requests/word_count_request.py
-                sys.stdout.buffer.writelines([b"\0%d\n" % len(line), line])
-                sys.stdout.flush()
-            else:
-                print(json.dumps(line), flush=True)
+        request = _build_request(request_classes, options)
+        _print_reply(request.run(host))
     except (WordCountError, ValueError, OSError) as error:
-        message = str(error)
-        if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
-            message = f"{error.strerror}. Free up disk space on this host and try again."
-        print(message, file=sys.stderr)
+        print(_describe(error), file=sys.stderr)
         return 1
     return 0
+
+
+def _print_reply(reply: object) -> None:
+    """Print a reply as a line of JSON. If it is an iterator, print each message as it arrives."""
+    messages = reply if isinstance(reply, Iterator) else [reply]
+    for message in messages:
+        if isinstance(message, bytes):
+            # Raw bytes follow a line with a NUL and their size, which cannot be mistaken for JSON.
+            header = b"\0%d\n" % len(message)
+            sys.stdout.buffer.writelines([header, message])
+            sys.stdout.flush()
+        else:
+            print(json.dumps(message), flush=True)
+
+
+def _describe(error: Exception) -> str:
+    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
+        return f"{error.strerror}. Free up disk space on this host and try again."
+    return str(error)
 
 
 @cache
@@ -63,64 +85,102 @@ def parser() -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
         epilog="example: python -m wc top --config etc/wc.json --limit 20",
     )
+
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
-    for name, kinds in sorted(COMMANDS.items()):
-        summary = (kinds[0].__doc__ or "").partition("\n")[0]
+    for name, request_classes in sorted(COMMANDS.items()):
+        docstring = request_classes[0].__doc__ or ""
+        summary, _, _ = docstring.partition("\n")
+        # Suppress argparse's defaults, so that the request's own defaults apply.
         command = commands.add_parser(
             name, help=summary, description=summary, argument_default=argparse.SUPPRESS
         )
         command.set_defaults(command=name)
-        command.add_argument("--config", type=Path, required=True, help="Path to wc.json.")
-        for field, (annotation, text) in _fields(kinds).items():
-            if isinstance(text, str):
-                required = field in kinds[0].required_fields()
-                command.add_argument(
-                    option_name(field), required=required, help=text, **_parsing(annotation)
-                )
+        _add_options(command, request_classes)
     return parser
 
 
-def _fields(kinds: list[type[WordCountRequest[Any]]]) -> dict[str, tuple[Any, str | Stdin]]:
-    return {name: field for kind in kinds for name, field in kind.fields.items()}
+def _add_options(command: argparse.ArgumentParser, request_classes: list[RequestClass]) -> None:
+    """Add an option for each field of a command's requests that is not sent on standard input."""
+    command.add_argument("--config", type=Path, required=True, help="Path to wc.json.")
+
+    required = request_classes[0].required_fields()
+    for name, field in _all_fields(request_classes).items():
+        if not isinstance(field.source, Stdin):
+            settings = _argparse_settings(field)
+            command.add_argument(
+                option_name(name), required=name in required, help=field.source, **settings
+            )
 
 
-def _parsing(annotation: Any) -> dict[str, Any]:
-    """Return the argparse settings for an option of the given type."""
-    origin = get_origin(annotation)
-    if annotation is bool or origin is Literal:
+def _all_fields(request_classes: list[RequestClass]) -> dict[str, Field]:
+    fields: dict[str, Field] = {}
+    for request_class in request_classes:
+        fields |= request_class.fields
+    return fields
+
+
+def _argparse_settings(field: Field) -> dict[str, Any]:
+    """Return the arguments for `add_argument` that parse a value of the field's type."""
+    generic_type = get_origin(field.type)  # for example, `list` for `list[str]`
+    if field.type is bool or generic_type is Literal:
         return {"action": "store_true"}
-    if origin is list:
+    if generic_type is list:
         return {"action": "append"}
-    if origin is tuple:
+    if generic_type is tuple:
         return {"nargs": "+"}
-    return {"type": get_args(annotation)[0] if origin else annotation}  # such as `int | None`
+    if generic_type:  # an optional value, such as `int | None`
+        return {"type": get_args(field.type)[0]}
+    return {"type": field.type}
 
 
-def _request(
-    kinds: list[type[WordCountRequest[Any]]], values: dict[str, Any]
+def _build_request(
+    request_classes: list[RequestClass], options: Mapping[str, object]
 ) -> WordCountRequest[Any]:
     """Build a request from the values of its options, and from standard input.
 
-    If several kinds of request share the command, use the last one whose required fields are
+    If several classes of request share the command, use the last one whose required fields are
     all present. Raises ValueError if standard input is invalid.
     """
-    if kinds[0].many_files:
-        gc.disable()
-    fields = {name: field for name, field in _fields(kinds).items() if isinstance(field[1], Stdin)}
-    text = sys.stdin.read() if fields else ""
-    read_json = cache(lambda: json.loads(text))
+    if request_classes[0].many_files:
+        gc.disable()  # collections would dominate the time to handle a long list of files
+
+    arguments = {**options, **_read_stdin(_all_fields(request_classes))}
+    for request_class in reversed(request_classes):
+        missing = request_class.required_fields() - arguments.keys()
+        if not missing:
+            return request_class(**arguments)
+    raise ValueError(f"The JSON object on standard input is missing {', '.join(sorted(missing))}.")
+
+
+def _read_stdin(fields: Mapping[str, Field]) -> Mapping[str, object]:
+    """Return the values of those fields that are sent on standard input."""
+    text_fields = [name for name, field in fields.items() if field.source is Stdin.TEXT]
+    json_fields = {
+        name: field for name, field in fields.items() if field.source in (Stdin.JSON, Stdin.KEY)
+    }
+    if not text_fields and not json_fields:
+        return {}
+
+    text = sys.stdin.read()
+    values: dict[str, object] = dict.fromkeys(text_fields, text)
+    if json_fields:
+        values |= _decode_json(text, json_fields)
+    return values
+
+
+def _decode_json(text: str, fields: Mapping[str, Field]) -> dict[str, object]:
+    """Decode fields from a JSON document. A field is either the whole document or one key of it."""
+    values = {}
     try:
-        for name, (annotation, source) in fields.items():
-            if source is Stdin.TEXT:
-                values[name] = text
-            elif source is Stdin.JSON:
-                values[name] = msgspec.convert(read_json(), annotation)
-            elif name in msgspec.convert(read_json(), dict):
-                values[name] = msgspec.convert(read_json()[name], annotation)
+        document = json.loads(text)
+        for name, field in fields.items():
+            if field.source is Stdin.JSON:
+                values[name] = msgspec.convert(document, field.type)
+                continue
+
+            members = msgspec.convert(document, dict)  # this fails unless it is an object
+            if name in members:
+                values[name] = msgspec.convert(members[name], field.type)
     except ValueError as error:
         raise ValueError(f"Standard input is not valid JSON for this command: {error}") from None
-    for kind in reversed(kinds):
-        if not (missing := kind.required_fields() - values.keys()):
-            request: WordCountRequest[Any] = kind(**values)
-            return request
-    raise ValueError(f"The JSON object on standard input is missing {', '.join(sorted(missing))}.")
+    return values

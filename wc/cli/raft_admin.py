@@ -7,12 +7,11 @@ from __future__ import annotations
 
 import sys
 from functools import partial
-from typing import Any
 
 from faultline_common.waiting import attempts
 from wc.backends.raft.membership import Member
 from wc.backends.redis import functions
-from wc.cli.redis_admin import run_admin_action
+from wc.cli.redis_admin import CheckReply, LoadReply, run_admin_action
 from wc.crdt.library import loaded_version
 from wc.errors import Unavailable
 from wc.host import host_program
@@ -21,31 +20,33 @@ from wc.host.config import Config
 POLL_SECONDS = 0.1
 
 
-def check(config: Config) -> dict[str, Any]:
+def check(config: Config) -> CheckReply:
     """Report whether this node is a voting member, and which library version is loaded."""
     member = Member(config)
     needed = functions.SORTED_SETS.version
-    answer: dict[str, Any] = {"ping": False, "library": None, "needed": needed}
-    if missing := member.missing():
-        return answer | {"error": missing}
+    if reason := member.missing():
+        return CheckReply(ping=False, library=None, needed=needed, error=reason)
+
     try:
         library = loaded_version(member.cluster.client)
     except Unavailable as error:
-        return answer | {"error": str(error)}
-    return answer | {"ping": True, "library": library}
+        return CheckReply(ping=False, library=None, needed=needed, error=str(error))
+    return CheckReply(ping=True, library=library, needed=needed)
 
 
-def load(config: Config, wait_seconds: float) -> dict[str, Any]:
+def load(config: Config, wait_seconds: float) -> LoadReply:
     """Make this node a voting member and load the function library if its version differs.
 
     The Raft log replicates the library to every node. Raises Unavailable if the node has not joined
     within ``wait_seconds``.
     """
-    member, library = Member(config), functions.SORTED_SETS
+    member = Member(config)
     for _ in attempts(wait_seconds, POLL_SECONDS):
-        if not (missing := member.next_step()):
+        why_not_voting = member.next_step()
+        if not why_not_voting:
+            library = functions.SORTED_SETS
             return {"changed": library.load(member.cluster.client), "library": library.version}
-    raise Unavailable(member.name, missing)
+    raise Unavailable(member.name, why_not_voting)
 
 
 def main(argv: list[str] | None = None) -> int:
@@ -58,6 +59,7 @@ def main(argv: list[str] | None = None) -> int:
     parser.add_argument("action", choices=("check", "load"))
     parser.add_argument("--wait", type=float, default=60.0, help="Seconds to wait for the cluster.")
     options = parser.parse_args(argv)
+
     action = check if options.action == "check" else partial(load, wait_seconds=options.wait)
     return run_admin_action(options.config, action)
 

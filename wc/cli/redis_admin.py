@@ -5,6 +5,7 @@ Run this as root, because only root can read the admin password. The result is p
 
 from __future__ import annotations
 
+import argparse
 import gc
 import json
 import os
@@ -13,16 +14,17 @@ import shlex
 import subprocess
 import sys
 import time
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Mapping
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import NotRequired, TypedDict
 
 from faultline_common.waiting import wait_until
 from wc.backends.modes import admin_server, open_replicas, own_server
 from wc.backends.redis import background_save, keys, running_settings
 from wc.backends.redis.replica import USERS_CHANGED, Replica
+from wc.backends.redis.server_info import ServerInfo
 from wc.crdt.library import loaded_version
 from wc.errors import Unavailable
 from wc.host import config as configuration
@@ -32,37 +34,86 @@ from wc.protocol.holdings import ForeignKeys
 from wc.protocol.replies import has_sentinel_majority
 
 POLL_SECONDS = 0.05
+#: How many foreign keys to name, and how many bytes of each name to show.
+NAMED_KEYS = 3
+NAME_BYTES = 60
+
+#: A function that carries out a command, and returns the reply to print as JSON.
+Action = Callable[[Config], Mapping[str, object]]
 
 
-def check(config: Config, redis_config: Path | None = None) -> dict[str, Any]:
+class CheckReply(TypedDict):
+    """The state of a host's Redis."""
+
+    #: True if Redis is responding.
+    ping: bool
+    #: The version of the function library that is loaded, if any.
+    library: str | None
+    #: The version that this host's code needs.
+    needed: str
+    #: The settings and users (as "user NAME") that were changed at run time.
+    changed: NotRequired[list[str]]
+    error: NotRequired[str]
+
+
+class LoadReply(TypedDict):
+    """The version of the function library, and whether it had to be loaded."""
+
+    changed: bool
+    library: str
+
+
+class RestoreReply(TypedDict):
+    """The settings and users (as "user NAME") that were reset."""
+
+    restored: list[str]
+
+
+class PrimaryReply(TypedDict):
+    """The host that runs the Sentinel primary or Raft leader."""
+
+    primary: str
+    #: True if this host reaches so few Sentinels that it may have missed a failover.
+    minority: NotRequired[bool]
+
+
+class KeepReply(TypedDict):
+    """Whether Redis's data was saved, which is impossible while Redis is down."""
+
+    kept: bool
+
+
+def check(config: Config, redis_config: Path | None = None) -> CheckReply:
     """Report whether Redis is responding, and which library version is loaded.
 
     If ``redis_config`` is given, also list the settings and users that were changed at run time.
     """
     replica = admin_server(config)
-    answer: dict[str, Any] = {"ping": False, "library": None, "needed": replica.library.version}
+    reply = CheckReply(ping=False, library=None, needed=replica.library.version)
     try:
-        answer["library"] = loaded_version(replica.client)
-        answer["ping"] = True
+        reply["library"] = loaded_version(replica.client)
+        reply["ping"] = True
         if redis_config:
-            run = running_settings.transaction_on(replica.client)
-            answer["changed"] = running_settings.changed(run, redis_config)
+            transaction = running_settings.transaction_on(replica.client)
+            reply["changed"] = running_settings.changed(transaction, redis_config)
     except Unavailable as error:
-        answer["error"] = str(error)
-        if USERS_CHANGED in error.reason:
-            answer |= {"ping": False, "changed": ["user admin"]}
+        reply["error"] = str(error)
+        if USERS_CHANGED in error.reason:  # even the admin user has lost its permissions
+            reply["ping"] = False
+            reply["changed"] = ["user admin"]
     finally:
         replica.close()
-    return answer
+    return reply
 
 
-def load(config: Config, wait_seconds: float) -> dict[str, Any]:
+def load(config: Config, wait_seconds: float) -> LoadReply:
     """Load and save the function library, unless Redis already has this version.
 
     A read-only server receives the library from its primary. Raises Unavailable if the library is
     still missing from the local server after ``wait_seconds``.
     """
-    deadline, changed = time.monotonic() + wait_seconds, False
+    deadline = time.monotonic() + wait_seconds
+    changed = False
     while True:
         # Use a new client each time, so that its circuit breaker does not delay the retry.
         replica = own_server(config, "admin")  # over TCP, which also tests the certificates
@@ -72,31 +123,39 @@ def load(config: Config, wait_seconds: float) -> dict[str, Any]:
                 _save(replica)
             return {"changed": changed, "library": replica.library.version}
         except Unavailable as error:
-            # Ignore the deadline while Redis is still loading its data.
-            if time.monotonic() > deadline and "LOADING" not in error.reason:
+            is_loading_data = "LOADING" in error.reason  # this may take longer than the deadline
+            if time.monotonic() > deadline and not is_loading_data:
                 raise
-            if "READONLY" in error.reason:
-                with suppress(Unavailable), closing(open_replicas(config, "admin")[0]) as primary:
-                    changed |= primary.library.load(primary.client)
+            if "READONLY" in error.reason and _load_on_primary(config):
+                changed = True
         finally:
             replica.close()  # otherwise, its circuit breaker would keep probing
         time.sleep(POLL_SECONDS)
 
 
-def restore(config: Config, redis_config: Path) -> dict[str, Any]:
+def _load_on_primary(config: Config) -> bool:
+    """Try to load the function library on the primary, and return True if that changed it."""
+    try:
+        with closing(open_replicas(config, "admin")[0]) as primary:
+            return primary.library.load(primary.client)
+    except Unavailable:
+        return False
+
+
+def restore(config: Config, redis_config: Path) -> RestoreReply:
     """Reset Redis's settings and users to match its configuration files."""
     return {"restored": running_settings.restore(admin_server(config).client, redis_config)}
 
 
-def primary(config: Config) -> dict[str, Any]:
+def primary(config: Config) -> PrimaryReply:
     """Return the host that runs the Sentinel primary or Raft leader.
 
-    "minority" is true if this host reaches so few Sentinels that it may have missed a failover.
     Raises Unavailable if there is currently none.
     """
     replica = open_replicas(config, "admin")[0]
     if config.replication == "raft" and (cluster := replica.server().raft):
         return {"primary": cluster["leader"]}
+
     servers = replica.servers()
     for server in servers:
         if server["role"] == "primary":
@@ -107,18 +166,20 @@ def primary(config: Config) -> dict[str, Any]:
 def foreign_keys(config: Config) -> ForeignKeys:
     """Count the keys in this host's replica that faultline did not create, and name a few."""
     with closing(open_replicas(config, "admin")[0]) as replica:
-        names: Any = replica.client.keys()  # RedisRaft does not support SCAN
-        jobs = {spec.name: list(spec.origins) for spec in replica.registry.jobs()}
-        jobs |= replica.registry.deleted()
+        all_keys = set(replica.client.keys())  # RedisRaft does not support SCAN
+        origins_by_job = {spec.name: list(spec.origins) for spec in replica.registry.jobs()}
+        origins_by_job |= replica.registry.deleted()
+
     # A host that joined later can publish a job without being one of its origins.
-    hosts_by_job = {job: [*origins, *config.origins] for job, origins in jobs.items()}
-    ours = {name.encode() for name in keys.of_cluster(hosts_by_job)}
-    foreign = sorted(set(names) - ours)
-    first = [repr(name[:60]).removeprefix("b") for name in foreign[:3]]
-    return ForeignKeys(count=len(foreign), first=first, is_exact=True)
+    hosts_by_job = {job: [*origins, *config.origins] for job, origins in origins_by_job.items()}
+    our_keys = {name.encode() for name in keys.of_cluster(hosts_by_job)}
+
+    foreign = sorted(all_keys - our_keys)
+    quoted_names = [repr(name[:NAME_BYTES]).removeprefix("b") for name in foreign[:NAMED_KEYS]]
+    return ForeignKeys(count=len(foreign), first=quoted_names, is_exact=True)
 
 
-def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]:
+def keep(config: Config, durability: str, wait_seconds: float) -> KeepReply:
     """Save Redis's data in the format required by the new ``durability`` setting.
 
     Call this before restarting Redis. In append-only mode, Redis ignores checkpoints and starts
@@ -126,31 +187,47 @@ def keep(config: Config, durability: str, wait_seconds: float) -> dict[str, Any]
 
     Returns {"kept": False} if Redis is down. Raises Unavailable on timeout.
     """
-    if config.tls and not check(config)["ping"]:
-        # A server that is too old to have a Unix socket predates TLS too, so try without it.
-        plain = replace(config, tls=None)
-        config = plain if check(plain)["ping"] else config
-    # If Redis comes up after this check, all of its data is already on disk.
-    was_up = check(config)["ping"]
+    config = _without_tls_if_necessary(config)
+    was_up = _is_up(config)
     replica = admin_server(config)
     try:
         if durability == "aof":
-            replica.client.config_set("appendonly", "yes")
-            if not wait_until(lambda: _has_append_only_file(replica), wait_seconds, POLL_SECONDS):
-                reason = f"Writing the append-only file timed out after {wait_seconds:g} s."
-                raise Unavailable(replica.name, reason)
+            _write_append_only_file(replica, wait_seconds)
         else:
             _save(replica)
     except Unavailable:
-        if was_up and check(config)["ping"]:
+        # If Redis has only just come up, all of its data is already on disk.
+        if was_up and _is_up(config):
             raise
         return {"kept": False}
     return {"kept": True}
 
 
+def _is_up(config: Config) -> bool:
+    return check(config)["ping"]
+
+
+def _without_tls_if_necessary(config: Config) -> Config:
+    """Turn TLS off if Redis only responds without it.
+
+    A server that is too old to have a Unix socket predates TLS too.
+    """
+    if not config.tls or _is_up(config):
+        return config
+    plaintext = replace(config, tls=None)
+    return plaintext if _is_up(plaintext) else config
+
+
+def _write_append_only_file(replica: Replica, wait_seconds: float) -> None:
+    replica.client.config_set("appendonly", "yes")
+    if not wait_until(lambda: _has_append_only_file(replica), wait_seconds, POLL_SECONDS):
+        reason = f"Writing the append-only file timed out after {wait_seconds:g} s."
+        raise Unavailable(replica.name, reason)
+
+
 def convert(
     config: Config, durability: str, server: list[str], user: str, wait_seconds: float
-) -> dict[str, Any]:
+) -> KeepReply:
     """Save Redis's data in the format required by ``durability``, even if Redis is down.
 
     If Redis is down, it is started temporarily with its previous configuration. With the new
@@ -159,23 +236,29 @@ def convert(
     ``server`` is the previous command line, which is run as ``user``. If Redis does not start, this
     raises Unavailable without changing anything.
     """
-    answer = keep(config, durability, wait_seconds)
-    if answer["kept"]:
-        return answer
-    entry = pwd.getpwnam(user)
-    other: dict[str, Any] = {"user": user, "group": entry.pw_gid, "extra_groups": []}
-    if user == "root" or entry.pw_uid == os.getuid():  # "root" means a single-user cluster
-        other = {}
-    # Send the output to standard error, so that the user can see startup errors.
-    with subprocess.Popen(server, **other, umask=0o077, stdout=sys.stderr) as process:
+    reply = keep(config, durability, wait_seconds)
+    if reply["kept"]:
+        return reply
+
+    # If supervisord also starts Redis, both use the same configuration and one exits.
+    with _start_as(user, server) as process:
         try:
-            # If supervisord also starts Redis, both use the same configuration and one exits.
-            if not wait_until(lambda: check(config)["ping"], wait_seconds, POLL_SECONDS):
+            if not wait_until(lambda: _is_up(config), wait_seconds, POLL_SECONDS):
                 reason = f"Started `{shlex.join(server)}`, but it did not respond."
                 raise Unavailable(config.host, reason)
             return keep(config, durability, wait_seconds)
         finally:
             process.terminate()
+
+
+def _start_as(user: str, command: list[str]) -> subprocess.Popen[bytes]:
+    """Start a server as a system user. It logs to standard error, which shows startup errors."""
+    account = pwd.getpwnam(user)
+    if user == "root" or account.pw_uid == os.getuid():  # "root" means a single-user cluster
+        return subprocess.Popen(command, umask=0o077, stdout=sys.stderr)
+    return subprocess.Popen(
+        command, user=user, group=account.pw_gid, extra_groups=[], umask=0o077, stdout=sys.stderr
+    )
 
 
 def _save(replica: Replica) -> None:
@@ -185,30 +268,32 @@ def _save(replica: Replica) -> None:
 
 
 def _has_append_only_file(replica: Replica) -> bool:
-    info: Any = replica.client.info("persistence")
-    busy = info["aof_rewrite_in_progress"] or info["aof_rewrite_scheduled"]
-    return bool(info["aof_enabled"]) and not busy and info["aof_last_bgrewrite_status"] == "ok"
+    info = ServerInfo.read(replica.client, "persistence")
+    if not info.aof_enabled or info.is_rewrite_pending:
+        return False
+    return info.aof_last_bgrewrite_status == "ok"
 
 
-def run_admin_action(path: Path, action: Callable[[Config], dict[str, Any]]) -> int:
+def run_admin_action(path: Path, action: Action) -> int:
     """Run ``action`` with the configuration at ``path``, print its result and return an exit code.
 
     The result is printed as JSON, and errors go to standard error. The exit code is 0 on success, 1
     if Redis is unreachable or rejects a command, and 2 if the configuration is invalid.
     """
     try:
-        answer = action(configuration.load(path))
+        reply = action(configuration.load(path))
     except configuration.ConfigError as error:
         print(error, file=sys.stderr)
         return 2
     except Unavailable as error:
         print(error, file=sys.stderr)
         return 1
-    print(json.dumps(answer))
+
+    print(json.dumps(reply))
     return 0
 
 
-def main(argv: list[str] | None = None) -> int:
+def _parser() -> argparse.ArgumentParser:
     parser = host_program.parser(
         "wc.cli.redis_admin",
         __doc__,
@@ -231,19 +316,24 @@ def main(argv: list[str] | None = None) -> int:
     )
     parser.add_argument("--user", help="System user to run Redis as during `convert`.")
     parser.add_argument("--server", default="redis-server", help="Redis executable for `convert`.")
-    options = parser.parse_args(argv)
-    server = [options.server, str(options.redis_config)]
-    durability, wait, redis_config = options.durability, options.wait, options.redis_config
-    calls: dict[str, Callable[[Config], dict[str, Any]]] = {
-        "check": lambda config: check(config, redis_config),
-        "restore": lambda config: restore(config, redis_config),
+    return parser
+
+
+def main(argv: list[str] | None = None) -> int:
+    options = _parser().parse_args(argv)
+    server_command = [options.server, str(options.redis_config)]
+    actions: dict[str, Action] = {
+        "check": lambda config: check(config, options.redis_config),
+        "restore": lambda config: restore(config, options.redis_config),
         "primary": primary,
-        "foreign-keys": lambda config: dict(foreign_keys(config)),
-        "load": lambda config: load(config, wait),
-        "keep": lambda config: keep(config, durability, wait),
-        "convert": lambda config: convert(config, durability, server, options.user, wait),
+        "foreign-keys": foreign_keys,
+        "load": lambda config: load(config, options.wait),
+        "keep": lambda config: keep(config, options.durability, options.wait),
+        "convert": lambda config: convert(
+            config, options.durability, server_command, options.user, options.wait
+        ),
     }
-    return run_admin_action(options.config, calls[options.action])
+    return run_admin_action(options.config, actions[options.action])
 
 
 if __name__ == "__main__":

@@ -26,6 +26,7 @@ from typing import (
     Any,
     ClassVar,
     Generic,
+    NamedTuple,
     Self,
     TypeVar,
     dataclass_transform,
@@ -43,7 +44,7 @@ JobOrAll = Annotated[str, "Job name (default: all jobs)."]
 #: Linux limits each argument to 128 KiB, and a whole remote command may be passed as one argument.
 ARGUMENT_BYTES = 130_000
 #: The request classes, by command. If several share a command, their required fields differ.
-COMMANDS: dict[str, list[type[WordCountRequest[Any]]]] = {}
+COMMANDS: dict[str, list[RequestClass]] = {}
 
 
 class Stdin(Enum):
@@ -52,6 +53,14 @@ class Stdin(Enum):
     TEXT = auto()  # as it is
     JSON = auto()  # as a JSON value
     KEY = auto()  # as one key of a JSON object
+
+
+class Field(NamedTuple):
+    """A request's field, which is declared as `Annotated[TYPE, SOURCE]`."""
+
+    type: Any
+    #: The help text of the field's option, or how the field is sent on standard input.
+    source: str | Stdin
 
 
 @dataclass_transform(kw_only_default=True)
@@ -65,52 +74,67 @@ class WordCountRequest(Generic[R]):
     command: ClassVar[str]
     timeout: ClassVar[float | None]
     many_files: ClassVar[bool]
-    #: Each field's type, and either its help text or a `Stdin` member.
-    fields: ClassVar[dict[str, tuple[Any, str | Stdin]]] = {}
+    fields: ClassVar[dict[str, Field]] = {}
 
     def __init_subclass__(
         cls, command: str = "", timeout: float | None = 120, many_files: bool = False
     ) -> None:
         super().__init_subclass__()
-        cls.command, cls.timeout, cls.many_files = command, timeout, many_files
-        cls.fields = cls.fields | {
-            name: (kind.__origin__, kind.__metadata__[0])
-            for name, kind in cls.__annotations__.items()
-        }
+        cls.command = command
+        cls.timeout = timeout
+        cls.many_files = many_files
+
+        cls.fields = dict(cls.fields)  # a copy of the inherited fields
+        for name, annotated in cls.__annotations__.items():
+            cls.fields[name] = Field(type=annotated.__origin__, source=annotated.__metadata__[0])
+
         if command:
             COMMANDS.setdefault(command, []).append(cls)
 
-    def __init__(self, **arguments: Any) -> None:
+    def __init__(self, **arguments: object) -> None:
         vars(self).update(arguments)
 
     def run(self, host: LocalHost) -> R:
         """Answer the request on a host."""
         raise NotImplementedError
 
-    def replace(self, **changes: Any) -> Self:
+    def replace(self, **changes: object) -> Self:
         """Return a copy with different values for some fields."""
-        return type(self)(**vars(self) | changes)
+        arguments = vars(self) | changes
+        return type(self)(**arguments)
 
     @classmethod
     def required_fields(cls) -> set[str]:
+        """Return the names of the fields that have no default."""
         return {name for name in cls.fields if not hasattr(cls, name)}
 
     def command_line(self) -> tuple[list[str], str | None]:
         """Return the arguments for `python -m wc`, and the text for its standard input."""
-        words, stdin, keys = [self.command], None, {}
+        words = [self.command]
+        stdin = None
+        stdin_object = {}
         for name, value in vars(self).items():
-            if name not in self.required_fields() and value == getattr(type(self), name):
+            if self._is_default(name, value):
                 continue
-            match self.fields[name][1]:
+            match self.fields[name].source:
                 case Stdin.TEXT:
                     stdin = value
                 case Stdin.JSON:
                     stdin = json.dumps(value)
                 case Stdin.KEY:
-                    keys[name] = value
+                    stdin_object[name] = value
                 case _:
                     words += _arguments(option_name(name), value)
-        return words, json.dumps(keys, default=lambda part: part.to_builtins()) if keys else stdin
+
+        if stdin_object:
+            stdin = json.dumps(stdin_object, default=lambda record: record.to_builtins())
+        return words, stdin
+
+    def _is_default(self, name: str, value: object) -> bool:
+        return name not in self.required_fields() and value == getattr(type(self), name)
+
+
+RequestClass = type[WordCountRequest[Any]]
 
 
 def fits_argument(text: str) -> bool:
@@ -123,11 +147,12 @@ def option_name(field: str) -> str:
 
 
 def _arguments(option: str, value: object) -> list[str]:
+    """Return the command-line arguments that give an option this value."""
     match value:
         case True:
             return [option]
         case tuple():
             return [option, *value]
         case list():
-            return [f"{option}={item}" for item in value]
+            return [f"{option}={element}" for element in value]
     return [f"{option}={value}"]
