@@ -10,8 +10,10 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NotRequired, TypedDict
 
-#: The subdirectory of `jobs` that holds a file for each saved result, and the files' suffix.
-FOLDER, SUFFIX = ".results", ".sqlite"
+#: The subdirectory of `jobs` that holds a file for each saved result.
+FOLDER = ".results"
+#: The suffix of those files.
+SUFFIX = ".sqlite"
 
 #: A result's version is [revision, -failed splits]. A later version contains the earlier ones.
 Version = list[int]
@@ -60,9 +62,16 @@ class ForeignKeys(TypedDict):
 def empty() -> Holdings:
     """Return the report of a host that has no jobs."""
     return Holdings(
-        jobs={}, saved={}, served={}, copies={}, at_risk={},
-        unmergeable=[], unpublished=[], deleted={}, errors=[],
-    )  # fmt: skip
+        jobs={},
+        saved={},
+        served={},
+        copies={},
+        at_risk={},
+        unmergeable=[],
+        unpublished=[],
+        deleted={},
+        errors=[],
+    )
 
 
 def saved_path(jobs: Path, job: str) -> Path:

@@ -33,29 +33,34 @@ def encode(chunks: Iterator[bytes], *, raw: bool = False) -> Iterator[TsvChunk |
     """Encode chunks that are not empty. A second thread produces each one ahead of time."""
     offset = 0
     with ThreadPoolExecutor(1) as pool:
-        following = pool.submit(next, chunks, b"")
-        while chunk := following.result():
-            following = pool.submit(next, chunks, b"")
+        next_chunk = pool.submit(next, chunks, b"")
+        while chunk := next_chunk.result():
+            next_chunk = pool.submit(next, chunks, b"")
             if raw:
                 yield chunk
             else:
-                yield TsvChunk(offset=offset, zstd=b64encode(zstd.compress(chunk, LEVEL)).decode())
+                compressed = zstd.compress(chunk, LEVEL)
+                yield TsvChunk(offset=offset, zstd=b64encode(compressed).decode())
             offset += len(chunk)
+
+    # The end marker has no text. Its offset lets the receiver check that nothing is missing.
     yield TsvChunk(offset=offset, zstd="")
 
 
 def decode(messages: Iterable[TsvChunk | bytes]) -> Iterator[bytes]:
     """Yield the original chunks. Raises EOFError at the end if any are missing."""
-    received, is_complete = 0, False
+    received_bytes = 0
+    is_complete = False
     for message in messages:
         if isinstance(message, bytes):
             chunk = message
         elif message["zstd"]:
             chunk = zstd.decompress(b64decode(message["zstd"]))
-        else:
-            is_complete = message["offset"] == received
+        else:  # the end marker, whose offset is the total size
+            is_complete = message["offset"] == received_bytes
             continue
-        received += len(chunk)
+        received_bytes += len(chunk)
         yield chunk
+
     if not is_complete:
         raise EOFError

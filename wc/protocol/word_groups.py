@@ -26,11 +26,13 @@ def tsv_rows(count: int, words: list[str]) -> str:
 
     Words are quoted as in CSV, because neither pandas nor DuckDB decodes backslash escapes.
     """
-    end = f"\t{count}\n"
-    cells = [
-        '"' + word.replace('"', '""') + '"'
-        if not word or '"' in word or "\t" in word or "\n" in word or "\r" in word
-        else word
-        for word in words
-    ]
-    return end.join(cells) + end
+    cells = []
+    for word in words:
+        # These tests are written out, because a regular expression or a call would be slower.
+        if not word or '"' in word or "\t" in word or "\n" in word or "\r" in word:
+            cells.append('"' + word.replace('"', '""') + '"')
+        else:
+            cells.append(word)
+
+    rest_of_row = f"\t{count}\n"
+    return rest_of_row.join(cells) + rest_of_row

@@ -13,7 +13,7 @@ from wc.backends.redis.server_info import ServerInfo
 from wc.counts import kernel
 from wc.crdt import dot_sets
 from wc.crdt.batching import slices
-from wc.crdt.status import JobStatus
+from wc.crdt.status import JobStatus, OriginStatus
 from wc.errors import Unavailable
 from wc.host import pacing
 from wc.host.config import Config
@@ -28,10 +28,14 @@ from wc.protocol.replies import (
     HostState,
     JobFacts,
     ListedJob,
+    OriginFacts,
     Outcome,
     RedisFacts,
+    SplitError,
+    StreamFacts,
     blank_state,
 )
+from wc.queries.job_selection import select_job
 from wc.queries.job_watch import FRESH_SECONDS
 from wc.replication import checkpoints
 from wc.replication.progress_reader import ProgressReader
@@ -45,7 +49,7 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
 
     If ``word`` is given, the state includes its count in exactly the splits that it lists.
     """
-    answer: HostState = blank_state() | {
+    state: HostState = blank_state() | {
         "host": config.host,
         "replica": replica.name,
         "kernel": kernel.KERNEL,
@@ -54,32 +58,46 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
         "errors": _errors(config),
         "planning": plan_progress.read(config.jobs),
     }
+
+    # Fill in one key at a time, so that we keep what we have learned if the replica fails midway.
     try:
-        answer["redis"] = _redis_facts(replica.server())
-        answer["reachable"] = True
-        answer["refuses"] = replica.write_error()
-        answer["repair"] = replica.registry.repair_stats(config.host)
-        answer["unreadable"] = replica.registry.unreadable()
-        jobs = replica.registry.jobs()
-        if not job:  # a job requested by name is reported only if this replica has it
-            jobs = job_folder.current_jobs(config.jobs, jobs)
-        spec = next((spec for spec in reversed(jobs) if job in ("", spec.name)), None)
-        if spec is not None:
-            store = replica.job(spec.name)
-            words = [word.stored_word(spec)] if word else []
-            # Redis 7.0 rejects all transactions when it is out of memory, even read-only ones.
-            reading = None if "maxmemory" in answer["refuses"] else store.read(spec.origins, words)
-            job_status = reading.status if reading else store.status(spec.origins)
-            facts = answer["job"] = _job_facts(store, spec, config, job_status)
-            facts["repairs"] = repair_logs.totals(config.jobs / spec.name)
-            facts["copies"] = repair_logs.latest_copies(config.jobs / spec.name)
-            if reading:
-                facts["dots"] = dot_sets.encode(reading.dots)
-                if word and not spec.tasks:
-                    facts["counts"] = {word.word: word.of(store, spec, reading)}
+        state["redis"] = _redis_facts(replica.server())
+        state["reachable"] = True
+        state["refuses"] = replica.write_error()
+        state["repair"] = replica.registry.repair_stats(config.host)
+        state["unreadable"] = replica.registry.unreadable()
+        if spec := _find_job(config, replica, job):
+            _add_job(state, config, replica.job(spec.name), spec, word)
     except Unavailable as error:
-        answer["error"] = str(error)
-    return answer
+        state["error"] = str(error)
+    return state
+
+
+def _find_job(config: Config, replica: Replica, name: str) -> JobSpec | None:
+    jobs = replica.registry.jobs()
+    if not name:  # a job requested by name is reported only if this replica has it
+        jobs = job_folder.current_jobs(config.jobs, jobs)
+    return select_job(jobs, name)
+
+
+def _add_job(
+    state: HostState, config: Config, store: ResultStore, spec: JobSpec, word: WordCount | None
+) -> None:
+    """Add a job's details to a host's state, including its splits and the count of ``word``."""
+    # Redis 7.0 rejects all transactions when it is out of memory, even read-only ones.
+    if "maxmemory" in state["refuses"]:
+        state["job"] = _detailed_job_facts(store, spec, config, store.status(spec.origins))
+        return
+
+    words = [word.stored_word(spec)] if word else []
+    reading = store.read(spec.origins, words)
+    facts = _detailed_job_facts(store, spec, config, reading.status)
+    facts["dots"] = dot_sets.encode(reading.dots)
+    state["job"] = facts
+
+    # This comes last, because it may need Redis again, and the rest is useful without it.
+    if word and not spec.tasks:
+        facts["counts"] = {word.word: word.of(store, spec, reading)}
 
 
 def _errors(config: Config) -> dict[str, dict[str, ErrorFacts]]:
@@ -109,54 +127,38 @@ def _redis_facts(info: ServerInfo) -> RedisFacts:
     }
 
 
+def _detailed_job_facts(
+    store: ResultStore, spec: JobSpec, config: Config, status: JobStatus
+) -> JobFacts:
+    """Like `_job_facts`, but also say what the repairs on this host have copied."""
+    facts = _job_facts(store, spec, config, status)
+    facts["repairs"] = repair_logs.totals(config.jobs / spec.name)
+    facts["copies"] = repair_logs.latest_copies(config.jobs / spec.name)
+    return facts
+
+
 def _job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStatus) -> JobFacts:
-    dead = store.dead() if any(origin.dead for origin in status.origins.values()) else {}
+    """Combine a job's ``status`` on the replica with what the driver has written to disk."""
+    has_failed_splits = any(origin.dead for origin in status.origins.values())
+    failed_splits = store.dead() if has_failed_splits else {}
+
     folder = JobFolder(config.jobs / spec.name)
-    progress, written = folder.read_progress()
-    outcome = folder.outcome()
-    if outcome and status.published == status.digest != outcome["state"]:
-        outcome = None  # Redis rolled back, for example to before a retraction
-    if outcome and "published" in outcome and outcome["state"] == status.published:
-        extent = outcome["published"]  # recorded when the job finished
-    else:
-        extent = found._asdict() if status.published and (found := store.extent()) else None
-    is_fresh = time.time() - written <= pacing.interval(FRESH_SECONDS, len(config.replicas))
-    troubles = progress.get("troubles", {}) if is_fresh else {}
+    troubles = _current_troubles(config, folder)
+    outcome = _valid_outcome(folder, status)
+    extent = _extent(store, status, outcome)
     return {
         "name": spec.name,
         "created": spec.created,
         "manual_repair": spec.manual_repair,
         "shared": spec.shared,
-        "stream": None
-        if spec.stream is None
-        else {
-            "passed": max(0.0, time.time() - spec.stream.schedule.begins),
-            "seconds": spec.stream.schedule.seconds,
-            "stopped": folder.is_ending() or "stopped" in status.stats,
-        },
-        "origins": {
-            name: {
-                "total": o.total,
-                "applied": o.applied,
-                "revision": o.revision,
-                "retracted": o.retracted,
-                "retracted_total": o.retracted_total,
-                "retracted_unapplied": o.retracted_unapplied,
-                "dead": o.dead,
-                "folded": o.through,
-                "settled": o.settled,
-                "digest": o.digest,
-            }
-            for name, o in status.origins.items()
-        },
+        "stream": _stream_facts(spec, folder, status),
+        "origins": {name: _origin_facts(origin) for name, origin in status.origins.items()},
         "stats": status.stats,
         "losses": repair_logs.total_losses(folder.path),
         "digest": status.digest,
         "published": bool(status.published) and status.published == status.digest,
         "extent": extent,
-        "dead": dead
-        | left_out.as_dead(folder.path, config.host)
-        | (outcome.get("mixed", {}) if outcome else {}),
+        "dead": failed_splits | _failed_files(config, folder, outcome),
         "saved": is_saved(config.jobs, spec, status),
         "outcome": outcome,
         "has_ever_ended": folder.has_ever_ended(),
@@ -164,32 +166,111 @@ def _job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobSta
     }
 
 
+def _current_troubles(config: Config, folder: JobFolder) -> dict[str, str]:
+    """Return why the driver or workers are waiting, or {} if the driver's report is stale."""
+    progress, written_at = folder.read_progress()
+    if time.time() - written_at > pacing.interval(FRESH_SECONDS, len(config.replicas)):
+        return {}
+    return progress.get("troubles", {})
+
+
+def _valid_outcome(folder: JobFolder, status: JobStatus) -> Outcome | None:
+    """Return a finished job's outcome, unless the replica has published different counts."""
+    outcome = folder.outcome()
+    is_published = status.published == status.digest
+    if outcome and is_published and outcome["state"] != status.digest:
+        return None  # Redis rolled back, for example to before a retraction
+    return outcome
+
+
+def _extent(
+    store: ResultStore, status: JobStatus, outcome: Outcome | None
+) -> dict[str, int] | None:
+    """Return how many of a job's words are published, or None if that is unknown."""
+    # The outcome saves a round trip, if it is recent enough to include the extent.
+    if outcome and "published" in outcome and outcome["state"] == status.published:
+        return outcome["published"]
+    if not status.published:
+        return None
+
+    extent = store.extent()
+    return extent._asdict() if extent else None
+
+
+def _failed_files(
+    config: Config, folder: JobFolder, outcome: Outcome | None
+) -> dict[str, SplitError]:
+    """Return the files that a stream skipped, or that were replaced while they were counted."""
+    skipped = left_out.as_dead(folder.path, config.host)
+    replaced = outcome.get("mixed", {}) if outcome else {}
+    return skipped | replaced
+
+
+def _stream_facts(spec: JobSpec, folder: JobFolder, status: JobStatus) -> StreamFacts | None:
+    if spec.stream is None:
+        return None
+    schedule = spec.stream.schedule
+    return {
+        "passed": max(0.0, time.time() - schedule.begins),
+        "seconds": schedule.seconds,
+        "stopped": folder.is_ending() or "stopped" in status.stats,
+    }
+
+
+def _origin_facts(origin: OriginStatus) -> OriginFacts:
+    return {
+        "total": origin.total,
+        "applied": origin.applied,
+        "revision": origin.revision,
+        "retracted": origin.retracted,
+        "retracted_total": origin.retracted_total,
+        "retracted_unapplied": origin.retracted_unapplied,
+        "dead": origin.dead,
+        "folded": origin.through,
+        "settled": origin.settled,
+        "digest": origin.digest,
+    }
+
+
 def list_jobs(config: Config, replica: Replica) -> list[ListedJob]:
     """Return this host's jobs, oldest first."""
-    jobs: list[ListedJob] = []
-    for specs in slices(job_folder.current_jobs(config.jobs, replica.registry.jobs()), BATCH_JOBS):
-        statuses, sizes = replica.statuses(specs), replica.registry.memory(specs)
-        for spec, memory in zip(specs, sizes, strict=True):
-            facts = _job_facts(replica.job(spec.name), spec, config, statuses[spec.name])
-            files, size = _input(JobFolder(config.jobs / spec.name), facts["outcome"])
-            former = _former_inputs(config, replica.job(spec.name), spec)
-            jobs.append(
-                {**facts, "memory": memory, "files": files, "bytes": size, "former": former}
-            )
+    specs = job_folder.current_jobs(config.jobs, replica.registry.jobs())
+
+    jobs = []
+    for batch in slices(specs, BATCH_JOBS):
+        statuses = replica.statuses(batch)
+        memory_sizes = replica.registry.memory(batch)
+        for spec, memory in zip(batch, memory_sizes, strict=True):
+            store = replica.job(spec.name)
+            jobs.append(_listed_job(store, spec, config, statuses[spec.name], memory))
     return jobs
+
+
+def _listed_job(
+    store: ResultStore, spec: JobSpec, config: Config, status: JobStatus, memory: int
+) -> ListedJob:
+    facts = _job_facts(store, spec, config, status)
+    files, total_bytes = _input(JobFolder(config.jobs / spec.name), facts["outcome"])
+    former = _former_inputs(config, store, spec)
+    return {**facts, "memory": memory, "files": files, "bytes": total_bytes, "former": former}
 
 
 def _former_inputs(config: Config, store: ResultStore, spec: JobSpec) -> dict[str, tuple[int, int]]:
     """Return the number and total size of the files of each origin that has lost its replica."""
+    current_hosts = {replica.name for replica in config.replicas}
     inputs = {}
-    for origin in set(spec.origins) - {replica.name for replica in config.replicas}:
-        if copy := store.manifest_copy(origin):
-            with suppress(ManifestError):
-                manifest = manifest_file.unpack(copy[1])
-                inputs[origin] = manifest.files, manifest.total_bytes
-                if isinstance(manifest, StreamManifest):  # exclude dropped splits
-                    (progress := ProgressReader(origin, manifest)).read(store)
-                    inputs[origin] = progress.inputs, progress.counted
+    for origin in set(spec.origins) - current_hosts:
+        copy = store.manifest_copy(origin)
+        if copy is None:
+            continue
+
+        with suppress(ManifestError):
+            manifest = manifest_file.unpack(copy.packed)
+            inputs[origin] = (manifest.files, manifest.total_bytes)
+            if isinstance(manifest, StreamManifest):  # exclude dropped splits
+                progress = ProgressReader(origin, manifest)
+                progress.read(store)
+                inputs[origin] = (progress.inputs, progress.counted)
     return inputs
 
 

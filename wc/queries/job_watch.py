@@ -17,8 +17,10 @@ from wc.jobs import tombstones
 from wc.jobs.job_folder import JobFolder
 from wc.protocol.replies import HostProgress
 
-#: How often to read the progress and to check whether the job has finished, in seconds.
-POLL_SECONDS, END_SECONDS = 0.2, 0.01
+#: How often to read the progress, in seconds.
+POLL_SECONDS = 0.2
+#: How often to check whether the job has finished, in seconds.
+END_SECONDS = 0.01
 #: Progress files older than this are ignored. It is also the grace period for a new job.
 FRESH_SECONDS = 1.5
 
@@ -29,34 +31,68 @@ def watch(config: Config, job: str) -> Iterator[HostProgress]:
     Raises FileNotFoundError if the job was not submitted to this host.
     """
     folder = JobFolder(config.jobs / job)
-    started, fresh = time.time(), pacing.interval(FRESH_SECONDS, len(config.replicas))
-    poll: Callable[[], HostProgress] | None = None
-    while True:
-        if not folder.path.exists() or folder.spec() is None:
-            # A deleted job has a tombstone. Otherwise, the host's directory or disk has gone away.
-            if job not in tombstones.read(config.jobs):
-                raise FileNotFoundError(f"{folder.path}: No such job.")
-            yield {"origin": config.host, "phase": "deleted"}
-            return
+    source = _ProgressSource(config, folder)
+    while folder.path.exists() and folder.spec() is not None:
         # Read the outcome first, so that the progress is at least as recent.
-        outcome = folder.outcome()
-        progress, written = folder.read_progress()
-        if not progress or (not outcome and time.time() - written >= fresh):
-            if outcome or time.time() - max(written, started) >= fresh:
-                poll = poll or _replica_poller(config, folder)
-                progress = poll()
-            else:
-                progress = {"origin": config.host, "phase": "waiting"}
-        if outcome:
-            yield progress | {"phase": "done", "outcome": outcome}
+        if outcome := folder.outcome():
+            yield source.final_progress() | {"phase": "done", "outcome": outcome}
             return
-        if full := folder.disk_trouble(config.host):
-            progress["troubles"] = progress.get("troubles", {}) | full
+
+        progress = source.current_progress()
+        if disk_trouble := folder.disk_trouble(config.host):
+            progress["troubles"] = progress.get("troubles", {}) | disk_trouble
         yield progress
-        for _ in range(round(POLL_SECONDS / END_SECONDS)):
-            time.sleep(host_speed.scaled(END_SECONDS))
-            if folder.ended_mtime_ns():
-                break
+        _sleep_unless_ended(folder)
+
+    # A deleted job has a tombstone. Otherwise, the host's directory or disk has gone away.
+    if job not in tombstones.read(config.jobs):
+        raise FileNotFoundError(f"{folder.path}: No such job.")
+    yield {"origin": config.host, "phase": "deleted"}
+
+
+def _sleep_unless_ended(folder: JobFolder) -> None:
+    """Sleep until the next poll, but wake up as soon as the job ends."""
+    for _ in range(round(POLL_SECONDS / END_SECONDS)):
+        time.sleep(host_speed.scaled(END_SECONDS))
+        if folder.ended_mtime_ns():
+            return
+
+
+class _ProgressSource:
+    """Reads a job's progress from the driver's file if possible, and otherwise from the replica."""
+
+    def __init__(self, config: Config, folder: JobFolder) -> None:
+        self._config = config
+        self._folder = folder
+        self._started_at = time.time()
+        self._fresh_seconds = pacing.interval(FRESH_SECONDS, len(config.replicas))
+        self._poller: Callable[[], HostProgress] | None = None
+
+    def current_progress(self) -> HostProgress:
+        """Return the progress of a job that is still running."""
+        progress, written_at = self._folder.read_progress()
+        if progress and self._is_fresh(written_at):
+            return progress
+
+        # Give the driver some time to write the file before resorting to Redis.
+        if self._is_fresh(max(written_at, self._started_at)):
+            return {"origin": self._config.host, "phase": "waiting"}
+        return self._ask_replica()
+
+    def final_progress(self) -> HostProgress:
+        """Return the progress of a finished job, whose file cannot become stale."""
+        progress, _ = self._folder.read_progress()
+        if progress:
+            return progress
+        return self._ask_replica()
+
+    def _is_fresh(self, moment: float) -> bool:
+        return time.time() - moment < self._fresh_seconds
+
+    def _ask_replica(self) -> HostProgress:
+        if self._poller is None:
+            self._poller = _replica_poller(self._config, self._folder)
+        return self._poller()
 
 
 def _replica_poller(config: Config, folder: JobFolder) -> Callable[[], HostProgress]:
@@ -69,12 +105,12 @@ def _replica_poller(config: Config, folder: JobFolder) -> Callable[[], HostProgr
     from wc.replication.progress_reader import ProgressReader
 
     store = own_replica(config).job(folder.name)
-    progress = ProgressReader(config.host, folder.manifest())
+    reader = ProgressReader(config.host, folder.manifest())
 
     def poll() -> HostProgress:
         try:
-            return progress.read(store)
+            return reader.read(store)
         except Unavailable as error:
-            return progress.size | {"phase": "unreachable", "error": str(error)}
+            return reader.size | {"phase": "unreachable", "error": str(error)}
 
     return poll

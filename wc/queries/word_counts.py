@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from typing import Generic, NamedTuple, TypeVar
 
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.counts.tally import Tally
@@ -13,10 +14,22 @@ from wc.protocol.replies import TopWords, Words
 from wc.protocol.word_groups import Group, grouped, tsv_rows
 from wc.text.tokenizers import compose
 
+T = TypeVar("T")
+
 #: The number of words to read from the sorted set at a time.
 PAGE_WORDS = 20_000
 #: Above this many words, adding up all counts is faster than searching for each word.
 SEARCHED_WORDS = 200
+
+
+class LongList(NamedTuple, Generic[T]):
+    """A job's most frequent words, in a form that need not be held in memory all at once."""
+
+    #: The state of the job. Its list of words is empty.
+    state: TopWords
+    #: The number of words.
+    rows: int
+    words: T
 
 
 def top(store: ResultStore, spec: JobSpec, limit: int) -> TopWords:
@@ -28,95 +41,128 @@ def top(store: ResultStore, spec: JobSpec, limit: int) -> TopWords:
     """
     reading = store.read(spec.origins, top=limit)
     if _has_top(reading, spec, limit) or not spec.has_deltas:
-        status, words = reading.status, list(reading.published.items())
-    else:
-        view = View(spec.origins)
-        status, words = view.read(store), view.tally.top(limit)
-    return {**_with_state(words, spec, status), "digest": status.digest}
+        return _top_words(list(reading.published.items()), spec, reading.status)
+
+    view = View(spec.origins)
+    status = view.read(store)
+    return _top_words(view.tally.top(limit), spec, status)
 
 
-def top_groups(
-    store: ResultStore, spec: JobSpec, limit: int
-) -> tuple[TopWords, int, Iterable[Group]]:
-    """Like `top`, but return the job's state, the number of words and the words separately.
+def top_groups(store: ResultStore, spec: JobSpec, limit: int) -> LongList[Iterable[Group]]:
+    """Like `top`, but return the words in groups, which avoids holding a long list in memory.
 
-    This avoids holding a long list in memory.
     Raises UnreadableCounts if some counts are lost, or if a finished result changes midway.
     """
     state, rows, words = _long_list(store, spec, limit)
-    return state, rows, words if isinstance(words, Iterator) else words.groups(rows)
+    if isinstance(words, Iterator):
+        return LongList(state, rows, words)
+    return LongList(state, rows, words.groups(rows))
 
 
-def top_tsv(store: ResultStore, spec: JobSpec, limit: int) -> tuple[TopWords, int, Iterator[bytes]]:
+def top_tsv(store: ResultStore, spec: JobSpec, limit: int) -> LongList[Iterator[bytes]]:
     """Like `top_groups`, but return the words as chunks of TSV."""
     state, rows, words = _long_list(store, spec, limit)
     if isinstance(words, Iterator):
-        return state, rows, (tsv_rows(*group).encode() for group in words)
-    return state, rows, iter(words.tsv(rows))
+        return LongList(state, rows, (tsv_rows(*group).encode() for group in words))
+    return LongList(state, rows, iter(words.tsv(rows)))
 
 
-def _long_list(
-    store: ResultStore, spec: JobSpec, limit: int
-) -> tuple[TopWords, int, Iterator[Group] | Tally]:
-    """Like `top_groups`, but if the counts had to be added up, return the tally of all words."""
+def _long_list(store: ResultStore, spec: JobSpec, limit: int) -> LongList[Iterator[Group] | Tally]:
+    """Return the top words as groups, or the tally of all words if they had to be added up."""
     reading = store.read(spec.origins)
-    status, extent = reading.status, reading.extent
-    words: Iterator[Group] | Tally
-    prefers_pages = 0 < limit <= PAGE_WORDS or not spec.has_deltas
-    if prefers_pages and extent and _has_top(reading, spec, limit):
-        rows = min(limit or extent.words, extent.words)
-        words = _pages(store, spec, rows, status.digest)
-    elif spec.has_deltas:  # adding up is faster than reading a large sorted set
+
+    # Adding up the per-split counts is faster than reading a large sorted set.
+    is_short = 0 < limit <= PAGE_WORDS
+    prefers_sorted_set = is_short or not spec.has_deltas
+    if prefers_sorted_set and reading.extent and _has_top(reading, spec, limit):
+        rows = _limited(reading.extent.words, limit)
+        pages = _pages(store, spec, rows, reading.status.digest)
+        return LongList(_top_words([], spec, reading.status), rows, pages)
+
+    if spec.has_deltas:
         view = View(spec.origins)
         status = view.read(store)
-        rows = min(limit or len(view.tally), len(view.tally))
-        words = view.tally
-    else:  # workers are still changing the sorted set, so pages could repeat or skip words
-        reading = store.read(spec.origins, top=limit)
-        status, rows = reading.status, len(reading.published)
-        words = grouped(reading.published.items())
-    return {**_with_state([], spec, status), "digest": status.digest}, rows, words
+        rows = _limited(len(view.tally), limit)
+        return LongList(_top_words([], spec, status), rows, view.tally)
+
+    # Workers are still changing the sorted set, so reading it in pages could repeat or skip words.
+    reading = store.read(spec.origins, top=limit)
+    groups = grouped(reading.published.items())
+    return LongList(_top_words([], spec, reading.status), len(reading.published), groups)
+
+
+def _limited(words: int, limit: int) -> int:
+    return min(words, limit) if limit else words
 
 
 def _pages(store: ResultStore, spec: JobSpec, rows: int, digest: str) -> Iterator[Group]:
-    for skip in range(0, rows, PAGE_WORDS):
-        yield from grouped(store.published_top(min(skip + PAGE_WORDS, rows), skip))
+    """Read the top ``rows`` published words, and then check that the job still has ``digest``."""
+    for start in range(0, rows, PAGE_WORDS):
+        end = min(start + PAGE_WORDS, rows)
+        yield from grouped(store.published_top(end, skip=start))
+
     if store.status(spec.origins).digest != digest:
         raise UnreadableCounts(f"Job {spec.name} changed while it was being read. Try again.")
 
 
 def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> Words:
-    """Return the count of each word in ``words``, or 0 if the word does not occur.
+    """Return the count of each word in ``words``, or 0 if the word does not occur."""
+    # Words are stored in NFC form, but a terminal may send accents as combining characters.
+    stored_forms = {word: compose(word, spec.rules) for word in words}
+    counts, status = _look_up(store, spec, list(stored_forms.values()))
+
+    pairs = [(word, counts.get(form, 0)) for word, form in stored_forms.items()]
+    return {**_with_state(pairs, spec, status), "tokenizer": spec.tokenizer}
+
+
+def _look_up(
+    store: ResultStore, spec: JobSpec, words: list[str]
+) -> tuple[dict[str, int], JobStatus]:
+    """Return the counts of some words, and the status of the job at the time of those counts.
 
     The published totals are used if they are up to date, or if the job does not store per-split
     counts. These totals may cover only the most frequent words. Any remaining words are looked up
     in the per-split counts.
     """
-    # Words are stored in NFC form, but a terminal may send accents as combining characters.
-    counted_as = {word: compose(word, spec.rules) for word in words}
-    reading = store.read(spec.origins, list(counted_as.values()))
-    status = reading.status
-    is_published = status.published == status.digest or not spec.has_deltas
-    counts = reading.published if is_published else {}
-    has_all = reading.lists_top(0, spec.publish)
-    rest = [word for word in counted_as.values() if word not in counts]
-    if rest and not (is_published and has_all):
-        view = View(spec.origins) if len(rest) > SEARCHED_WORDS else WordsView(spec.origins, rest)
-        status = view.read(store)
-        if counts and status.digest != reading.status.digest:
-            return count(store, spec, words)  # the published totals have just become outdated
-        counts |= {word: view.tally.get(word) for word in rest}
-    found = [(word, counts.get(form, 0)) for word, form in counted_as.items()]
-    return {**_with_state(found, spec, status), "tokenizer": spec.tokenizer}
+    reading = store.read(spec.origins, words)
+    can_use_totals = reading.status.published == reading.status.digest or not spec.has_deltas
+    published = reading.published if can_use_totals else {}
+
+    remaining = [word for word in words if word not in published]
+    totals_are_complete = can_use_totals and reading.lists_top(0, spec.publish)
+    if totals_are_complete or not remaining:
+        return published, reading.status
+
+    view = _view_of(remaining, spec)
+    status = view.read(store)
+    if published and status.digest != reading.status.digest:
+        return _look_up(store, spec, words)  # the published totals have just become outdated
+
+    added_up = {word: view.tally.get(word) for word in remaining}
+    return published | added_up, status
+
+
+def _view_of(words: list[str], spec: JobSpec) -> View | WordsView:
+    """Return the view that adds up the counts of these words the fastest."""
+    if len(words) > SEARCHED_WORDS:
+        return View(spec.origins)
+    return WordsView(spec.origins, words)
+
+
+def _top_words(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -> TopWords:
+    return {**_with_state(words, spec, status), "digest": status.digest}
 
 
 def _with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -> Words:
-    totals = [origin.live_total for origin in status.origins.values()]
+    """Return a reply with these words, which also says how much of the job they cover."""
+    origins = status.origins.values()
+    has_failed_splits = any(origin.dead for origin in origins)
+    known_totals = [origin.live_total for origin in origins if origin.live_total is not None]
     return {
         "job": spec.name,
-        "complete": status.settled and not any(o.dead for o in status.origins.values()),
-        "applied": sum(origin.live_applied for origin in status.origins.values()),
-        "total": None if None in totals else sum(total or 0 for total in totals),
+        "complete": status.settled and not has_failed_splits,
+        "applied": sum(origin.live_applied for origin in origins),
+        "total": sum(known_totals) if len(known_totals) == len(origins) else None,
         "words": words,
     }
 

@@ -3,6 +3,7 @@
 import json
 import sys
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, NotRequired, TypedDict
 
@@ -10,11 +11,35 @@ from faultline_common.files.redaction import without_secrets
 from wc.requests.word_count_request import Job, WordCountRequest, fits_argument
 
 if TYPE_CHECKING:
+    from wc.jobs.job_options import Reading
+    from wc.jobs.manifests.manifest import InputFile
     from wc.requests.local_host import LocalHost
 
 #: An input file, as [path, size, mtime in ns, compression, whole]. If the row is a batch of a
 #: file's records, its compression is "records", and it ends with the batch's offset and length.
 Row = list[Any]
+
+
+def _file_rows(files: Iterable["InputFile"]) -> list[Row]:
+    return [[file.path, file.size, file.mtime_ns, file.compression, file.whole] for file in files]
+
+
+def _batch_rows(files: Iterable["InputFile"], records: int, reading: "Reading") -> list[Row]:
+    """Divide CSV files into batches of ``records`` records, and return a row for each batch."""
+    from faultline_common.files.redaction import printable
+    from wc.inputs.csv_reader import record_batches
+    from wc.inputs.decompress import DECOMPRESSORS
+    from wc.inputs.expand import InputError
+
+    rows: list[Row] = []
+    for file in files:
+        if file.compression in DECOMPRESSORS:
+            raise InputError(
+                f"{printable(file.path)} is compressed. To stream tweets, decompress it first."
+            )
+        for offset, length in record_batches(file.path, records, reading):
+            rows.append([file.path, file.size, file.mtime_ns, "records", True, offset, length])
+    return rows
 
 
 class FindingsReply(TypedDict):
@@ -49,48 +74,52 @@ class PlanFiles(WordCountRequest[PlanReply], command="plan", timeout=3600, many_
         # Secrets must use stdin, because command lines are visible to every user on the host.
         if without_secrets(self.input) == self.input and fits_argument(self.input):
             return super().command_line()
-        return self.replace(input="-").command_line()[0], json.dumps(self.input)
+        words, _ = self.replace(input="-").command_line()
+        return words, json.dumps(self.input)
 
     def run(self, host: "LocalHost") -> PlanReply:
         import msgspec
 
-        from faultline_common.files.redaction import printable
         from wc.inputs import expand
-        from wc.inputs.csv_reader import record_batches
-        from wc.inputs.decompress import DECOMPRESSORS
         from wc.jobs import plan_progress
         from wc.jobs.findings import Findings
-        from wc.jobs.job_options import Reading
-        from wc.text.charset import codec_name
 
-        globs = (json.load(sys.stdin) if self.input == "-" else self.input).split("\n")
-        column = self.field or ("text" if self.column is None else self.column)
-        codec = codec_name(self.encoding or "utf-8")
-        reading = Reading(
-            self.tokenizer, self.errors, codec, column, bool(self.field), self.quoting
-        )
+        globs = json.load(sys.stdin) if self.input == "-" else self.input
+        reading = self._reading()
         findings = Findings(listed=time.time())
         with plan_progress.writing(host.config.jobs) as progress:
             files = expand.expand_all(
-                globs, reading, findings, none_ok=self.none_ok, progress=progress
+                globs.split("\n"), reading, findings, none_ok=self.none_ok, progress=progress
             )
-        rows: list[Row] = []
-        for file in files:
-            if not self.records:
-                rows.append([*file[:-1]])
-            elif file.compression in DECOMPRESSORS:
-                raise expand.InputError(
-                    f"{printable(file.path)} is compressed. To stream tweets, decompress it first."
-                )
-            else:
-                batches = record_batches(file.path, self.records, reading)
-                rows += ([*file[:3], "records", True, *batch] for batch in batches)
+
+        rows = _batch_rows(files, self.records, reading) if self.records else _file_rows(files)
         return {
             "host": host.name,
             "bytes": sum(file.size for file in files),
             "files": rows,
             "findings": msgspec.to_builtins(findings),
         }
+
+    def _reading(self) -> "Reading":
+        """Return the settings for turning the files into words."""
+        from wc.jobs.job_options import Reading
+        from wc.text.charset import codec_name
+
+        if self.field:
+            column = self.field
+        elif self.column is not None:
+            column = self.column
+        else:
+            column = "text"
+
+        return Reading(
+            tokenizer=self.tokenizer,
+            errors=self.errors,
+            encoding=codec_name(self.encoding or "utf-8"),
+            column=column,
+            by_field=bool(self.field),
+            quoting=self.quoting,
+        )
 
 
 class ScannedReply(TypedDict):
@@ -117,21 +146,31 @@ class ExamineFiles(WordCountRequest[FindingsReply], command="findings"):
         import msgspec
 
         from wc.inputs import expand
-        from wc.inputs.beginning import POINTER_SIZES
-        from wc.inputs.csv_check import SEARCHED_FILES
         from wc.jobs.findings import Findings
         from wc.stream import ended
 
-        folder, findings = host.folder(self.job), Findings()
+        folder = host.folder(self.job)
+        findings = Findings()
         if spec := folder.spec():
-            files = ended.revisable(folder).live
-            if not spec.reading.has_records:
-                small = [file for file in files[SEARCHED_FILES:] if file.size in POINTER_SIZES]
-                files = files[:SEARCHED_FILES] + small
-            for file in files:
+            for file in _worth_examining(ended.revisable(folder).live, spec.reading):
                 with suppress(OSError, expand.InputError):  # it may have been removed or replaced
                     expand.inspect(file.path, spec.reading, findings=findings)
         return {"findings": msgspec.to_builtins(findings)}
+
+
+def _worth_examining(files: list["InputFile"], reading: "Reading") -> list["InputFile"]:
+    """Return the files that may lead to a finding.
+
+    If the files are counted as plain text, only the first few are searched for CSV and JSON. The
+    others only matter if they have the size of a Git LFS pointer.
+    """
+    from wc.inputs.beginning import POINTER_SIZES
+    from wc.inputs.csv_check import SEARCHED_FILES
+
+    if reading.has_records:
+        return files
+    possible_pointers = [file for file in files[SEARCHED_FILES:] if file.size in POINTER_SIZES]
+    return files[:SEARCHED_FILES] + possible_pointers
 
 
 class FilesReply(TypedDict):
@@ -160,7 +199,8 @@ class ListFiles(WordCountRequest[FilesReply], command="files"):
     def command_line(self) -> tuple[list[str], str | None]:
         if fits_argument(self.input):
             return super().command_line()
-        return self.replace(input="", stdin=True).command_line()[0], json.dumps(self.input)
+        words, _ = self.replace(input="", stdin=True).command_line()
+        return words, json.dumps(self.input)
 
     def run(self, host: "LocalHost") -> FilesReply:
         from wc.inputs import globs
@@ -168,13 +208,17 @@ class ListFiles(WordCountRequest[FilesReply], command="files"):
         from wc.stream import ended
 
         folder = host.folder(self.job)
-        files = ended.revisable(folder)
-        live = {file.path: file for file in files.live}  # a stream may count a file more than once
-        reply = FilesReply(host=host.name, revision=files.revision, reads_utf16=True, files=[])
-        if patterns := json.load(sys.stdin) if self.stdin else self.input:
+        manifest = ended.revisable(folder)
+        # A stream may count a file more than once, so remove duplicates.
+        files = {file.path: file for file in manifest.live}.values()
+        reply = FilesReply(host=host.name, revision=manifest.revision, reads_utf16=True, files=[])
+
+        patterns = json.load(sys.stdin) if self.stdin else self.input
+        if patterns:
             matches = globs.matcher(*patterns.split("\n"))
-            live = {path: file for path, file in live.items() if matches(path)}
+            reply["files"] = _file_rows(file for file in files if matches(file.path))
         else:
-            reply["replaced"] = maybe_replaced(live.values(), ended.counted_from_ns(folder))
+            reply["files"] = _file_rows(files)
+            reply["replaced"] = maybe_replaced(files, ended.counted_from_ns(folder))
             reply["ignored"] = ended.ignored(folder)
-        return reply | {"files": [[*file[:-1]] for file in live.values()]}
+        return reply

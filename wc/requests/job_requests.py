@@ -6,9 +6,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 from wc.protocol.replies import HostProgress, HostState, ListedJob
+from wc.requests.input_requests import Row
 from wc.requests.word_count_request import Job, JobOrLatest, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
+    from wc.host.work_log import Work
     from wc.jobs.manifests.manifest import InputFile
     from wc.requests.local_host import LocalHost
 
@@ -32,13 +34,13 @@ class PrepareJob(WordCountRequest[PrepareReply], command="prepare", many_files=T
 
     def run(self, host: "LocalHost") -> PrepareReply:
         from wc.jobs import submission
-        from wc.jobs.submission import first_manifest
 
         spec, share, peers = submission.read(self.submission)
-        files = first_manifest(share, spec, host.name)
-        listed = share.get("listed", 0)
-        host.folder(spec.name).prepare(spec, files, peers, activate=self.activate, listed=listed)
-        return {"job": spec.name, "splits": files.total, "bytes": files.total_bytes}
+        manifest = submission.first_manifest(share, spec, host.name)
+
+        folder = host.folder(spec.name)
+        folder.prepare(spec, manifest, peers, activate=self.activate, listed=share.get("listed", 0))
+        return {"job": spec.name, "splits": manifest.total, "bytes": manifest.total_bytes}
 
 
 class ActivateJob(WordCountRequest[JobReply], command="activate"):
@@ -78,9 +80,12 @@ class ReadProgress(WordCountRequest[HostProgress], command="progress", timeout=1
         from wc.replication.progress_reader import ProgressReader
 
         store = host.replica.job(self.job)
-        if not (copy := store.manifest_copy(self.origin)):
+        copy = store.manifest_copy(self.origin)
+        if copy is None:
             raise ValueError(f"This host has no copy of {self.origin}'s manifest.")
-        return ProgressReader(self.origin, manifest_file.unpack(copy[1])).read(store)
+
+        manifest = manifest_file.unpack(copy.packed)
+        return ProgressReader(self.origin, manifest).read(store)
 
 
 class ReadState(WordCountRequest[HostState], command="state"):
@@ -102,7 +107,7 @@ class WorkReply(TypedDict):
     - ``recorded``: the files in ``recorded_files``, joined with newlines. Old hosts send None.
     """
 
-    work: dict[str, Any]
+    work: dict[str, "Work"]
     memory: dict[str, int]
     recorded: str | None
 
@@ -124,13 +129,15 @@ class ReadWork(WordCountRequest[WorkReply], command="work", timeout=10):
     def run(self, host: "LocalHost") -> WorkReply:
         from wc.host import work_log, worker_files
 
-        live = worker_files.live_workers(host.config.jobs)
-        memory = {name: worker_files.resident_bytes(pid) for name, pid in live.items()}
+        pids = worker_files.live_workers(host.config.jobs)
+        memory = {worker: worker_files.resident_bytes(pid) for worker, pid in pids.items()}
+
         recorded = ""
         for name in recorded_files(self.job):
             with suppress(OSError):
                 recorded += (host.config.jobs / name).read_text(errors="replace")
             recorded += "\n"
+
         work = work_log.of_job(host.config.jobs, self.job)
         return {"work": work, "memory": memory, "recorded": recorded}
 
@@ -145,9 +152,12 @@ class ReadSpec(WordCountRequest[dict[str, Any]], command="job"):
 
         # Check the disk first, because the driver may not have registered the job in Redis yet.
         spec = host.folder(self.job).spec() if self.job else None
-        with suppress(NoSuchJob):
-            spec = spec or host.job(self.job)[1]
-        return json.loads(spec.to_json()) if spec else {}
+        if spec is None:
+            try:
+                _, spec = host.job(self.job)
+            except NoSuchJob:
+                return {}
+        return dict(json.loads(spec.to_json()))
 
 
 class NamesReply(TypedDict):
@@ -200,10 +210,13 @@ class DeleteJobs(WordCountRequest[DeleteReply], command="delete"):
         from wc.jobs.spec import SpecError
         from wc.replication.job_deletion import delete
 
+        # A map-reduce job also has temporary files outside its directory.
         for name in self.origins:
             with suppress(SpecError):
-                if (spec := host.folder(name).spec()) and spec.tasks:
+                spec = host.folder(name).spec()
+                if spec and spec.tasks:
                     spec.tasks.remove_files()
+
         try:
             delete(host.replica, host.config.jobs, self.origins)
         except Unavailable as error:
@@ -223,19 +236,25 @@ class RetryFailedSplits(WordCountRequest[RetryReply], command="retry-dead"):
     def run(self, host: "LocalHost") -> RetryReply:
         from wc.errors import Unavailable
 
-        job = host.job(self.job)[1].name
-        counter = host.replicas.counter(job)
+        _, spec = host.job(self.job)
+        counter = host.replicas.counter(spec.name)
+
+        # Start a new attempt, so that the replicas ignore the failures of earlier ones.
         statuses = counter.ask_all(lambda store: store.status([host.name]))
-        attempt = 1 + max((one.attempts.get(host.name, 0) for one in statuses.values()), default=0)
-        revived = counter.ask_all(lambda store: store.retry_dead(host.name, attempt))
-        if host.name in host.replicas.by_name.keys() - revived.keys():
+        attempts = [status.attempts.get(host.name, 0) for status in statuses.values()]
+        next_attempt = max(attempts, default=0) + 1
+        revived = counter.ask_all(lambda store: store.retry_dead(host.name, next_attempt))
+
+        has_replica = host.name in host.replicas.by_name
+        if has_replica and host.name not in revived:
             raise Unavailable(
                 host.name, "Cannot requeue the failed splits because Redis is not responding."
             )
-        if host.folder(job).outcome() is not None:
-            # The published result is now out of date, so every driver resumes the job.
-            host.folder(job).reopen()
-        return {"job": job, "revived": max(revived.values())}
+
+        folder = host.folder(spec.name)
+        if folder.outcome() is not None:
+            folder.reopen()  # the published result is out of date, so every driver resumes the job
+        return {"job": spec.name, "revived": max(revived.values())}
 
 
 class ReviseReply(JobReply):
@@ -254,7 +273,7 @@ class PrepareRevision(WordCountRequest[ReviseReply], command="revise", many_file
     job: Job
     revision: Annotated[int, Stdin.KEY]
     retracted: Annotated[list[str], Stdin.KEY]
-    files: Annotated[list[list[Any]], Stdin.KEY]
+    files: Annotated[list[Row], Stdin.KEY]
     share: Annotated[int, Stdin.KEY] = 1
 
     def run(self, host: "LocalHost") -> ReviseReply:
@@ -266,12 +285,16 @@ class PrepareRevision(WordCountRequest[ReviseReply], command="revise", many_file
         before = ended.revisable(folder)
         for file in before.recounted(self.retracted):
             self._require_unchanged(file)
+
         added = entries_of({"files": self.files, "share": self.share}, before.split_bytes)
         after = before.revise(self.revision, self.retracted, added)
         folder.prepare_revision(after)
+
+        # A stream may have skipped the added files. An empty reason takes them off that list.
         left_out = LeftOut(folder.path)
         for path, *_ in self.files:
             left_out.note(path, "")
+
         retracts = sorted(set(after.retracted()) - set(before.retracted()))
         return {"job": self.job, "counted": after.total - before.total, "retracts": retracts}
 

@@ -11,14 +11,19 @@ from wc.host.config import Config
 from wc.jobs import job_folder, tombstones
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec, SpecError
+from wc.queries.job_selection import select_job
 
 if TYPE_CHECKING:
     from wc.backends.redis.replica import Replica
     from wc.backends.redis.result_store import ResultStore
     from wc.backends.replica_set import ReplicaSet
 
-#: Timeout and poll interval when waiting for the driver to restore a job that Redis has lost.
-RESTORE_SECONDS, POLL_SECONDS = 10.0, 0.1
+#: How many seconds to wait for the driver to restore a job that Redis has lost.
+RESTORE_SECONDS = 10.0
+#: How often to check whether it has, in seconds.
+POLL_SECONDS = 0.1
+#: How many recent jobs to suggest if a job does not exist.
+SUGGESTED_JOBS = 5
 
 
 class NoSuchJob(ValueError):
@@ -29,7 +34,8 @@ class LocalHost:
     """This host's configuration, job directories and Redis connections, which open on first use."""
 
     def __init__(self, config: Config) -> None:
-        self.config, self.name = config, config.host
+        self.config = config
+        self.name = config.host
 
     def folder(self, job: str) -> JobFolder:
         return JobFolder(self.config.jobs / job)
@@ -63,24 +69,33 @@ class LocalHost:
         to restore it. Unless ``wait`` is false, it also waits for the replica to accept writes.
         """
         replica = self.ready_replica if wait else self.replica
-        for _ in attempts(RESTORE_SECONDS, POLL_SECONDS):
-            jobs = replica.registry.jobs()
-            lost = job_folder.lost_jobs(self.config.jobs, jobs)
-            if not any(name in ("", spec.name) for spec in lost):
-                break
-        # Redis may have rolled back to before a deletion.
-        deleted = tombstones.read(self.config.jobs)
-        jobs = [spec for spec in jobs if spec.name not in deleted]
-        for spec in reversed(jobs):
-            if name in ("", spec.name):
-                return replica.job(spec.name), spec
+        jobs = self._jobs_once_restored(replica, name)
+        if spec := select_job(jobs, name):
+            return replica.job(spec.name), spec
+
         if reason := replica.registry.unreadable().get(name):
             raise SpecError(reason)
-        # NO_SUCH_JOB in faultline/chaos/checkers/chaos_history.py matches how these begin.
+
+        # NO_SUCH_JOB in faultline/chaos/checkers/chaos_history.py matches how these messages begin.
         if not name:
             raise NoSuchJob("This host has no jobs yet.")
-        latest = ", ".join(spec.name for spec in jobs[-5:]) or "none"
-        raise NoSuchJob(f"No job named {name!r} exists on this host. Recent jobs: {latest}.")
+        recent = ", ".join(spec.name for spec in jobs[-SUGGESTED_JOBS:]) or "none"
+        raise NoSuchJob(f"No job named {name!r} exists on this host. Recent jobs: {recent}.")
+
+    def _jobs_once_restored(self, replica: Replica, name: str) -> list[JobSpec]:
+        """Return the replica's jobs, oldest first.
+
+        If Redis has lost the job that ``name`` selects, first wait for the driver to restore it.
+        """
+        for _ in attempts(RESTORE_SECONDS, POLL_SECONDS):
+            jobs = replica.registry.jobs()
+            lost_jobs = job_folder.lost_jobs(self.config.jobs, jobs)
+            if select_job(lost_jobs, name) is None:
+                break
+
+        # Redis may have rolled back to before a deletion.
+        deleted = tombstones.read(self.config.jobs)
+        return [spec for spec in jobs if spec.name not in deleted]
 
     def deleted_jobs(self) -> list[str]:
         """Return the names of the jobs that this host or its replica knows to be deleted."""
@@ -89,4 +104,5 @@ class LocalHost:
 
     def report(self, done: int, of: int | None = None) -> None:
         """Report the progress of a long request to the caller."""
-        print(json.dumps({"done": done} if of is None else {"done": done, "of": of}), flush=True)
+        progress = {"done": done} if of is None else {"done": done, "of": of}
+        print(json.dumps(progress), flush=True)

@@ -22,9 +22,12 @@ class ReadRepair(WordCountRequest[RepairResult], command="repair", timeout=None)
     def run(self, host: "LocalHost") -> RepairResult:
         from wc.replication.repair_jobs import repair_jobs
 
-        sources, targets = self.source or None, self.target or None
         return repair_jobs(
-            host.replicas, self.job, sources=sources, targets=targets, check=self.check
+            host.replicas,
+            self.job,
+            sources=self.source or None,  # None means all replicas
+            targets=self.target or None,
+            check=self.check,
         )
 
 
@@ -44,7 +47,12 @@ class AllowAdoption(WordCountRequest[AdoptionReply], command="allow-adoption"):
         for job, origins in self.origins.items():
             folder = host.folder(job)
             spec = folder.spec()
-            if spec and spec.manual_repair and spec.shared and not folder.outcome():
+            if spec is None:
+                continue
+
+            # Only shared files can be adopted, and without manual repair that happens anyway.
+            needs_permission = spec.shared and spec.manual_repair
+            if needs_permission and not folder.outcome():
                 allowed.append(job)
                 for origin in set(origins) & set(spec.origins):
                     folder.allow_adoption(origin)
@@ -68,11 +76,11 @@ class AnnounceHeal(WordCountRequest[HealReply], command="announce-heal"):
         from wc.jobs import job_folder
 
         folders = job_folder.folders(host.config.jobs)
-        specs = [folder.spec() for folder in folders if not folder.outcome()]
-        manual = [spec.name for spec in specs if spec and spec.manual_repair]
-        if manual:
+        running = [folder.spec() for folder in folders if not folder.outcome()]
+        manual_jobs = [spec.name for spec in running if spec and spec.manual_repair]
+        if manual_jobs:
             HealNotice(host.config.jobs).post()
-        return {"jobs": manual}
+        return {"jobs": manual_jobs}
 
 
 class ExportState(WordCountRequest[ExportReply], command="export", timeout=None):
@@ -116,16 +124,21 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
 
         if self.offline or not host.config.replicas:
             return catch_up.report(host.config, None)
+
         saver = Saver(host.config, host.replicas)
+        may_save = self.force or host.config.saves_results
         try:
-            if self.save and (self.force or host.config.saves_results):
+            if self.save and may_save:
                 saver.round(save=True, job=self.job)
             if self.force:
                 catch_up.check_unsaved(host.config, host.replica)
         except Unavailable as error:
-            return catch_up.report(host.config, None) | {"errors": [*saver.errors, str(error)]}
-        report = catch_up.report(host.config, host.replica)
-        return report | {"errors": saver.errors + report["errors"]}
+            report = catch_up.report(host.config, None)  # only what is on disk
+            report["errors"] = [*saver.errors, str(error)]
+        else:
+            report = catch_up.report(host.config, host.replica)
+            report["errors"] = saver.errors + report["errors"]
+        return report
 
 
 class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=None):
@@ -144,18 +157,27 @@ class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=None):
         from wc.transfer import catch_up
         from wc.transfer.saver import Saver
 
-        config, replica = host.config, host.replica
-        saver, failure = Saver(config, host.replicas), replica.sync_error()
+        config = host.config
+        replica = host.replica
+        saver = Saver(config, host.replicas)
+
+        failure = replica.sync_error()
         try:
-            if self.deleted.keys() - tombstones.read(config.jobs).keys():
+            missed_deletions = self.deleted.keys() - tombstones.read(config.jobs).keys()
+            if missed_deletions:
                 delete(replica, config.jobs, self.deleted)
             if not failure:
                 catch_up.copy_from_peers(config, host.replicas, running=self.running)
                 saver.round(save=config.saves_results)
         except Unavailable as error:
             failure = str(error)
-        found = catch_up.report(config, replica)
-        return found | {"errors": [failure] if failure else saver.errors + found["errors"]}
+
+        report = catch_up.report(config, replica)
+        if failure:
+            report["errors"] = [failure]
+        else:
+            report["errors"] = saver.errors + report["errors"]
+        return report
 
 
 class CheckpointReply(CheckpointFacts):

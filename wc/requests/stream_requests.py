@@ -92,7 +92,12 @@ class ListDropped(WordCountRequest[DroppedReply], command="dropped"):
         manifest = host.folder(self.job).manifest()
         if not isinstance(manifest, StreamManifest):
             return {"dropped": []}
+
+        # A stream drops an input by retracting its split.
         retracted = host.ready_replica.job(self.job).dot_sets(host.name).retracted
-        dropped = manifest.counted(b"") - manifest.counted(retracted)
+        all_inputs = manifest.counted(b"")
+        kept_inputs = manifest.counted(retracted)
+        dropped = all_inputs - kept_inputs
+
         rows = [(without_secret(file.path), file.offset, times) for file, times in dropped.items()]
         return {"dropped": sorted(rows)}

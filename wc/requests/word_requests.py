@@ -1,15 +1,25 @@
 """Requests that read a job's counts from a replica, or verify them."""
 
 from collections.abc import Iterator
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal, TypedDict
 
-from wc.protocol.replies import ComparisonReply, RecountReply, TopWords, Uncounted, Words
+from wc.protocol.replies import (
+    ComparisonReply,
+    RecountReply,
+    RepairResult,
+    TopWords,
+    Uncounted,
+    Words,
+)
 from wc.requests.replica_requests import ReadRepair
 from wc.requests.word_count_request import JobOrLatest, R, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
+    from wc.backends.redis.result_store import ResultStore
     from wc.jobs.manifests.manifest import Manifest
+    from wc.jobs.spec import JobSpec
     from wc.protocol.tsv_chunks import TsvChunk
     from wc.requests.local_host import LocalHost
 
@@ -21,6 +31,9 @@ class _TopRequest(WordCountRequest[R]):
     limit: Limit = 10
     repair: Annotated[bool, "Run read repair first."] = False
 
+    def _repair_if_asked(self, host: "LocalHost", job: str) -> RepairResult | None:
+        return ReadRepair(job=job).run(host) if self.repair else None
+
 
 class ReadTop(_TopRequest[TopWords], command="top"):
     """List a job's most frequent words."""
@@ -29,15 +42,28 @@ class ReadTop(_TopRequest[TopWords], command="top"):
         from wc.queries.word_counts import top
 
         store, spec = host.job(self.job)
-        repair = ReadRepair(job=spec.name).run(host) if self.repair else None
-        reply = top(store, spec, self.limit) | {"host": host.replica.name}
-        return reply | {"repair": repair} if repair else reply
+        repair = self._repair_if_asked(host, spec.name)
+
+        reply = top(store, spec, self.limit)
+        reply["host"] = host.replica.name
+        if repair:
+            reply["repair"] = repair
+        return reply
 
 
 class TopHeader(TopWords):
     """The job's state and the number of words that follow. ``words`` is empty."""
 
     rows: int
+
+
+def _header(
+    host: "LocalHost", state: TopWords, rows: int, repair: RepairResult | None
+) -> TopHeader:
+    header: TopHeader = {**state, "host": host.replica.name, "rows": rows}
+    if repair:
+        header["repair"] = repair
+    return header
 
 
 class WordGroup(TypedDict):
@@ -56,10 +82,10 @@ class StreamTop(_TopRequest[Iterator[TopHeader | WordGroup]], command="top"):
         from wc.queries.word_counts import top_groups
 
         store, spec = host.job(self.job)
-        repair = ReadRepair(job=spec.name).run(host) if self.repair else None
+        repair = self._repair_if_asked(host, spec.name)
+
         state, rows, groups = top_groups(store, spec, self.limit)
-        header: TopHeader = {**state, "host": host.replica.name, "rows": rows}
-        yield header | {"repair": repair} if repair else header
+        yield _header(host, state, rows, repair)
         for count, words in groups:
             yield WordGroup(count=count, words=words)
 
@@ -75,10 +101,10 @@ class StreamTsv(_TopRequest[Iterator["TopHeader | TsvChunk | bytes"]], command="
         from wc.queries.word_counts import top_tsv
 
         store, spec = host.job(self.job)
-        repair = ReadRepair(job=spec.name).run(host) if self.repair else None
+        repair = self._repair_if_asked(host, spec.name)
+
         state, rows, chunks = top_tsv(store, spec, self.limit)
-        header: TopHeader = {**state, "host": host.replica.name, "rows": rows}
-        yield header | {"repair": repair} if repair else header
+        yield _header(host, state, rows, repair)
         yield from tsv_chunks.encode(chunks, raw=self.raw)
 
 
@@ -91,7 +117,8 @@ class CountWords(WordCountRequest[Words], command="count"):
     def run(self, host: "LocalHost") -> Words:
         from wc.queries.word_counts import count
 
-        return count(*host.job(self.job), self.words) | {"host": host.replica.name}
+        store, spec = host.job(self.job)
+        return count(store, spec, self.words) | {"host": host.replica.name}
 
 
 class SnapshotReply(TypedDict):
@@ -129,29 +156,43 @@ class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
     ] = ()
 
     def run(self, host: "LocalHost") -> RecountReply:
-        from wc.jobs.manifests import manifest_file
         from wc.verify import compare
 
         store, spec = host.job(self.job)
+        out = Path(self.out)
 
-        def inputs(origin: str) -> "tuple[Manifest, bytes]":
-            # A host that was replaced has its predecessor's name, but not its files.
-            if origin == host.name and host.folder(spec.name).manifest_path.exists():
-                manifest = host.folder(spec.name).manifest()
-            elif copy := store.manifest_copy(origin):
-                manifest = manifest_file.unpack(copy[1])
-                sealed = store.status([origin]).origins[origin]
-                if self.sum and (copy[0], manifest.total) != (sealed.revision, sealed.total):
-                    raise ValueError(f"This host's copy of {origin}'s manifest is out of date.")
-            else:
-                raise ValueError(f"This host has no copy of {origin}'s manifest.")
+        def inputs_of(origin: str) -> "tuple[Manifest, bytes]":
+            manifest = self._manifest_of(origin, host, store, spec)
             # The splits that a stream has dropped are recorded only on the replicas.
-            return manifest, store.dot_sets(origin).retracted
+            dropped_splits = store.dot_sets(origin).retracted
+            return manifest, dropped_splits
 
         if self.sum:
-            return compare.recount_table(map(inputs, self.sum), spec, Path(self.out), host.report)
-        manifest, dropped = inputs(self.origin or host.name)
-        return compare.recount(manifest, spec, Path(self.out), host.report, dropped)
+            return compare.recount_table(map(inputs_of, self.sum), spec, out, host.report)
+        manifest, dropped_splits = inputs_of(self.origin or host.name)
+        return compare.recount(manifest, spec, out, host.report, dropped_splits)
+
+    def _manifest_of(
+        self, origin: str, host: "LocalHost", store: "ResultStore", spec: "JobSpec"
+    ) -> "Manifest":
+        """Return an origin's manifest from this host's disk, or else from its replica."""
+        from wc.jobs.manifests import manifest_file
+
+        # A host that was replaced has its predecessor's name, but not its files.
+        folder = host.folder(spec.name)
+        if origin == host.name and folder.manifest_path.exists():
+            return folder.manifest()
+
+        copy = store.manifest_copy(origin)
+        if copy is None:
+            raise ValueError(f"This host has no copy of {origin}'s manifest.")
+        manifest = manifest_file.unpack(copy.packed)
+
+        status = store.status([origin]).origins[origin]
+        is_current = copy.revision == status.revision and manifest.total == status.total
+        if self.sum and not is_current:
+            raise ValueError(f"This host's copy of {origin}'s manifest is out of date.")
+        return manifest
 
 
 class UncountedReply(TypedDict):
@@ -164,27 +205,46 @@ class FindUncounted(WordCountRequest[UncountedReply], command="uncounted", timeo
     job: JobOrLatest = ""
 
     def run(self, host: "LocalHost") -> UncountedReply:
-        from wc.inputs.storage import is_url
-        from wc.jobs.manifests import manifest_file
-        from wc.jobs.manifests.manifest import files_of
         from wc.verify import uncounted
 
         store, spec = host.job(self.job)
-        folder, known = host.folder(spec.name), list[str]()
-        for origin in spec.origins:
-            if origin == host.name and folder.manifest_path.exists():
-                manifest = folder.manifest()
-            elif copy := store.manifest_copy(origin):
-                manifest = manifest_file.unpack(copy[1])
-            else:
-                continue
-            # This includes the retracted files, which the user has left out on purpose.
-            paths = (file.path for entry in manifest.entries for file in files_of(entry))
-            known += paths if spec.shared or origin == host.name else filter(is_url, paths)
-        files = uncounted.find(spec.input, known, folder.listed() or spec.created)
-        if not folder.listed():  # A file may have arrived while the job was being planned.
-            files |= {path: "unclear" for path, kind in files.items() if kind == "missed"}
+        planned_paths = _planned_paths(host, store, spec)
+        if listed_at := host.folder(spec.name).listed():
+            return {"files": uncounted.find(spec.input, planned_paths, listed_at)}
+
+        # We only know when the job was created, and a file may have arrived while it was planned.
+        files = uncounted.find(spec.input, planned_paths, spec.created)
+        for path, verdict in files.items():
+            if verdict == "missed":
+                files[path] = "unclear"
         return {"files": files}
+
+
+def _planned_paths(host: "LocalHost", store: "ResultStore", spec: "JobSpec") -> list[str]:
+    """Return the files that this host can see and that are in any of a job's manifests.
+
+    This includes the retracted files, which the user has left out on purpose.
+    """
+    from wc.inputs.storage import is_url
+    from wc.jobs.manifests import manifest_file
+    from wc.jobs.manifests.manifest import files_of
+
+    folder = host.folder(spec.name)
+    planned: list[str] = []
+    for origin in spec.origins:
+        if origin == host.name and folder.manifest_path.exists():
+            manifest = folder.manifest()
+        elif copy := store.manifest_copy(origin):
+            manifest = manifest_file.unpack(copy.packed)
+        else:
+            continue
+
+        files = chain.from_iterable(files_of(entry) for entry in manifest.entries)
+        if spec.shared or origin == host.name:
+            planned += [file.path for file in files]
+        else:  # the same path on another host is a different file
+            planned += [file.path for file in files if is_url(file.path)]
+    return planned
 
 
 class DigestReply(TypedDict):
@@ -202,9 +262,10 @@ class DigestCounts(WordCountRequest[DigestReply], command="digest-counts", timeo
     def run(self, host: "LocalHost") -> DigestReply:
         from wc.verify import compare
 
+        store, spec = host.job(self.job)
         if self.as_stored:
-            return {"digest": compare.stored_digest(*host.job(self.job))}
-        return {"digest": compare.digest(*host.job(self.job))}
+            return {"digest": compare.stored_digest(store, spec)}
+        return {"digest": compare.digest(store, spec)}
 
 
 class CompareCounts(WordCountRequest[ComparisonReply], command="compare", timeout=None):
@@ -218,7 +279,8 @@ class CompareCounts(WordCountRequest[ComparisonReply], command="compare", timeou
     def run(self, host: "LocalHost") -> ComparisonReply:
         from wc.verify import compare
 
-        (store, spec), path = host.job(self.job), Path(self.expected)
+        store, spec = host.job(self.job)
+        path = Path(self.expected)
         if self.table:
             reply = compare.compare_table(store, spec, path, self.limit)
         else:
