@@ -21,7 +21,7 @@ from provision.agent.probe import MeasureRoundTrips, Probe, describe
 from provision.agent.programs import lifecycle, process_tree
 from provision.agent.programs.ready import AwaitReady
 
-#: The modules that are still programs of their own, and their names in provision/agent/programs/.
+#: The modules that still run as separate programs, and their names in provision/agent/programs/.
 MOVED_PROGRAMS = {"reaper": "reaper", "prepare": "prepare", "view": "isolation", "scaler": "scaler"}
 EXIT_USAGE = 2
 
