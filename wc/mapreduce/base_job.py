@@ -192,28 +192,28 @@ class Job(ABC):
         On success, the file is moved to ``path`` unless another attempt finished first. Set
         ``again`` to replace that attempt's file.
         """
-        # Only final output needs syncing. Map output can be regenerated.
-        is_final = path.parent == self.output
+        # Only the output of reduce tasks needs syncing. Map output can be regenerated.
+        is_reduce_task = path.parent == self.output
         began = time.monotonic()
         scratch = self.folder / f"scratch-{secrets.token_hex(8)}"
         scratch.mkdir()
         try:
             new_file = scratch / name
-            with atomic_file.replacing(new_file, durable=is_final) as file:
+            with atomic_file.replacing(new_file, durable=is_reduce_task) as file:
                 yield file, scratch
 
-            matches = again or _matches_earlier_attempt(new_file, path)
-            if not matches and not is_final:
+            differs = not again and _differs_from_earlier_attempt(new_file, path)
+            if differs and not is_reduce_task:
                 # The earlier file may only differ because it is corrupt. If so, replace it.
                 again = not self._is_intact(path)
 
             if again or not path.exists():
                 new_file.rename(path)
-            if is_final:
+            if is_reduce_task:
                 atomic_file.sync(self.output)
 
             seconds = round(time.monotonic() - began, 3)
-            note = Attempt(seconds=seconds, same=matches or again, again=again)
+            note = Attempt(seconds=seconds, same=again or not differs, again=again)
             json_lines.append(self.folder / "notes" / name, [note], durable=False)
         finally:
             shutil.rmtree(scratch, ignore_errors=True)
@@ -233,6 +233,5 @@ class Job(ABC):
         return notes
 
 
-def _matches_earlier_attempt(new_file: Path, earlier_file: Path) -> bool:
-    """Return True if the files have the same contents, or if there is no earlier file."""
-    return not earlier_file.exists() or filecmp.cmp(new_file, earlier_file, shallow=False)
+def _differs_from_earlier_attempt(new_file: Path, earlier_file: Path) -> bool:
+    return earlier_file.exists() and not filecmp.cmp(new_file, earlier_file, shallow=False)

@@ -195,6 +195,7 @@ class MapReduceJob(Job):
         return Counter(f"{WARNING_PREFIX}{message}" for message in self.app.warnings)
 
     def _reduce(self, number: int) -> Counters:
+        """Merge a reduce task's share of the map output, reduce it, and write its part."""
         name = PART.format(number)
         needs_several_passes = "reduce" in self.app.rereads
 

@@ -98,15 +98,17 @@ class MapOutput:
             if value is not previous_value:
                 if type(pair) is not tuple:
                     require_pair(pair)
-                previous_value = plain_value = value
+                previous_value = value
+
+                plain_value = value
                 kind = type(value)
                 if kind is int:
                     value_bytes = ITEM_BYTES
                 elif kind is str or kind is bytes:
                     value_bytes = OBJECT_BYTES + len(value)
                 else:
-                    is_supported = kind is tuple or kind is float or is_named(value)
-                    if not is_supported:
+                    is_plain = kind is tuple or kind is float or is_named(value)
+                    if not is_plain:
                         plain_value = plain(value)  # combine() must get the same types as reduce().
                     value_bytes = OBJECT_BYTES + 2 * len(encode_typed(plain_value))
             size += value_bytes
@@ -142,12 +144,14 @@ class MapOutput:
         if isinstance(key, str):
             return str.__str__(key)  # Convert a subclass, such as NumPy's, to a plain string.
 
-        # This quick test for floats and named tuples may have false positives, which are harmless.
+        # Only floats and named tuples have a separate comparable form. Searching for their type
+        # bytes is quick, and a false positive is harmless.
         if FLOAT not in typed and NAMED not in typed:
             return typed
 
         name, original = comparable(key, typed)
-        # If the key occurs in several forms, keep the greatest, whichever of them comes first.
+        # Remember the key's original form. If it has several, the choice must not depend on the
+        # order of the input, so keep the greatest.
         if original > self._typed_keys.get(name, b""):
             self._typed_keys[name] = original
         return name

@@ -63,6 +63,7 @@ class NotEncodable(TypeError):
 def encode(value: object) -> bytes:
     """Encode a value. Raises NotEncodable if it is not supported."""
     typed = encode_typed(value)
+    # Only floats and named tuples have a separate comparable form.
     if FLOAT in typed or NAMED in typed:
         return b"".join(comparable(value, typed))
     return typed

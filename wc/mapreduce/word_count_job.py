@@ -108,6 +108,7 @@ class WordCountJob(Job):
         return counters + _kernel_warning()
 
     def _reduce(self, number: int) -> Counters:
+        """Write the totals of a reduce task's words, and return its top words as counters."""
         name = PART.format(number)
         tally = new_tally(self.reduces)
         with self._attempt(name, self.output / name) as (file, _):
@@ -161,6 +162,7 @@ def _count(splits: Batch, reading: Reading) -> tuple[bytes, RecordNotes]:
 
 
 def _count_as_one_stream(splits: Batch, reading: Reading) -> tuple[bytes, RecordNotes]:
+    """Count the concatenated text of the splits, and return the delta and the notes."""
     notes = RecordNotes()
 
     def text() -> Iterator[bytes]:
@@ -175,6 +177,7 @@ def _count_as_one_stream(splits: Batch, reading: Reading) -> tuple[bytes, Record
 
 
 def _count_separately(splits: Batch, reading: Reading) -> tuple[bytes, RecordNotes]:
+    """Count each split, and return the sum of their deltas and of their notes."""
     tally = new_tally()
     notes = RecordNotes()
     for split in splits:
@@ -200,6 +203,7 @@ def _kernel_warning() -> Counters:
 
 
 def _reason_for_python_kernel() -> str:
+    """Explain why this process does not use the C extension."""
     try:
         import_module("wc.counts._kernel")
     except ModuleNotFoundError:

@@ -174,7 +174,7 @@ class Task:
             )
 
     def _receive(self, process: BaseProcess, receiver: Connection) -> Any:
-        """Return the next message (see `task_process.run`), or raise TaskFailed if it has died."""
+        """Return the next message from `task_process.run`. Raises TaskFailed if it has died."""
         try:
             return receiver.recv()
         except EOFError:

@@ -108,6 +108,7 @@ def _sample_groups(app: App, splits: Sequence[Split], encoding: str) -> _Groups:
     # It takes three values to expose a wrong average, so a key's first two do not count.
     useful_values = sum(len(values[2:]) for values in groups.values())
     input_bytes = sum(split.length for split in splits)
+    # An input with fewer bytes than the limit on pairs has already been sampled completely.
     is_tiny_input = input_bytes < SMALL_SAMPLE.pairs // len(splits)
     if useful_values >= MAX_KEYS or is_tiny_input:
         return groups

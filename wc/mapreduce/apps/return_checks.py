@@ -94,6 +94,8 @@ def must_yield(name: str, function: Function, source: str, locations: Locations)
 
 
 def _checked_function(function: Function, definition: _Definition) -> Function:
+    """Wrap an ordinary function, so that returning a single result raises AppError."""
+
     def checked(key: Value, value: Any) -> Iterable[Any]:
         result = function(key, value)
         if type(result) is not list and definition.is_single_result(result):
@@ -104,6 +106,8 @@ def _checked_function(function: Function, definition: _Definition) -> Function:
 
 
 def _checked_generator(function: Function, definition: _Definition) -> Function:
+    """Wrap a generator function, so that returning a result raises AppError."""
+
     def checked(key: Value, value: Any) -> Iterator[Any]:
         result: object = yield from function(key, value)  # type: ignore[func-returns-value]
 

@@ -76,13 +76,14 @@ class PoolEngine(Engine, ABC):
         """Send a request to every worker, and return their replies."""
 
     def run(self, job: Job, phase: str, names: Sequence[TaskName]) -> Iterator[Counters]:
+        """Run tasks of the "map" or "reduce" phase on the workers, and yield their counters."""
         # The splits may list millions of files, so only send the ones that a task needs.
         if phase == "map":
             pickled_jobs = [_pickle_with_split(job, str(name)) for name in names]
         else:
             pickled_jobs = [_pickle_without_splits(job)] * len(names)
 
-        damaged = []
+        damaged = []  # the reduce tasks that cannot read a map task's output
         for name, reply in self._send(pickled_jobs, phase, names):
             _, outcome, _ = reply
             if outcome == "damaged":
@@ -90,7 +91,7 @@ class PoolEngine(Engine, ABC):
             else:
                 yield _result(job, reply, _activity(job, phase, name))
 
-        # These reduce tasks found a damaged file. They need the splits to rerun its map task.
+        # Send those tasks again with all the splits, so that they can rerun the map task.
         if damaged:
             whole_jobs = [pickle.dumps(job)] * len(damaged)
             for name, reply in self._send(whole_jobs, phase, damaged):

@@ -85,6 +85,7 @@ class Dask(PoolEngine):
         return self._evaluate(TASK, scopes)
 
     def broadcast(self, request: Request) -> list[Reply]:
+        """Send a request to every worker, and return the replies of those that respond."""
         with self._translate_errors():
             for _ in range(RETRIES):
                 if self._count_workers() == 0:

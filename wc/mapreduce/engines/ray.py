@@ -33,6 +33,7 @@ class Ray(PoolEngine):
             yield pending.pop(finished), self._ray.get(finished)
 
     def broadcast(self, request: Request) -> list[Reply]:
+        """Run a request on every node that has CPUs, and return the replies."""
         strategies = import_module("ray.util.scheduling_strategies")
         tasks = []
         for node in self._ray.nodes():

@@ -107,6 +107,7 @@ class Spark(PoolEngine):
         return best_first[0]
 
     def broadcast(self, request: Request) -> list[Reply]:
+        """Run a request on every executor, and return the replies."""
         # Spark cannot address an executor, but one task per core reaches all of them.
         with self._translate_errors():
             while True:
@@ -119,6 +120,7 @@ class Spark(PoolEngine):
                     return replies
 
     def distribute(self, requests: list[Request]) -> Iterator[tuple[int, Reply]]:
+        """Run the requests as one Spark job, and yield each index and reply when it arrives."""
         with self._translate_errors():
             spark_job, arrived = self._submit(requests)
             pending = set(range(len(requests)))

@@ -53,6 +53,7 @@ def _require_available_url(url: str) -> None:
 
 
 def _require_available_path(path: str) -> None:
+    """Raise OSError if a local path already exists, or if its directory is not writable."""
     if os.path.lexists(path):
         raise _already_exists(path)
 

@@ -36,7 +36,8 @@ def line(key: Value, value: Value) -> bytes:
     # Escaping each field is slow, so first check whether the row as a whole needs it.
     row = "\t".join(texts)
     has_special_ascii = "\\" in row or "\n" in row or "\r" in row or "\0" in row
-    if has_special_ascii or not row.isascii() or row.count("\t") >= len(texts):
+    has_tab_in_field = row.count("\t") >= len(texts)
+    if has_special_ascii or has_tab_in_field or not row.isascii():
         row = "\t".join([_SPECIAL.sub(_escape, text) for text in texts])
     return f"{row}\n".encode()
 
