@@ -217,7 +217,7 @@ def windows(inventory: Inventory, job: str, limit: int) -> Result[Windows]:
         results = cluster.call_reachable(inventory.replicas, ReadWindows(job=name))
     answers, _ = split_results(results)
     by_begin = {one["from"]: one for answer in answers.values() for one in answer["windows"]}
-    found = [one | {"words": one["words"][:limit]} for _, one in sorted(by_begin.items())]
+    found = [{**one, "words": one["words"][:limit]} for _, one in sorted(by_begin.items())]
     silent = {host: a.reason for host, a in results.items() if isinstance(a, HostError)}
     answer = Windows(job=name, windows=found, silent=silent)
     return Result(answer, _window_text(answer))

@@ -251,6 +251,21 @@ class StreamFacts(TypedDict):
     stopped: bool
 
 
+#: One of a stream's time windows (wc/stream/windows.py). "from" and "to" are in seconds since the
+#: stream started. The other numbers count the inputs that are included, were late or are missing.
+Window = TypedDict(
+    "Window",
+    {
+        "from": float,
+        "to": float,
+        "inputs": int,
+        "late": int,
+        "missing": int,
+        "words": list[tuple[str, int]],
+    },
+)
+
+
 class SolutionFacts(TypedDict):
     """The progress of a solution on one host (see faultline/solution/host/requests.py).
 
@@ -653,6 +668,6 @@ class ComparisonReply(TypedDict):
     merged: int | None
     published: int
     different: int
-    differences: list[Any]
+    differences: list[list[str | float]]
     host: NotRequired[str]
     digest: NotRequired[str]

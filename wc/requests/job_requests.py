@@ -102,7 +102,7 @@ class ReadState(WordCountRequest[HostState], command="state"):
 class WorkReply(TypedDict):
     """What a host has measured during a job.
 
-    - ``work``: each worker's totals (see wc/host/work_log.py).
+    - ``work``: each worker's totals (see wc/host/work_log.py). They arrive as plain lists.
     - ``memory``: each running worker's memory in bytes.
     - ``recorded``: the files in ``recorded_files``, joined with newlines. Old hosts send None.
     """

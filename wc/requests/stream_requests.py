@@ -1,8 +1,9 @@
 """Requests that only apply to streams."""
 
-from typing import TYPE_CHECKING, Annotated, Any, TypedDict
+from typing import TYPE_CHECKING, Annotated, TypedDict
 
 from faultline_common.files.redaction import without_secret
+from wc.protocol.replies import Window
 from wc.requests.word_count_request import Job, JobOrLatest, WordCountRequest
 
 if TYPE_CHECKING:
@@ -58,10 +59,10 @@ class EndStream(WordCountRequest[EndReply], command="end-stream"):
 
 
 class WindowsReply(TypedDict):
-    """A stream's windows (see wc/stream/windows.py), in order."""
+    """A stream's windows, in order."""
 
     job: str
-    windows: list[dict[str, Any]]
+    windows: list[Window]
 
 
 class ReadWindows(WordCountRequest[WindowsReply], command="windows"):

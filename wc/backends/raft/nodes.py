@@ -18,6 +18,7 @@ from redis.client import Pipeline
 from wc.backends.backend_types import Argument
 from wc.backends.raft.node_info import NodeInfo
 from wc.backends.redis import keys
+from wc.backends.redis.replica import PoolOptions
 from wc.backends.redis.server_info import Endpoint
 from wc.backends.redis.tls_connection import CertificateError, Connection
 from wc.crdt.guarded_client import NO_ANSWER
@@ -77,18 +78,19 @@ class Nodes:
     ``options`` are passed to each connection and must not include the address.
     """
 
-    def __init__(self, nodes: Sequence[ReplicaAddress], options: dict[str, Any]) -> None:
+    def __init__(self, nodes: Sequence[ReplicaAddress], options: PoolOptions) -> None:
         self._names = {(node.host, node.port): node.name for node in nodes}
         self._clients = {address: self._client(address, options) for address in self._names}
 
-        short_timeouts = {"socket_timeout": PROBE_SECONDS, "socket_connect_timeout": PROBE_SECONDS}
-        probe_options = options | short_timeouts
+        probe_options = options.copy()
+        probe_options["socket_timeout"] = PROBE_SECONDS
+        probe_options["socket_connect_timeout"] = PROBE_SECONDS
         self._probes = {address: self._client(address, probe_options) for address in self._names}
 
         self._leader = next(iter(self._names))  # a guess, until a call fails
         self._clock_offset: float | None = None  # how many seconds the leader's clock is ahead
 
-    def _client(self, address: Endpoint, options: dict[str, Any]) -> NodeClient:
+    def _client(self, address: Endpoint, options: PoolOptions) -> NodeClient:
         host, port = address
         pool = redis.ConnectionPool(Connection, host=host, port=port, **options)
         return NodeClient(self.now, connection_pool=pool)

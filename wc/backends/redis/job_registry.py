@@ -30,7 +30,7 @@ class JobRegistry:
     """The jobs registered on one replica. A job is open while it has work left."""
 
     def __init__(self, client: redis.Redis) -> None:
-        self._redis: Any = client
+        self._redis: Any = client  # redis-py's types do not know that our replies are bytes
 
     def open(self, spec: JobSpec) -> None:
         """Register a job as open, unless the job has been deleted."""

@@ -20,7 +20,7 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import NamedTuple, TypedDict, TypeVar
 
 import redis
 from redis.backoff import NoBackoff
@@ -75,7 +75,26 @@ USERS_CHANGED = "The Redis users have been modified. Run `fab provision` to rest
 _NOT_ALLOWED = re.compile(r"can't run this command|has no permissions|WRONGPASS|invalid username")
 
 
-def options(user: str, password: str, seconds: float) -> dict[str, Any]:
+class PoolOptions(TypedDict, total=False):
+    """The keyword arguments that we pass to redis-py's connection pools."""
+
+    username: str
+    password: str
+    protocol: int
+    command_packer: Packer
+    driver_info: None
+    socket_connect_timeout: float
+    socket_timeout: float
+    socket_keepalive: bool
+    socket_keepalive_options: dict[int, int]
+    retry: Retry
+    max_connections: int
+    #: Only for our own classes of connection, in tls_connection.py and cuts.py.
+    tls: TLSFiles | None
+    cuts: Path
+
+
+def options(user: str, password: str, seconds: float) -> PoolOptions:
     """Return options for a pool, which disable retries and time out after ``seconds``.
 
     Each caller decides for itself whether to retry. The timeout is longer on very slow hosts.
@@ -108,19 +127,23 @@ def server(
     """
 
     def pool(seconds: float) -> redis.ConnectionPool:
-        connection_options = options(user, password, seconds)
+        pool_options = options(user, password, seconds)
+        pool_options["tls"] = tls
 
         # Stop the kernel from retransmitting a timed-out call and delivering it minutes later.
-        timeout_ms = round(1000 * connection_options["socket_timeout"])
-        connection_options["socket_keepalive_options"] = {
+        timeout_ms = round(1000 * pool_options["socket_timeout"])
+        pool_options["socket_keepalive_options"] = {
             socket.TCP_USER_TIMEOUT: timeout_ms,
             socket.TCP_KEEPIDLE: IDLE_SECONDS,
         }
 
-        connection_options |= {"connection_class": Connection, "tls": tls}
+        connection_class: type[Connection] = Connection
         if cuts:
-            connection_options |= {"connection_class": StallingConnection, "cuts": cuts}
-        return redis.ConnectionPool(host=address.host, port=address.port, **connection_options)
+            connection_class = StallingConnection
+            pool_options["cuts"] = cuts
+        return redis.ConnectionPool(
+            connection_class, host=address.host, port=address.port, **pool_options
+        )
 
     return Replica(address.name, user, pool)
 
@@ -129,10 +152,10 @@ def local_server(name: str, path: Path, user: str, password: str) -> Replica:
     """Return a replica backed by the server that listens on the Unix socket at ``path``."""
 
     def pool(seconds: float) -> redis.ConnectionPool:
-        connection_options = options(user, password, seconds)
-        del connection_options["socket_keepalive"]
+        pool_options = options(user, password, seconds)
+        del pool_options["socket_keepalive"]  # this only applies to TCP
         return redis.ConnectionPool(
-            redis.UnixDomainSocketConnection, path=str(path), **connection_options
+            redis.UnixDomainSocketConnection, path=str(path), **pool_options
         )
 
     return Replica(name, user, pool)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 import redis
 from redis.client import Pipeline
@@ -20,6 +19,7 @@ from wc.counts.tally import new_tally, tally_of
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets
 from wc.crdt.status import JobStatus
+from wc.protocol.replies import Window
 
 #: Deltas of this size or more are stored with HSETNX, to avoid copying them into Lua.
 LARGE_BYTES = 1 << 16
@@ -177,7 +177,7 @@ class ResultStore(Publication):
         """Store the word counts for one time window of a stream (see wc/stream/windows.py)."""
         self._redis.hset(self.keys.windows, number, window)
 
-    def windows(self) -> dict[int, Any]:
+    def windows(self) -> dict[int, Window]:
         """Return a stream's stored time windows, keyed by window number."""
         raw = self._redis.hgetall(self.keys.windows)
         return {int(number): json.loads(window) for number, window in raw.items()}

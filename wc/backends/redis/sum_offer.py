@@ -23,7 +23,7 @@ class SumOffer:
     """The totals of one job that a driver shares through its replica (wc/driver/publisher.py)."""
 
     def __init__(self, client: redis.Redis, job: str) -> None:
-        self._redis: Any = client
+        self._redis: Any = client  # redis-py's types do not know that our replies are bytes
         self._key = JobKeys(job).sum
 
     def write(self, state: str, packed: bytes, distinct: int) -> None:

@@ -38,7 +38,7 @@ class WorkQueue:
     """
 
     def __init__(self, client: redis.Redis, job: str, home: str) -> None:
-        self._redis: Any = client
+        self._redis: Any = client  # redis-py's types do not know that our replies are bytes
         self.home = home
         self.keys = JobKeys(job)
 
@@ -69,7 +69,7 @@ class WorkQueue:
         histogram, _ = pipe.execute()
 
         latencies: Latencies = {}
-        for field, inputs in histogram.items():
+        for field, inputs in histogram.items():  # a field looks like b"queueing 1200"
             stage, microseconds = field.decode().split()
             latencies.setdefault(stage, {})[int(microseconds)] = int(inputs)
         return latencies
@@ -134,6 +134,7 @@ class WorkQueue:
         ``max_deliveries`` times, it is removed from the queue instead. It is also marked as failed,
         unless it has been committed or retracted on this replica.
         """
+        # The keys must be in the order that lua/takeover.lua lists.
         keys = self.keys
         key_names = [keys.dead, keys.errors, keys.stats]
         for origin in origins:

@@ -44,8 +44,10 @@ class SentinelReplica(Replica):
 
     def _open_pool(self, seconds: float) -> redis.ConnectionPool:
         finder = Sentinels(self._config.sentinels, self._login)
-        options = self._login.options(seconds) | {"connection_class": _PrimaryConnection}
-        return SentinelConnectionPool(self._config.cluster, finder, **options)
+        options = self._login.options(seconds)
+        return SentinelConnectionPool(
+            self._config.cluster, finder, connection_class=_PrimaryConnection, **options
+        )
 
     def job(self, name: str) -> ResultStore:
         servers = len(self._config.servers)

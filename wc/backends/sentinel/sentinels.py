@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import redis
 
-from wc.backends.redis.replica import options
+from wc.backends.redis.replica import PoolOptions, options
 from wc.backends.redis.server_info import Endpoint, ServerInfo
 from wc.backends.redis.tls_connection import CertificateError, Connection
 from wc.host.config import ReplicaAddress, TLSFiles
@@ -31,7 +31,7 @@ class Login:
     password: str = field(repr=False)
     tls: TLSFiles | None
 
-    def options(self, seconds: float) -> dict[str, Any]:
+    def options(self, seconds: float) -> PoolOptions:
         """Return the options for a pool whose connections time out after ``seconds``."""
         return options(self.user, self.password, seconds) | {"tls": self.tls}
 
