@@ -133,6 +133,7 @@ class Walk(Iterable[tuple[str, bool]]):
         self._tried: set[tuple[int, int, int]] = set()  # device, inode and the index of a part
 
     def __iter__(self) -> Iterator[tuple[str, bool]]:
+        """Visit the directories breadth first, and yield the matches in each."""
         while self._to_visit:
             folder, indexes = self._to_visit.popleft()
             try:

@@ -79,6 +79,7 @@ class SplitReader(Iterator[bytes]):
         self._pieces.close()
 
     def _read(self) -> Generator[bytes, None, None]:
+        """Open the file, and yield the split's text as chunks of UTF-8."""
         split = self._split
         is_compressed = split.compression in DECOMPRESSORS
         must_be_whole = is_compressed or self._reading.has_records

@@ -548,35 +548,34 @@ def _rows(chunks: Iterable[str], dialect: _Dialect) -> Iterator[tuple[int, list[
         if lines.is_exhausted:
             raise ValueError("The file ends inside a quoted field.")
 
-        # Look at the line itself, because a blank line and "" give the same fields.
-        if len(fields) > 1 or lines.line(rows.line_num).rstrip("\r\n").lstrip(whitespace):
-            yield rows.line_num, fields
+        if len(fields) <= 1:
+            # Only the line itself shows whether this is a blank line or a quoted blank field.
+            line = lines.block[rows.line_num - lines.first_number]
+            if not line.rstrip("\r\n").lstrip(whitespace):
+                continue
+        yield rows.line_num, fields
 
 
 class _Lines:
     """Prepares lines for the csv module, a block at a time, and remembers the current block."""
 
     def __init__(self, chunks: Iterable[str], dialect: _Dialect) -> None:
-        self.is_exhausted = False
         self._chunks = chunks
         self._dialect = dialect
-        self._block: list[str] = []
-        self._first_number = 1  # of the first line in the block
+        self.block: list[str] = []
+        self.first_number = 1  # the line number at which the block starts
+        self.is_exhausted = False
 
     def __iter__(self) -> Iterator[str]:
         return chain.from_iterable(self._read_blocks())
-
-    def line(self, number: int) -> str:
-        """Return a line of the current block, by its number in the whole text."""
-        return self._block[number - self._first_number]
 
     def _read_blocks(self) -> Iterator[list[str]]:
         newline = self._dialect.newline
         for block in _blocks(self._chunks, newline):
             text = _masked_for_csv_module(block, self._dialect)
-            self._first_number += len(self._block)
-            self._block = [line + newline for line in text.split(newline)]
-            yield self._block
+            self.first_number += len(self.block)
+            self.block = [line + newline for line in text.split(newline)]
+            yield self.block
         self.is_exhausted = True
 
 

@@ -53,7 +53,7 @@ def _texts(lines: list[str], name: str, first_number: int) -> list[str]:
     texts = []
     for index, decoded in enumerate(_decode_all(lines)):
         try:
-            # Unless decoding all lines at once gave one value for this line, decode it by itself.
+            # Unless decoding all lines at once gave one value for this line, decode it separately.
             records = decoded if len(decoded) == 1 else _decode(lines[index])
             for record in records:
                 if not isinstance(record, dict):

@@ -49,8 +49,9 @@ def find(patterns: str, counted: Iterable[str], listed: float) -> dict[str, Unco
     if not uncounted:
         return {}
 
-    urls = {path for path in uncounted if storage.is_url(path)}
-    return _judge_remote(urls, listed) | _judge_local(uncounted - urls, counted_paths, listed)
+    urls = [path for path in uncounted if storage.is_url(path)]
+    local_paths = uncounted.difference(urls)
+    return _judge_remote(urls, listed) | _judge_local(local_paths, counted_paths, listed)
 
 
 def _judge_remote(urls: Collection[str], listed: float) -> dict[str, Uncounted]:
