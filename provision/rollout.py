@@ -139,6 +139,7 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
     is_rolling = bool(later_batches)
     _update_batch(plan, first_batch, results, is_rolling=is_rolling)
 
+    # The user's programs are brought up together at the end, or batch by batch with --serial.
     not_awaited = list(first_batch)
     for index, batch in enumerate(later_batches):
         if _must_stop(later_batches[index:], plan.reporter):
@@ -162,7 +163,7 @@ def _show_updates(plan: Plan, batches: list[list[Host]], results: Results) -> No
         hosts += batch
 
     for host, programs in _announce_programs(plan, hosts).items():
-        plan.report_change(host, _bring_up(programs))
+        plan.report_change(host, _action_text(programs))
 
 
 def _update_batch(plan: Plan, batch: list[Host], results: Results, *, is_rolling: bool) -> None:
@@ -211,15 +212,20 @@ def _bring_up_programs(plan: Plan, hosts: list[Host]) -> None:
 
     for host, programs in starting.items():
         if host.name in errors:
-            plan.reporter.fail(host.name, f"Could not {_bring_up(programs)}: {errors[host.name]}")
+            plan.reporter.fail(
+                host.name, f"Could not {_action_text(programs)}: {errors[host.name]}"
+            )
         elif reasons := not_ready.get(host.name):
-            plan.reporter.fail(host.name, _not_brought_up(programs, reasons, advice))
+            plan.reporter.fail(host.name, _failure_text(programs, reasons, advice))
         else:
-            plan.report_change(host, _bring_up(programs))
+            plan.report_change(host, _action_text(programs))
 
 
 def _announce_programs(plan: Plan, hosts: list[Host]) -> dict[Host, list[str]]:
-    """Return the names of the user's programs on each host where they may not be ready yet."""
+    """Report that the user's programs are starting, and return their names by host.
+
+    A host that has not changed and whose programs were ready is left out, and counts as ok.
+    """
     reporter = plan.reporter
     starting = {}
     for host in working_hosts(hosts, reporter):
@@ -228,17 +234,17 @@ def _announce_programs(plan: Plan, hosts: list[Host]) -> dict[Host, list[str]]:
         if programs and (counts.changed or plan.facts[host.name].not_ready):
             starting[host] = programs
             reporter.step(host.name, "your programs")
-            reporter.event(host.name, "begin", _bring_up(programs))
+            reporter.event(host.name, "begin", _action_text(programs))
         else:
             counts.ok += 1
     return starting
 
 
-def _bring_up(programs: list[str]) -> str:
+def _action_text(programs: list[str]) -> str:
     return f"bring up {', '.join(programs)}"
 
 
-def _not_brought_up(programs: list[str], reasons: Mapping[str, str], advice: str) -> str:
+def _failure_text(programs: list[str], reasons: Mapping[str, str], advice: str) -> str:
     """Explain why some of a host's `programs` are not ready, with one line for each."""
     lines = [advice] if advice else []
     for program, reason in reasons.items():
@@ -246,7 +252,7 @@ def _not_brought_up(programs: list[str], reasons: Mapping[str, str], advice: str
         lines.append(label + format_not_ready(reason))
 
     explanation = "\n  ".join(lines)
-    return f"Could not {_bring_up(programs)}: {explanation}"
+    return f"Could not {_action_text(programs)}: {explanation}"
 
 
 def await_workers(plan: Plan, hosts: Sequence[Host]) -> None:
