@@ -35,7 +35,7 @@ def refusal(inventory: Inventory) -> str:
             'Disk faults require root and a separate disk for each host. Set disk = "2GiB" under'
             f" [cluster] in {inventory.path} and run `fab provision`."
         )
-    if inventory.redis_user == "root":
+    if server_commands.is_single_user(inventory):
         return (
             f"{inventory.path} sets [cluster] disk, but mounting disks requires root."
             f" Remove the setting, or run `{sudo_command()}`."

@@ -524,7 +524,7 @@ def lines(text: str) -> tuple[str, ...]:
 
 
 def least(text: str) -> int:
-    """Return the smallest integer that appears on a line by itself, or 0 if there is none."""
+    """Return the smallest integer that is alone on its line, or 0 if there is none."""
     return min((int(line) for line in text.splitlines() if line.isdigit()), default=0)
 
 

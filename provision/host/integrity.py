@@ -54,11 +54,15 @@ class Tree:
     def check_command(self) -> str:
         """Return a command that prints the directory's path if anything in it needs repair."""
         if self.is_work_folder:
-            directory = f"find {self.path}/ -maxdepth 0 {self._has_other_owner}"
-            search = f"{directory}; {self._contents} {self._has_other_owner} ! -uid 0"
+            # Files that belong to root are allowed inside, but the directory must be the user's.
+            wrong_directory = f"find {self.path}/ -maxdepth 0 {self._has_other_owner}"
+            wrong_contents = f"{self._contents} {self._has_other_owner} ! -uid 0"
+            search = f"{wrong_directory}; {wrong_contents}"
         else:
             search = f"{self._contents} \\( {self._has_other_owner} -o {WRONG_MODE} \\)"
-        return f'[ -z "$({search} -print -quit)" ] || echo {self.path}'
+
+        finds_nothing = f'[ -z "$({search} -print -quit)" ]'
+        return f"{finds_nothing} || echo {self.path}"
 
     def repair_command(self) -> str:
         """Return a command that repairs the contents, without following the user's symlinks."""
@@ -67,6 +71,7 @@ class Tree:
         if self.is_work_folder:
             return chown
 
+        # chmod follows symlinks, so it must not run as root.
         chmod = f"{self._contents} \\( {WRONG_MODE} \\) -exec chmod u+rwX,o-w {{}} \\;"
         return f"{chown}; {run_as(self.user)}{chmod}"
 

@@ -122,7 +122,7 @@ def _redis_script(inventory: Inventory, host: Host, server: str) -> str:
         # sometimes reply before it has written to its log.
         saving = "--appendonly yes --appendfsync no"
     else:
-        # Redis almost never saves by itself, because taking checkpoints is the task of lab 4.
+        # Make automatic saves very rare, because taking checkpoints is the task of lab 4.
         saving = "--save 1000000 1"
 
     return f"LC_ALL=C exec {shlex.quote(server)} --bind {addresses} --protected-mode no {saving}\n"

@@ -21,6 +21,8 @@ JOIN_SECONDS = 120
 
 
 class RaftRole(RedisRole):
+    """Like `RedisRole`, except that the server is a Raft node, which must join its cluster."""
+
     def save_command(self) -> str:
         return DO_NOTHING
 

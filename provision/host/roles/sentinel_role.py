@@ -16,6 +16,8 @@ from provision.host.supervision import REDIS, SENTINEL
 
 
 class SentinelRole(RedisRole):
+    """Everything in `RedisRole`, plus Sentinel's port, directory and files."""
+
     @property
     def _new_cluster_marker(self) -> str:
         """The file that lets the first primary start before the other servers are up."""

@@ -11,7 +11,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 
 from provision import old_installations
 from provision.host import operations
@@ -92,22 +92,25 @@ class Survey:
     def stored(self, name: str, digest: str) -> Key:
         """Return an existing secret. It is fetched only once, even if several threads read it."""
 
-        @cache
-        def fetch() -> bytes:
-            host = next(host for host in self.facts if self.hash_on(host, name) == digest)
-            path = secret_path(self.inventory.folder(host), name)
-            content = self.read(host, path)
-            if sha256(content) != digest:
-                raise PreconditionError(
-                    f"{path} on {host.name} changed during provisioning. Run `fab provision` again."
-                )
-            return content
+        fetch_once = cache(partial(self._fetch, name, digest))
 
         def read() -> bytes:
             with _fetching:
-                return fetch()
+                return fetch_once()
 
         return Key(digest, read)
+
+    def _fetch(self, name: str, digest: str) -> bytes:
+        """Read a secret from the first host whose copy has the hash `digest`."""
+        host = next(host for host in self.facts if self.hash_on(host, name) == digest)
+        path = secret_path(self.inventory.folder(host), name)
+
+        content = self.read(host, path)
+        if sha256(content) != digest:
+            raise PreconditionError(
+                f"{path} on {host.name} changed during provisioning. Run `fab provision` again."
+            )
+        return content
 
     def require_all_hosts(self, secret: str) -> None:
         """Raise PreconditionError if an unreachable host may hold a secret that we cannot find."""
