@@ -10,7 +10,6 @@ from wc.requests.input_requests import Row
 from wc.requests.word_count_request import Job, JobOrLatest, Stdin, WordCountRequest
 
 if TYPE_CHECKING:
-    from wc.host.work_log import Work
     from wc.jobs.manifests.manifest import InputFile
     from wc.requests.local_host import LocalHost
 
@@ -102,12 +101,12 @@ class ReadState(WordCountRequest[HostState], command="state"):
 class WorkReply(TypedDict):
     """What a host has measured during a job.
 
-    - ``work``: each worker's totals (see wc/host/work_log.py). They arrive as plain lists.
+    - ``work``: each worker's totals, as a list of the fields of Work in wc/host/work_log.py.
     - ``memory``: each running worker's memory in bytes.
     - ``recorded``: the files in ``recorded_files``, joined with newlines. Old hosts send None.
     """
 
-    work: dict[str, "Work"]
+    work: dict[str, tuple[str, float, float, float, int, int]]
     memory: dict[str, int]
     recorded: str | None
 
@@ -139,7 +138,7 @@ class ReadWork(WordCountRequest[WorkReply], command="work", timeout=10):
             recorded += "\n"
 
         work = work_log.of_job(host.config.jobs, self.job)
-        return {"work": work, "memory": memory, "recorded": recorded}
+        return {"work": dict(work), "memory": memory, "recorded": recorded}
 
 
 class ReadSpec(WordCountRequest[dict[str, Any]], command="job"):
