@@ -26,6 +26,10 @@ class Claim(NamedTuple):
     split: Split
     deliveries: int
 
+    @property
+    def is_speculative(self) -> bool:
+        return self.deliveries == 0
+
 
 class Commit(NamedTuple):
     """The result of counting a split. ``entry`` is the ID of the split's queue entry."""

@@ -282,10 +282,10 @@ class Driver:
         copies = [copy for copy in answers.values() if copy is not None]
         if not copies:
             return
-        _revision, packed = max(copies)
+        newest = max(copies)  # they are ordered by revision
 
         try:
-            manifest = manifest_file.unpack(packed)
+            manifest = manifest_file.unpack(newest.packed)
             folder.prepare(spec, manifest, activate=True)
             folder.write_restored(manifest.revision)
         except (ManifestError, OSError, SpecError) as error:
@@ -346,7 +346,7 @@ class Driver:
         status = self._own.job(ended.spec.name).status(ended.spec.origins)
         if status.origins[self.config.host].copied_revision > ended.revision:
             return False  # a later backup was imported
-        return status.published == status.digest == ended.digest and status.settled
+        return status.is_published and status.settled and status.digest == ended.digest
 
     def _is_due_for_compaction(self, ended: EndedJob) -> bool:
         """Return True if a finished job has been idle for long enough, and no job is running."""

@@ -182,16 +182,18 @@ class JobRun:
             self._restore_manifest()
             return False
 
-        # Find out what has been lost before sending it again.
+        # Look for lost splits first, because workers may recount them as soon as they are sent.
         self._replaced.note_progress(local_splits)
         away = self._adoption.away()
         self._losses.update(local_splits, away)
 
+        # Keep the workers busy, and process what they have counted.
         is_round = self._start_round_if_due()
         all_sent = self._send_all(status, away, is_round)
         self._retract_for_others(status)
         sum_seconds = self._compact_and_sum(status)
 
+        # That may have taken a while, so the rest needs a fresh status.
         status = self._status()
         self._report.note(status, away)
         self._adjust_interval(status, sum_seconds, all_sent)
@@ -246,10 +248,9 @@ class JobRun:
         if copy is None:
             return
 
-        revision, packed = copy
-        if revision > manifest_file.revision(self.job.folder.manifest_path):
-            self.job.folder.write_restored(revision)
-            self.job.folder.replace_manifest(manifest_file.unpack(packed))
+        if copy.revision > manifest_file.revision(self.job.folder.manifest_path):
+            self.job.folder.write_restored(copy.revision)
+            self.job.folder.replace_manifest(manifest_file.unpack(copy.packed))
 
     def _outbox(self, origin: str, manifest: Manifest) -> Outbox:
         return Outbox(self.job, origin, manifest)
@@ -276,9 +277,9 @@ class JobRun:
             if self._needs_registration(replica):
                 replica.registry.open(self.job.spec)
 
-        replicas_before = len(self._registered_on)
-        self._registered_on.update(self.job.replicas.ask_all(register_on))
-        if len(self._registered_on) > replicas_before:
+        responses = self.job.replicas.ask_all(register_on)
+        if newly_registered := responses.keys() - self._registered_on:
+            self._registered_on |= newly_registered
             self.outbox.share()
 
     def _needs_registration(self, replica: Replica) -> bool:
@@ -363,9 +364,8 @@ class JobRun:
         if copy is None:
             return
 
-        _revision, packed = copy
         with suppress(ManifestError):  # the copy is damaged; the origin has the original
-            self._outbox(origin, manifest_file.unpack(packed)).retract()
+            self._outbox(origin, manifest_file.unpack(copy.packed)).retract()
 
     def _compact_and_sum(self, status: JobStatus) -> float:
         """Process the splits counted so far. Return how many seconds the summing took."""
@@ -451,13 +451,13 @@ class JobRun:
         completion = self._completion(away)
         earlier = job.folder.earlier_outcome(manifest.revision)
 
-        # mypy fears that the ** items might hide keys that their types do not declare.
         outcome: Outcome = {
             "origin": size["origin"],
             "splits": size["splits"],
             "bytes": size["bytes"],
             **completion,
             "first": earlier["first"] if earlier else {**completion},
+            # mypy cannot rule out that an unpacked item has undeclared keys.
             **record_notes.total(job.spec, job.store, job.replicas),  # type: ignore[typeddict-item]
             "job": job.name,
             "revision": manifest.revision,

@@ -70,9 +70,8 @@ class Publisher:
 
     def note_recounts(self, status: JobStatus) -> None:
         """Discard the running sum if it may include splits that were removed to be recounted."""
-        recounted = status.stats.get("recounted", 0)
-        if recounted != self._recounted:
-            self._recounted = recounted
+        if status.recounted != self._recounted:
+            self._recounted = status.recounted
             self.release()
 
     def release(self) -> None:
@@ -93,7 +92,7 @@ class Publisher:
 
     def publish(self, status: JobStatus) -> bool:
         """Publish the counts. Return False if the totals are not available yet."""
-        if status.published == status.digest:
+        if status.is_published:
             return True
         if not self._job.spec.has_deltas:  # the workers have written the totals themselves
             self.counted_at = time.time()
@@ -304,7 +303,7 @@ def publish_earlier_jobs(replica: Replica) -> None:
 def _publish_if_complete(replica: Replica, spec: JobSpec) -> None:
     store = replica.job(spec.name)
     status = store.status(spec.origins)
-    if not status.settled or status.published == status.digest:
+    if not status.settled or status.is_published:
         return
 
     view = View(spec.origins)

@@ -117,11 +117,10 @@ class Windows:
             copy = self._store.manifest_copy(origin)
             if copy is None:
                 return False
-            revision, packed = copy
-            if self._watches and revision == 0:  # it does not list the files that have arrived
+            if self._watches and copy.revision == 0:  # it does not list the files that arrived
                 return False
 
-            manifest = manifest_file.unpack(packed)
+            manifest = manifest_file.unpack(copy.packed)
             assert isinstance(manifest, StreamManifest)  # noqa: S101
             self._manifests[origin] = manifest
             self._duration = _duration(self._manifests, {})

@@ -17,7 +17,7 @@ from wc.host.config import Config
 from wc.jobs.spec import JobSpec
 
 #: For this long, a worker only helps hosts that have started on their own splits. Otherwise, the
-#: first workers to wake up could count all of a small job by themselves.
+#: first workers to wake up could count all of a small job on their own.
 HEAD_START_SECONDS = 2.0
 
 Request = Callable[[WorkQueue], list[Claim]]

@@ -90,7 +90,7 @@ class Stepper:
         if not claims:
             return False
         self.crash.at("after-claim")
-        leased = [claim for claim in claims if not _is_speculative(claim)]
+        leased = [claim for claim in claims if not claim.is_speculative]
         self._leases.hold(spec.name, leased)
 
         copies, skipped_seqs = self._look_up(spec, claims)
@@ -214,7 +214,7 @@ class Stepper:
     def _count_or_copy(self, spec: JobSpec, claim: Claim, copy: bytes | None) -> Counted | None:
         """Count a split, unless we have a copy of its counts. Return None if that fails."""
         if claim.deliveries != 1:
-            reason = "counting a speculative copy" if _is_speculative(claim) else "taken over"
+            reason = "counting a speculative copy" if claim.is_speculative else "taken over"
             log.info("%s: %s: %s", spec.name, claim.split.describe(), reason)
 
         cpu_before = time.thread_time()
@@ -281,7 +281,7 @@ class Stepper:
     def _fail(self, spec: JobSpec, claim: Claim, failure: Failure) -> None:
         """Give up the lease on a split that could not be counted, and record why in its queue."""
         would_fail_anywhere = failure.final and not failure.host_specific
-        if _is_speculative(claim) and not would_fail_anywhere:
+        if claim.is_speculative and not would_fail_anywhere:
             return  # the worker that has the lease may still succeed
 
         reachable = [replica.name for replica in self.replicas.available()]
@@ -352,11 +352,6 @@ class Stepper:
 
     def _queue(self, spec: JobSpec, claim: Claim) -> WorkQueue:
         return self.replicas.by_name[claim.home].queue(spec.name)
-
-
-def _is_speculative(claim: Claim) -> bool:
-    """Return True if a claim is a second attempt at a split that another worker has leased."""
-    return claim.deliveries == 0
 
 
 def _short_name(name: str) -> str:

@@ -248,8 +248,8 @@ PROCESSES = (
     PythonBug(
         "a driver does not notice that Redis has lost a finished job",
         "wc.driver.driver_daemon:Driver._is_published",
-        "return status.published",
-        "return True or status.published",
+        "return status.is_published",
+        "return True or status.is_published",
         is_elusive=True,
     ),
     PythonBug(
@@ -262,7 +262,7 @@ PROCESSES = (
     PythonBug(
         "a driver keeps the counts that it published for an earlier revision",
         "wc.driver.publisher:Publisher.publish",
-        "if status.published == status.digest",
+        "if status.is_published",
         "if status.published",
         is_elusive=True,
     ),

@@ -137,8 +137,7 @@ class Adoption:
         """Return an origin's manifest if we have one that is newer than ``revision``."""
         copy = self._job.store.manifest_copy(origin)
         if copy is not None:
-            copied_revision, packed = copy
-            return manifest_file.unpack(packed) if copied_revision > revision else None
+            return manifest_file.unpack(copy.packed) if copy.revision > revision else None
 
         if revision == NO_REVISION:
             return self._job.folder.planned_manifest(origin)
