@@ -49,11 +49,12 @@ def execute(group: str, user: str | None, command: list[str]) -> NoReturn:
 
     The command runs even if it cannot join the cgroup, because jobs must not depend on cgroups.
     """
-    # Check the command rather than the group, because a user's program may also be named worker-0.
-    is_worker = "wc.worker" in command
     has_joined = enter(group)
+
+    # Recognize a worker by its command, because a user's program may also be named worker-0.
+    is_worker = "wc.worker" in command
     if has_joined and is_worker:
-        with suppress(OSError):
+        with suppress(OSError):  # give Redis and the driver priority, if we can
             hierarchy().set_weight(group, WORKER_WEIGHT)
 
     if user is not None:
@@ -139,7 +140,7 @@ def percent(text: str) -> float | None:
         return None
 
     maximum = 100 * (os.cpu_count() or 1)
-    with suppress(ValueError):
+    with suppress(ValueError):  # it is not a number
         limit = float(text)
         if 1 <= limit <= maximum:
             return limit

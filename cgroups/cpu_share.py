@@ -45,7 +45,8 @@ def probe(tree: Hierarchy, group: str, seconds: float = 1.0) -> Measurement:
     Raises GroupError if a cgroup operation fails.
     """
     limit = tree.limit(group)
-    tree.create(group)  # this can take longer than the spinners' warm-up
+    # Create the group first. If the spinners had to, they might not have joined it in time.
+    tree.create(group)
     pids = tree.pids(group)
 
     spinners = [_start_spinner(tree, group, seconds) for _ in range(_usable_cores(limit))]
@@ -142,6 +143,7 @@ def _start_spinner(tree: Hierarchy, group: str, seconds: float) -> int:
 
     try:
         tree.enter(group, os.getpid())
+        # The parent kills this process, so the deadline only matters if the parent dies.
         end = time.monotonic() + SETTLE_SECONDS + seconds + SPINNER_LIFE_SECONDS
         while time.monotonic() < end:
             pass

@@ -21,6 +21,7 @@ TICK_US = 4_000  # the usual CPU accounting interval; shorter periods undershoot
 NAME = re.compile(r"[a-z0-9][a-z0-9_.-]*(/[a-z0-9][a-z0-9_.-]*)*")
 LEAVE_SECONDS = 10.0  # how long to wait for a killed process to leave its group
 POLL_SECONDS = 0.02
+IN_USE = (errno.EBUSY, errno.ENOTEMPTY)  # the errors from removing a group that is not empty
 
 
 class GroupError(OSError):
@@ -108,15 +109,32 @@ class Hierarchy(ABC):
         The cluster's top-level group is also removed if it ends up empty. Raises GroupError if a
         group still contains a process.
         """
-        top = self.path(group)
-        removed = [path for path in self._below(top) if self._remove(path, LEAVE_SECONDS)]
+        subtree = self.path(group)
+        removed = []
+        for path in self._below(subtree):
+            if self._remove(path, LEAVE_SECONDS):
+                removed.append(path)
 
         cluster = group.partition("/")[0]
-        base = self.base(cluster)
-        is_removable = base.name.startswith("faultline-") and base != top
-        if is_removable and not self._children(base) and self._remove(base, seconds=0):
-            removed.append(base)
+        cluster_group = self.base(cluster)
+        if cluster_group != subtree and self._remove_unused_base(cluster_group):
+            removed.append(cluster_group)
         return removed
+
+    def _remove_unused_base(self, base: Path) -> bool:
+        """Remove a cluster's top-level group if it is ours and empty. Return True if we did."""
+        is_ours = base.name.startswith("faultline-")
+        if not is_ours or self._children(base):
+            return False
+
+        try:
+            self._rmdir(base)
+        except OSError as error:
+            # Another host of the cluster may have just removed it, or created a group in it.
+            if isinstance(error, FileNotFoundError) or error.errno in IN_USE:
+                return False
+            raise GroupError(f"Cannot remove {base}: {error.strerror}") from error
+        return True
 
     def self_test(self, cluster: str) -> None:
         """Check that CPU limits can be set, using a child process in a temporary group.
@@ -127,7 +145,7 @@ class Hierarchy(ABC):
         import subprocess  # noqa: PLC0415 - keeps worker startup fast
 
         group = f"{cluster}/rehearsal"
-        child = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
+        child = subprocess.Popen(["cat"], stdin=subprocess.PIPE)  # idles until its input closes
         try:
             self.enter(group, child.pid)
             self.set_limit(group, 50)
@@ -145,8 +163,7 @@ class Hierarchy(ABC):
     def _remove(self, path: Path, seconds: float) -> bool:
         """Remove one group, waiting up to `seconds` for it to become empty.
 
-        Return False if it does not exist. If it is still in use, raise GroupError, or return False
-        if `seconds` is 0.
+        Return False if it does not exist. Raises GroupError if it cannot be removed.
         """
         for _ in attempts(seconds, POLL_SECONDS):
             try:
@@ -155,11 +172,9 @@ class Hierarchy(ABC):
             except FileNotFoundError:
                 return False
             except OSError as error:
-                if error.errno not in (errno.EBUSY, errno.ENOTEMPTY):
+                if error.errno not in IN_USE:
                     raise GroupError(f"Cannot remove {path}: {error.strerror}") from error
 
-        if seconds == 0:  # another host of the cluster has just created a group in it
-            return False
         pids = " ".join(map(str, self._pids(path)))
         raise GroupError(f"{path} is still in use. Stop these processes: {pids}")
 

@@ -23,6 +23,8 @@ SYSTEMD = (
     "/org/freedesktop/systemd1",
     "org.freedesktop.systemd1.Manager",
 )
+#: The method of SYSTEMD that creates a unit, and the D-Bus types of its four arguments.
+START_UNIT = ("StartTransientUnit", "ssa(sv)a(sa(sv))")
 LOGIND = ("org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager")
 PROC = Path("/proc")
 LINGERING = Path("/var/lib/systemd/linger")
@@ -121,12 +123,15 @@ def shares_pids_with_systemd() -> bool:
 
 def _start_scope(manager: str, unit: str, pid: int) -> None:
     """Ask the "--system" or "--user" service manager for a new scope that contains a process."""
-    method = ("StartTransientUnit", "ssa(sv)a(sa(sv))")  # the name, and the types of its arguments
-    mode = "fail"
     # busctl expects an array's length before its elements, and a value's type before the value.
-    properties = f"2 PIDs au 1 {pid} CollectMode s inactive-or-failed".split()
-    no_auxiliary_units = "0"
-    _busctl(manager, "call", *SYSTEMD, *method, unit, mode, *properties, no_auxiliary_units)
+    pids = ["PIDs", "au", "1", str(pid)]  # an array of one unsigned integer
+    collect_mode = ["CollectMode", "s", "inactive-or-failed"]  # a string
+    properties = ["2", *pids, *collect_mode]
+    auxiliary_units = ["0"]
+
+    on_conflict = "fail"
+    arguments = [unit, on_conflict, *properties, *auxiliary_units]
+    _busctl(manager, "call", *SYSTEMD, *START_UNIT, *arguments)
 
     # systemd replies before it moves the process.
     wait_until(lambda: unit in _cgroups(pid), ANSWER_SECONDS, POLL_SECONDS)

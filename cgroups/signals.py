@@ -121,19 +121,26 @@ def _members(group: Path) -> list[Process]:
     members = []
     while to_visit:
         file_name = to_visit.pop()
-        pid, _, _start_time = file_name.partition("-")
-        process = processes.look(int(pid))
-        if file_name != _file_name(process):  # it has exited, or its PID has been reused
+        process = _process_named_by(file_name)
+        if process is None:
             (group / file_name).unlink(missing_ok=True)
             continue
         members.append(process)
 
+        # Children join their parent's group.
         child_files = {_file_name(child) for child in processes.children(process.pid)}
         for child_file in child_files - seen:
             (group / child_file).touch()
             seen.add(child_file)
             to_visit.append(child_file)
     return members
+
+
+def _process_named_by(file_name: str) -> Process | None:
+    """Return the process of a PID-START file, or None if it is gone or its PID has been reused."""
+    pid, _, _start_time = file_name.partition("-")
+    process = processes.look(int(pid))
+    return process if _file_name(process) == file_name else None
 
 
 def _member_files(group: Path) -> list[str]:
@@ -180,14 +187,16 @@ def _start_loop(group: Path) -> None:
     if _limit(group) is None:
         return
 
-    with atomic_file.opened(group) as folder:
-        if not try_lock(folder):  # the running loop holds the lock
+    with atomic_file.opened(group) as descriptor:
+        is_already_running = not try_lock(descriptor)
+        if is_already_running:
             return
+
         with suppress(BlockingIOError):  # if the fork fails, the next use of the group tries again
             child = os.fork()
             if child == 0:
-                _become_guard(group, folder)
-            os.waitpid(child, 0)
+                _start_guard_and_exit(group, descriptor)
+            os.waitpid(child, 0)  # the guard inherits our lock, and outlives this child
 
 
 def _end_limit(group: Path) -> None:
@@ -199,7 +208,7 @@ def _end_limit(group: Path) -> None:
             _resume(process)
 
 
-def _become_guard(group: Path, locked_folder: int) -> NoReturn:
+def _start_guard_and_exit(group: Path, locked_folder: int) -> NoReturn:
     """Start the guard as a daemon, using a double fork. Call this in a newly forked child."""
     try:
         os.setsid()
@@ -221,19 +230,21 @@ def _close_files_except(descriptor: int) -> None:
 
 
 def _guard(group: Path) -> None:
-    """Keep the throttling loop running in a child process, until the limit is removed."""
+    """Run the throttling loop in a child process, and restart it until the limit is removed.
+
+    If this process is killed, the child takes over as the guard and forks a loop of its own.
+    """
     while True:
         guard_pid = os.getpid()
         loop_pid = os.fork()
         if loop_pid == 0:
-            _Throttler(group).run(guard_pid)
+            _Throttler(group).run(guard_pid)  # returns when the limit or the guard is gone
             if _limit(group) is None:
                 os._exit(0)
-            # The loop ended because the guard died, so this process takes over as the guard.
-            continue
+            continue  # take over as the guard
 
         _, status = os.waitpid(loop_pid, 0)
-        if status == 0:
+        if status == 0:  # the limit was removed
             return
         time.sleep(PERIOD_NS / 1e9)  # the loop was killed, so pause and start another
 
@@ -269,11 +280,16 @@ class _Throttler:
                 _resume(process)
 
     def _refresh_members(self) -> None:
-        """Look up the current members, and correct the CPU time for those that joined or left."""
+        """Look up the current members, without charging the group for those that joined or left.
+
+        The group is charged for any rise of its total CPU time above `_used_ns`, so that baseline
+        must move whenever a change of members moves the total.
+        """
         old_pids = {process.pid for process in self._members}
         self._members = _members(self._group)
 
-        # Ignore CPU time that a process used before it joined, unless a member forked it.
+        # A process that joins from outside brings its earlier CPU time along. A member's child is
+        # different, because it used all of its time inside the group.
         newcomers = [
             process
             for process in self._members
@@ -281,7 +297,7 @@ class _Throttler:
         ]
         self._used_ns += _cpu_ns(newcomers)
 
-        # The total drops when a process leaves.
+        # A process that leaves takes its CPU time with it.
         self._used_ns = min(self._used_ns, _cpu_ns(self._members))
 
     def _forget_resumed_members(self) -> None:
@@ -317,12 +333,14 @@ class _Throttler:
 
     def _update_budget(self, now: int, cores: float) -> None:
         """Add the CPU time earned since the last update, and subtract the CPU time spent."""
-        # The CPU time of a child that just exited only shows up in the next period.
+        # When a child exits, its CPU time is missing from the total until the next period, when we
+        # find it in its parent's. Don't mistake that dip for a refund.
         used_ns = max(self._used_ns, _cpu_ns(self._members))
-        earned_ns = (now - self._updated_ns) * cores
         spent_ns = used_ns - self._used_ns
+        earned_ns = (now - self._updated_ns) * cores
         self._budget_ns += earned_ns - spent_ns
 
+        # An idle group must not save up for a burst, and a busy one must not stay stopped forever.
         largest_credit_ns = SLICE_NS * cores
         largest_debt_ns = MAX_STOPPED_PERIODS * PERIOD_NS * cores
         self._budget_ns = min(self._budget_ns, largest_credit_ns)

@@ -52,21 +52,25 @@ class V2(Hierarchy):
 
     def create(self, group: str) -> Path:
         """Create the group if necessary, enable the cpu controller for it, and return its path."""
+        self.path(group)  # validates the name, before we name a unit after it
         cluster = group.partition("/")[0]
-        self.path(group)  # rejects an invalid name before a unit is named after it
+        self._start_unit_if_needed(cluster)
 
+        # The group's path depends on the unit. Walk down to it, setting up one level at a time.
+        path = self.path(group)
+        parent = self._highest_group_to_configure(cluster)
+        for name in path.relative_to(parent).parts:
+            child = parent / name
+            self._enable_cpu_below(parent)
+            self._make(child)
+            parent = child
+        return path
+
+    def _start_unit_if_needed(self, cluster: str) -> None:
         # A cluster that an older version started under the root cgroup stays there, because its
         # processes and limits do.
         if delegation.is_required() and not self.base(cluster).is_dir():
             delegation.start(cluster)
-
-        path = self.path(group)
-        parent = self._highest_group_to_configure(cluster)
-        for name in path.relative_to(parent).parts:
-            self._enable_cpu_below(parent)
-            self._make(parent / name)
-            parent /= name
-        return path
 
     def _highest_group_to_configure(self, cluster: str) -> Path:
         """Return the cgroup of the cluster's unit, or the root cgroup if it has no unit.
@@ -85,35 +89,37 @@ class V2(Hierarchy):
         return None if quota == "max" else 100 * int(quota) / int(period)
 
     def set_limit(self, group: str, percent: float | None) -> None:
-        if percent is None and not self.path(group).is_dir():
-            return  # healing a fault must not start a unit
-
-        if percent is None:
-            setting = f"max {PERIOD_US}"
-        else:
+        """Limit the group to `percent` of one core, or remove the limit if `percent` is None."""
+        if percent is not None:
             quota, period = quota_and_period(percent)
-            setting = f"{quota} {period}"
-        self._write(self.create(group) / "cpu.max", setting)
+            self._write(self.create(group) / "cpu.max", f"{quota} {period}")
+            return
+
+        # Don't create a group just to remove its limit, because that could start a systemd unit.
+        if self.path(group).is_dir():
+            self._write(self.create(group) / "cpu.max", f"max {PERIOD_US}")
 
     def set_weight(self, group: str, percent: int) -> None:
         self._write(self.create(group) / "cpu.weight", str(percent))
 
     def remove(self, group: str) -> list[Path]:
         """Remove a group recursively, and stop the cluster's transient unit if no host is left."""
-        top = self.path(group)
+        path = self.path(group)
         cluster = group.partition("/")[0]
         unit = _unit_of(cluster)
         if unit is None:
             return super().remove(group)
 
-        # Only systemd may remove the unit's own cgroup, so we remove the groups inside it instead.
-        base = self._cgroup_of(unit)
-        subtrees = self._host_groups(base) if top == base else [top]
-        removed = self._remove_subtrees(subtrees)
+        unit_cgroup = self._cgroup_of(unit)
+        if path == unit_cgroup:  # only systemd may remove this one, so just empty it
+            removed = self._remove_subtrees(self._host_groups(unit_cgroup))
+        else:
+            removed = self._remove_subtrees([path])
 
-        if unit.name == delegation.transient_unit(cluster) and not self._host_groups(base):
+        is_transient = unit.name == delegation.transient_unit(cluster)
+        if is_transient and not self._host_groups(unit_cgroup):
             delegation.stop(cluster)
-            removed.append(base)
+            removed.append(unit_cgroup)
         return removed
 
     def _remove_subtrees(self, subtrees: list[Path]) -> list[Path]:
@@ -135,8 +141,8 @@ class V2(Hierarchy):
                 self._empty_and_enable(path)
                 return
             except _Busy as error:
-                message = str(error)
-        raise GroupError(message)
+                last_error = error
+        raise GroupError(str(last_error)) from last_error
 
     def _empty_and_enable(self, path: Path) -> None:
         """Move a group's processes to a leaf, and then enable the cpu controller for its children.
@@ -145,22 +151,27 @@ class V2(Hierarchy):
         children could no longer contain processes.
         """
         control = path / "cgroup.subtree_control"
-        while True:
-            has_processes = path != self.root and bool((path / "cgroup.procs").read_text().split())
+        while True:  # look again after each step, because a process may join at any time
+            has_processes = self._must_be_emptied(path)
             is_enabled = "cpu" in control.read_text().split()
+            if is_enabled and not has_processes:
+                return
 
-            if has_processes and is_enabled:  # the group is already threaded, so undo that first
-                with _explaining_errors(control, "-cpu"):
+            if is_enabled:  # the group has already become threaded, so start over
+                with _attempting_change(control, "-cpu"):
                     self._put(control, "-cpu")
                     self._move_to_leaf(path)
-            elif has_processes:
-                with _explaining_errors(control, "+cpu"):
+                continue
+
+            with _attempting_change(control, "+cpu"):
+                if has_processes:
                     self._move_to_leaf(path)
-            elif not is_enabled:
-                with _explaining_errors(control, "+cpu"):
+                else:
                     self._put(control, "+cpu")
-            else:
-                return
+
+    def _must_be_emptied(self, path: Path) -> bool:
+        """Return True if a group has processes of its own, which only the root may keep."""
+        return path != self.root and bool((path / "cgroup.procs").read_text().split())
 
     def _move_to_leaf(self, path: Path) -> None:
         """Move the processes that are directly in `path` into a leaf group."""
@@ -182,8 +193,11 @@ def _unit_of(cluster: str) -> delegation.Unit | None:
 
 
 @contextmanager
-def _explaining_errors(control: Path, change: str) -> Iterator[None]:
-    """Report an OSError as a failure to write `change`. Raises _Busy if a retry may succeed."""
+def _attempting_change(control: Path, change: str) -> Iterator[None]:
+    """Wrap the steps that lead to writing `change`, such as "+cpu", to the file `control`.
+
+    An OSError in the block becomes _Busy if a retry may succeed, and GroupError otherwise.
+    """
     try:
         yield
     except GroupError:  # an OSError that already has a good message

@@ -14,12 +14,26 @@ import os
 import signal
 import socket
 import sys
-from _thread import LockType, allocate_lock, start_new_thread
+from _thread import allocate_lock, start_new_thread
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 #: Requests must be shorter than this many bytes.
 LONGEST = 1 << 17
+
+
+class _Event:
+    """A single-use `threading.Event`. Importing `threading` would slow down clients."""
+
+    def __init__(self) -> None:
+        self._unset = allocate_lock()
+        self._unset.acquire()
+
+    def set(self) -> None:
+        self._unset.release()
+
+    def wait(self, seconds: float) -> bool:
+        return self._unset.acquire(timeout=seconds)
 
 
 def serve(
@@ -44,7 +58,8 @@ def serve(
     for client in clients:
         gc.freeze()  # keep the children's garbage collectors from dirtying shared pages
         with client:
-            if os.fork() != 0:
+            is_server = os.fork() != 0
+            if is_server:
                 continue
 
             try:
@@ -89,13 +104,15 @@ def _answer(
         return False  # the client disconnected or rejected the greeting
 
     _adopt_streams(streams)
-    next_request = _watch_client(client, stop, may_ask_again=bool(linger_seconds))
+    next_request = _Event()
+    start_new_thread(_watch_client, (client, stop, next_request if linger_seconds else None))
     exit_code = _exit_code_of(run, request)
 
-    if linger_seconds:  # this process stays alive, but the client may be waiting for end of file
+    # A client that reads our output to the end must not have to wait while we linger.
+    if linger_seconds:
         _release_streams(len(streams))
     client.send(bytes([exit_code]))
-    return next_request.acquire(timeout=linger_seconds)
+    return next_request.wait(linger_seconds)
 
 
 def _adopt_streams(streams: list[int]) -> None:
@@ -112,25 +129,17 @@ def _release_streams(count: int) -> None:
             os.dup2(null.fileno(), number)
 
 
-def _watch_client(client: socket.socket, stop: int, may_ask_again: bool) -> LockType:
-    """Start a thread that sends this process the `stop` signal if the client disconnects.
+def _watch_client(client: socket.socket, stop: int, next_request: _Event | None) -> None:
+    """Wait for the client to disconnect, and then send this process the `stop` signal.
 
-    Return a lock that becomes free if the client announces another request instead. It stands in
-    for `threading.Event`, because importing `threading` would slow down clients.
+    If `next_request` is given and the client announces another request, set that event instead.
     """
-    next_request = allocate_lock()
-    next_request.acquire()
-
-    def watch() -> None:
-        with suppress(OSError):
-            announcement = client.recv(1)  # empty if the client has disconnected
-            if announcement and may_ask_again:
-                next_request.release()
-                return
-        os.kill(os.getpid(), stop)
-
-    start_new_thread(watch, ())
-    return next_request
+    with suppress(OSError):
+        announcement = client.recv(1)  # empty if the client has disconnected
+        if announcement and next_request is not None:
+            next_request.set()
+            return
+    os.kill(os.getpid(), stop)
 
 
 def _exit_code_of(run: Callable[[bytes], int], request: bytes) -> int:

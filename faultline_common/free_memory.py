@@ -46,8 +46,9 @@ def free_memory(root: Path = Path("/")) -> int:
 def _free_in_cgroups(root: Path, controller: str, group: Path) -> Iterator[int]:
     """Yield the bytes available in a cgroup and in each of its ancestors that has a limit."""
     files = CGROUP_FILES[controller]
-    for name in (group, *group.parents):
-        directory = root / "sys/fs/cgroup" / controller / name
+    mount_point = root / "sys/fs/cgroup" / controller
+    for level in (group, *group.parents):
+        directory = mount_point / level
         with suppress(OSError, KeyError, ValueError):  # An unlimited group has the limit "max".
             limit = int((directory / files.limit).read_text())
             usage = int((directory / files.usage).read_text())
@@ -56,7 +57,8 @@ def _free_in_cgroups(root: Path, controller: str, group: Path) -> Iterator[int]:
             stat = _fields(directory / "memory.stat")
             active_cache = stat[f"{files.stat_prefix}active_file"]
             inactive_cache = stat[f"{files.stat_prefix}inactive_file"]
-            yield limit - usage + active_cache + inactive_cache
+            reclaimable = active_cache + inactive_cache
+            yield limit - usage + reclaimable
 
 
 def _fields(path: Path) -> dict[str, int]:

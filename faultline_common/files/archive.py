@@ -121,7 +121,7 @@ def _link_leads_outside(path: Path, owner: str) -> ArchiveError:
 
 
 def _add(tar: tarfile.TarFile, path: Path, folder: Path, owner: str) -> None:
-    """Add a file or an empty directory, with a mode that lets only its owner write to it."""
+    """Add a file, or a directory without its contents. Only its owner may write to the copy."""
     entry = tarfile.TarInfo(str(path.relative_to(folder)))
     if entry.name == ".":  # leave the top directory's mode alone
         return

@@ -56,7 +56,8 @@ def _expanded(text: str, folder: str) -> Iterable[str]:
     if not text or "\n" in text:
         raise ValueError(f"{text!r} is not a valid glob. It must be a single, non-empty line.")
 
-    if os.path.exists(_joined(text.removeprefix(FILE), folder)):
+    literal_path = _joined(text.removeprefix(FILE), folder)
+    if os.path.exists(literal_path):
         return [text]
 
     if sequence := SEQUENCE.search(text):
@@ -77,9 +78,12 @@ def pattern(typed: str, folder: str = "") -> str:
     base, rest = _split_base(typed, folder)
     if os.path.exists(os.path.join(base, rest)):  # an existing name is never treated as a glob
         return escape(absolute(typed, folder))
-    if typed.startswith(("{/", "{~")):  # as in {/a,/b}, the braces hold absolute paths
+    if typed.startswith(("{/", "{~")):  # it is already absolute, as in {/a,/b}
         return typed
-    return _tidy(os.path.join(escape(base), rest), _matches_a_link)
+
+    # Only what the user typed is a glob, even if the base directory's name looks like one.
+    absolute_glob = os.path.join(escape(base), rest)
+    return _tidy(absolute_glob, is_link=_matches_a_link)
 
 
 def _matches_a_link(path_glob: str) -> bool:
@@ -159,10 +163,10 @@ def _tidy(path: str, is_link: Callable[[str], bool]) -> str:
         if part in ("", "."):
             continue
 
-        if part != ".." or not _can_collapse(parts, is_link):
+        if part == ".." and _can_collapse(parts, is_link):
+            parts = parts[:-1]
+        else:
             parts.append(part)
-        elif parts:  # at the root, `..` has no effect
-            parts.pop()
     return "/" + "/".join(parts)
 
 

@@ -81,8 +81,20 @@ class LongList(ABC):
 
 def json_pieces(answer: Mapping[str, object]) -> Iterator[str]:
     """Yield the JSON text of a result that may contain LongList objects."""
-    # Encode the result with a random marker in place of each long list's items, and then yield the
-    # items wherever the marker appears.
+    texts, long_lists = _json_around_long_lists(answer)
+    first_text, *later_texts = texts
+
+    yield first_text
+    for long_list, following_text in zip(long_lists, later_texts, strict=True):
+        yield from _separated_items(long_list)
+        yield following_text
+
+
+def _json_around_long_lists(answer: Mapping[str, object]) -> tuple[list[str], list[LongList]]:
+    """Encode everything but the items of long lists. Return the pieces of text, and the lists.
+
+    For example, {"words": LongList} gives the two pieces `{"words": [` and `]}`.
+    """
     marker = os.urandom(16).hex()
     long_lists: list[LongList] = []
 
@@ -92,13 +104,8 @@ def json_pieces(answer: Mapping[str, object]) -> Iterator[str]:
         long_lists.append(value)
         return [marker]
 
-    skeleton = json.dumps(answer, default=replace_with_marker)
-    opening_text, *texts_after_lists = skeleton.split(f'"{marker}"')
-
-    yield opening_text
-    for long_list, text_after_list in zip(long_lists, texts_after_lists, strict=True):
-        yield from _separated_items(long_list)
-        yield text_after_list
+    text = json.dumps(answer, default=replace_with_marker)
+    return text.split(f'"{marker}"'), long_lists
 
 
 def _separated_items(long_list: LongList) -> Iterator[str]:

@@ -114,12 +114,12 @@ class Printer(Listener):
         from rich.console import Console  # noqa: PLC0415 - slow to import
 
         with Console(file=out, highlight=False, markup=False).status("") as spinner:
-            outer_spinner = self._spinner
+            outer_spinner = self._spinner  # activities can be nested
             self._spinner = spinner
             try:
                 yield spinner.update
             finally:
-                with self._lock:
+                with self._lock:  # `say` may be pausing this spinner in another thread
                     self._spinner = outer_spinner
 
 

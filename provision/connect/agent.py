@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
+from pathlib import Path
 from typing import Any, TypeVar
 
 from provision.agent.protocol import OUTDATED, ErrorKind, Request, encode
@@ -77,8 +78,10 @@ def call(
 ) -> R:
     """Run a request on the host whose data directory is `folder`, and return the result.
 
-    `python` is a shell expression for a fallback interpreter, used if the host's environment is
-    broken. Set `is_damaged` if it is known to be, so that none of its code is run.
+    If the installed agent is outdated, we send our own copy of the agent instead. If the host's
+    environment is broken, that copy needs another interpreter: pass a shell expression for it as
+    `python`. Set `is_damaged` to skip the installed agent altogether, and `outside` if the request
+    needs network access beyond the cluster.
 
     Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
     """
@@ -136,22 +139,24 @@ def follow(connector: Connector, folder: str, request: Request[R]) -> Iterator[R
 
     Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
     """
-
-    def results(command: str, stdin: str) -> Iterator[R]:
-        try:
-            for line in connector.stream(command, stdin):
-                if line.startswith("{"):  # the stream also contains the agent's standard error
-                    yield _parse_reply(connector, ShellResult(command, 0, line, ""))
-        except CommandFailed as error:
-            _parse_reply(connector, error.result)  # raises the AgentError that explains the failure
-
     try:
-        yield from results(_installed_command(folder), _json(request))
+        yield from _stream(connector, _installed_command(folder), _json(request))
     except AgentError as error:
         if error.cause != "outdated":
             raise
         command, stdin = with_own_copy(_python(folder), folder, request)
-        yield from results(command, stdin)
+        yield from _stream(connector, command, stdin)
+
+
+def _stream(connector: Connector, command: str, stdin: str) -> Iterator[Any]:
+    """Run a shell command that starts an agent, and yield the result in each of its replies."""
+    try:
+        for line in connector.stream(command, stdin):
+            if line.startswith("{"):  # any other line is from the agent's standard error
+                reply = ShellResult(command, exit_code=0, stdout=line, stderr="")
+                yield _parse_reply(connector, reply)
+    except CommandFailed as error:
+        _parse_reply(connector, error.result)  # raises the AgentError that explains the failure
 
 
 @contextmanager
@@ -223,12 +228,16 @@ def _sources() -> dict[str, str]:
     sources = {"provision": "", "cgroups.common": ""}  # empty parent packages
     for package in ("provision/agent", "cgroups", "faultline_common"):
         for path in (PACKAGES / package).rglob("*.py"):
-            name = ".".join(path.relative_to(PACKAGES).with_suffix("").parts)
-            sources[name.removesuffix(".__init__")] = path.read_text("utf-8")
+            sources[_module_name(path)] = path.read_text("utf-8")
 
     for old_name, current_name in OLD_COMMON_MODULES.items():
         sources[old_name] = sources[current_name]
     return sources
+
+
+def _module_name(source_file: Path) -> str:
+    parts = source_file.relative_to(PACKAGES).with_suffix("").parts
+    return ".".join(parts).removesuffix(".__init__")
 
 
 def _parse_reply(connector: Connector, done: ShellResult) -> Any:

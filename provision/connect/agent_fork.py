@@ -21,9 +21,9 @@ from typing import NoReturn, TypeVar
 
 from provision.agent.__main__ import main as run_agent
 from provision.agent.protocol import MESSAGES, Request, encode
-from provision.connect import agent
+from provision.connect import agent, local_connectors
 from provision.connect.contract import CommandTimedOut, Connector, ShellResult, host_environment
-from provision.connect.local_connectors import LoopbackConnector, enter
+from provision.connect.local_connectors import LoopbackConnector
 
 R = TypeVar("R")
 
@@ -87,21 +87,22 @@ def _kill_with_children(pid: int) -> None:
 
 
 def _become_agent(
-    connector: Connector, folder: str, request: Request[R], parent: socket.socket
+    connector: Connector, folder: str, request: Request[R], to_parent: socket.socket
 ) -> NoReturn:
     """Make a forked process look like a command on the host, answer the request, and exit."""
     try:
         os.setsid()
         if connector.network:
-            enter(connector.network)
+            local_connectors.enter(connector.network)
         os.chdir("/")
 
         environment = host_environment()
         os.environ.clear()
         os.environ.update(environment)
 
+        # The agent reads its request from standard input, and replies on standard output.
         sys.stdin = io.StringIO(json.dumps(encode(request)))
-        sys.stdout = parent.makefile("w")
+        sys.stdout = to_parent.makefile("w")
         sys.stderr = io.StringIO()
         run_agent(folder)
     finally:

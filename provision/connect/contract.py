@@ -225,15 +225,16 @@ class Connector(ABC):
         """
         self._require_not_ended()
         last_line = ""
-        for line_or_exit_code in self._follow(script(command), stdin.encode()):
-            if isinstance(line_or_exit_code, str):
-                last_line = line_or_exit_code
-                yield last_line
-            elif line_or_exit_code == 0:
-                return
-            else:
-                result = ShellResult(command, line_or_exit_code, stdout="", stderr=last_line)
-                raise CommandFailed(self.host.name, result)
+        for event in self._follow(script(command), stdin.encode()):
+            match event:
+                case str(line):
+                    last_line = line
+                    yield line
+                case int(exit_code) if exit_code != 0:
+                    result = ShellResult(command, exit_code, stdout="", stderr=last_line)
+                    raise CommandFailed(self.host.name, result)
+                case _:  # the command succeeded
+                    return
 
     def put(
         self,
@@ -288,7 +289,7 @@ def put_command(content: bytes, path: str, *, owner: str | None, group: str, mod
     set_owner = ":"  # the shell's no-op
     if owner is not None:
         chown = f"chown {shlex.quote(owner)}:{shlex.quote(group)} {temporary}"
-        set_owner = f"{{ [ $(id -u) != 0 ] || {chown}; }}"
+        set_owner = f"{{ [ $(id -u) != 0 ] || {chown}; }}"  # only root can change the owner
 
     # Receive the content in a private file, verify it, and then durably rename it over the target.
     return f"""

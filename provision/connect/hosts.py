@@ -44,10 +44,10 @@ class Hosts:
         self.rosters: dict[str, Roster] = {}
         self._may_differ = may_differ
         self._has_unread_local_rosters = capabilities(inventory).is_local
-        self._reading = threading.Lock()
+        self._roster_lock = threading.Lock()
         self._connectors = self._connect()
-        #: In a thread that `each` started, `connectors` holds the connectors that it must use.
-        self._of_thread = threading.local()
+        #: Each worker thread keeps the connectors that it started with here. See `_thread_pool`.
+        self._thread_local = threading.local()
 
     def __enter__(self) -> Self:
         return self
@@ -70,7 +70,7 @@ class Hosts:
         self._accept(rosters.from_output(self.inventory, output))
 
     def _read_local_rosters(self, host: Host) -> None:
-        with self._reading:
+        with self._roster_lock:
             if self._has_unread_local_rosters:
                 self._accept(rosters.on_this_machine(self.inventory, self._host_folders(host)))
                 self._has_unread_local_rosters = False
@@ -102,7 +102,8 @@ class Hosts:
     def connector(self, host: Host) -> Connector:
         """Return the connector for a host. The connection is opened on first use."""
         self._read_local_rosters(host)
-        connectors: dict[str, Connector] = getattr(self._of_thread, "connectors", self._connectors)
+        connectors: dict[str, Connector]
+        connectors = getattr(self._thread_local, "connectors", self._connectors)
         return connectors[host.name]
 
     def call(self, host: Host, request: Request[T], **options: Unpack[CallOptions]) -> T:
@@ -128,9 +129,9 @@ class Hosts:
             try:
                 futures = {host.name: pool.submit(work, host) for host in selected}
                 results = {name: _outcome(future) for name, future in futures.items()}
-            except BaseException:
+            except BaseException:  # usually Ctrl-C
                 pool.shutdown(wait=False, cancel_futures=True)
-                self._replace_connectors(connectors)
+                self._replace_connectors(interrupted=connectors)
                 raise
 
         for result in results.values():
@@ -145,7 +146,7 @@ class Hosts:
         """
 
         def pin_connectors() -> None:
-            self._of_thread.connectors = connectors
+            self._thread_local.connectors = connectors
 
         return ThreadPoolExecutor(max(1, size), "host", initializer=pin_connectors)
 

@@ -101,7 +101,7 @@ LOCKED = "faultline-locked"
 HELD = re.compile(r"faultline-held (?P<seconds_left>-?\d+)? (?P<description>.*)")
 
 #: The leases that this process depends on, including those that it has lost or could not get.
-_needed: list[Lease] = []
+_needed_leases: list[Lease] = []
 
 
 @dataclass(frozen=True)
@@ -125,20 +125,21 @@ class Lease:
         self._released = Event()
 
     def acquire(self, wait_seconds: float) -> Holder | None:
-        """Take the lock and keep renewing it, or return its holder if it stays busy.
+        """Take the lock and keep renewing it. Return None, or the holder if the lock stays busy.
 
-        Raises ConnectionFailed if the host is unreachable. So does every command for that host
-        until `release`, because the host may come back. Raises ConnectorError if locking fails.
+        Raises ConnectionFailed if the host is unreachable, or ConnectorError if locking fails.
         """
         try:
             holder = self._request(wait_seconds)
         except ConnectionFailed as error:
-            self._failure = error  # `require_held` raises this before every later command
-            _needed.append(self)
+            # The host may come back, and we must not use it without the lock. Until `release`,
+            # make every command for that host fail with the same error.
+            self._failure = error
+            _needed_leases.append(self)
             raise
 
         if holder is None:
-            _needed.append(self)
+            _needed_leases.append(self)
             Thread(target=self._keep_renewing, daemon=True).start()
         return holder
 
@@ -188,8 +189,8 @@ class Lease:
 
     def release(self) -> None:
         self._released.set()
-        if self in _needed:
-            _needed.remove(self)
+        if self in _needed_leases:
+            _needed_leases.remove(self)
         if self._shell:
             self._shell.send("release\n")
             self._shell.close()
@@ -232,14 +233,14 @@ class _Shell:
 
 def require_held(host: Host) -> None:
     """Raise ConnectionFailed if this process needs a lock on `host` that it does not hold."""
-    for lease in tuple(_needed):
+    for lease in tuple(_needed_leases):
         if lease.connector.host == host:
             lease.require_held()
 
 
 def holds_lock(connector: Connector) -> bool:
     """Return True if a lock depends on the connector's current connection."""
-    return any(lease.connector is connector for lease in tuple(_needed))
+    return any(lease.connector is connector for lease in tuple(_needed_leases))
 
 
 def lost_lock(host: Host) -> ConnectionFailed:

@@ -9,7 +9,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import BinaryIO
 
@@ -38,6 +38,13 @@ class _IdleSocket(socket.socket):
         self.close()
 
 
+def _input_file(content: bytes | None) -> AbstractContextManager[BinaryIO | int]:
+    """Provide a command's input as a file, because a pipe would transfer only 4 KB at a time."""
+    if content is None:
+        return nullcontext(subprocess.DEVNULL)
+    return unnamed_file(content)
+
+
 class LoopbackConnector(Connector):
     """A connector for a host that runs as plain processes on a loopback address."""
 
@@ -58,10 +65,10 @@ class LoopbackConnector(Connector):
         self, script: str, stdin: int | BinaryIO, stderr: int, outside: bool
     ) -> Iterator[subprocess.Popen[bytes]]:
         """Run a script during the block, and kill it if it is still running afterward."""
-        prefix = [] if outside else self.enter()
+        enter_host_network = [] if outside else self.enter()
         home = "/root" if os.geteuid() == 0 else os.path.expanduser("~")
         process = subprocess.Popen(
-            [*prefix, "sh", "-c", script],
+            [*enter_host_network, "sh", "-c", script],
             stdin=stdin,
             stdout=subprocess.PIPE,
             stderr=stderr,
@@ -84,9 +91,10 @@ class LoopbackConnector(Connector):
         self, script: str, stdin: bytes | None, timeout: float | None, outside: bool
     ) -> RawResult | None:
         """Run a script to completion. Return None if it timed out and was killed."""
-        # Pass the input in a file, because a pipe would transfer only 4 KB at a time.
-        opened = nullcontext(subprocess.DEVNULL) if stdin is None else unnamed_file(stdin)
-        with opened as source, self._started(script, source, subprocess.PIPE, outside) as process:
+        with (
+            _input_file(stdin) as source,
+            self._started(script, source, stderr=subprocess.PIPE, outside=outside) as process,
+        ):
             try:
                 stdout, stderr = process.communicate(timeout=timeout)
             except subprocess.TimeoutExpired:
@@ -130,9 +138,9 @@ class LoopbackConnector(Connector):
     def close(self) -> None:
         """Shut down the open sockets, and kill the commands that are still running."""
         self._idle.clear()
-        for server in list(self._sockets):
+        for connection in list(self._sockets):
             with suppress(OSError):
-                server.shutdown(socket.SHUT_RDWR)
+                connection.shutdown(socket.SHUT_RDWR)
 
         for process in list(self._running):
             if process.returncode is None:
@@ -169,7 +177,8 @@ class NetnsConnector(LoopbackConnector):
         message = f"The namespace {namespace} does not exist. Run `fab provision`."
 
         cluster, _, _host = namespace.removeprefix("fl-").rpartition("-")
-        if own_namespaces.hides(f"faultline/{cluster}"):
+        root_has_cluster = own_namespaces.hides(f"faultline/{cluster}")
+        if root_has_cluster:
             message += (
                 " The root user has a cluster with this name. To use it, run"
                 " `sudo .venv/bin/fab` instead."

@@ -116,8 +116,9 @@ def namespace_problem() -> str:
     if is_root and (missing := missing_capabilities()):
         return f"This container is missing required capabilities ({', '.join(missing)})."
 
-    may_install = is_root and not own_namespaces.is_only_user()
-    error = system_programs.namespace_error(may_install=may_install)
+    # Root in a user's own namespaces cannot install any tools that are missing.
+    is_real_root = is_root and not own_namespaces.is_only_user()
+    error = system_programs.namespace_error(may_install=is_real_root)
     if not error:
         return ""
 
@@ -148,7 +149,7 @@ def note(inventory: Inventory) -> str:
 
 
 def data_note(inventory: Inventory) -> str:
-    """Return a notice for the user if the hosts' paths are in /var/tmp, or "" otherwise."""
+    """Tell the user if the hosts' data is behind a link or in /var/tmp. Return "" otherwise."""
     data = inventory.hosts[0].data
     if linked := inventory.cluster.linked_data:
         return f"Data is stored in {linked}, which the hosts reach through a link as {data}."
@@ -184,11 +185,9 @@ def data_folders() -> list[str]:
         return [DEFAULT_DATA]
 
     user_folder = os.path.realpath(own_namespaces.folder())
-    return [
-        os.path.realpath(f"{user_folder}/hosts"),
-        f"{user_folder}/{data_link.LINKED}",
-        _temporary_folder(os.geteuid()),
-    ]
+    direct = os.path.realpath(f"{user_folder}/hosts")
+    behind_link = f"{user_folder}/{data_link.LINKED}"  # in case the direct path is too long or odd
+    return [direct, behind_link, _temporary_folder(os.geteuid())]
 
 
 def default_data_folders_of(user: pwd.struct_passwd) -> list[str]:
@@ -227,11 +226,11 @@ def _has_plain_processes(cluster_folder: Path) -> bool:
 def _new_folder(inventory: Inventory) -> str:
     """Choose the data directory for a new plain-process cluster. Raises UsageError if none fits."""
     for data in data_folders():
-        if data == DEFAULT_DATA:
+        if data == DEFAULT_DATA:  # only offered to root, and only if it can be created
             return data
 
-        is_linked = Path(data).name == data_link.LINKED  # the hosts get a simple path to it
-        has_usable_path = is_linked or _is_simple_path(data, inventory)
+        # Hosts need a simple path, which a link provides if the directory does not have one.
+        has_usable_path = _is_behind_link(data) or _is_simple_path(data, inventory)
         if has_usable_path and _can_create(data) and _is_ours(data):
             return data
 
@@ -239,6 +238,11 @@ def _new_folder(inventory: Inventory) -> str:
         f"Cannot find a usable data directory (tried {', '.join(data_folders())}). Set"
         " XDG_DATA_HOME to a directory that you own."
     )
+
+
+def _is_behind_link(data: str) -> bool:
+    """Return True if the hosts reach this data directory through a link (see data_link.py)."""
+    return Path(data).name == data_link.LINKED
 
 
 def _is_simple_path(data: str, inventory: Inventory) -> bool:
@@ -275,26 +279,30 @@ def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
 
     `fallback` says why namespaces are unavailable, if they are.
     """
-    linked_data = ""
-    if Path(data).name == data_link.LINKED:
+    cluster = inventory.cluster
+    if _is_behind_link(data):
         linked_data = data
-        data = data_link.short_path(linked_data, inventory.cluster.name)
+        hosts_data = data_link.short_path(data, cluster.name)
+    else:
+        linked_data = ""
+        hosts_data = data
 
-    subnet = inventory.cluster.subnet
-    written_addresses: tuple[str, ...] = ()
-    if not subnet.is_loopback:
-        subnet = _loopback_subnet(inventory, data)
-        written_addresses = tuple(host.address for host in inventory.hosts)
+    if cluster.subnet.is_loopback:
+        subnet = cluster.subnet
+        replaced_addresses = []
+    else:
+        subnet = _loopback_subnet(inventory, hosts_data)
+        replaced_addresses = [host.address for host in inventory.hosts]
 
     cluster = replace(
-        inventory.cluster,
+        cluster,
         subnet=subnet,
-        one_user=not _can_switch_users(data),
+        one_user=not _can_switch_users(hosts_data),
         fallback=fallback,
         linked_data=linked_data,
-        written=written_addresses,
+        written=tuple(replaced_addresses),
     )
-    hosts = tuple(_moved_host(host, subnet, data) for host in inventory.hosts)
+    hosts = tuple(_moved_host(host, subnet, hosts_data) for host in inventory.hosts)
     inventory = replace(inventory, cluster=cluster, hosts=hosts)
 
     _require_no_remapped_addresses(inventory)
@@ -302,18 +310,23 @@ def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
 
 
 def _loopback_subnet(inventory: Inventory, data: str) -> IPv4Network:
-    """Pick a loopback subnet to replace the inventory's. A cluster always gets the same one."""
-    prefix = max(inventory.cluster.subnet.prefixlen, LARGEST_BLOCK_PREFIX)
-    block_prefix = min(prefix, SMALLEST_BLOCK_PREFIX)
-    block_size = 2 ** (LOOPBACK_NETWORK.max_prefixlen - block_prefix)
+    """Pick a loopback subnet to replace the inventory's. A cluster always gets the same one.
+
+    We divide 127.0.0.0/8 into equal blocks, and choose one by a hash of the cluster's identity.
+    """
+    # A longer prefix means a smaller network. Huge subnets shrink, and tiny ones get a whole block.
+    subnet_prefix = max(inventory.cluster.subnet.prefixlen, LARGEST_BLOCK_PREFIX)
+    block_prefix = min(subnet_prefix, SMALLEST_BLOCK_PREFIX)
+    block_size = 2 ** (32 - block_prefix)
+    block_count = LOOPBACK_NETWORK.num_addresses // block_size
 
     # Skip the first block, which contains 127.0.0.1, and the last one.
-    usable_blocks = LOOPBACK_NETWORK.num_addresses // block_size - 2
-    seed = crc32(f"{os.geteuid()} {data}/{inventory.cluster.name}".encode())
-    block_number = 1 + seed % usable_blocks
+    usable_blocks = range(1, block_count - 1)
+    identity_hash = crc32(f"{os.geteuid()} {data}/{inventory.cluster.name}".encode())
+    block = usable_blocks[identity_hash % len(usable_blocks)]
 
-    first_address = LOOPBACK_NETWORK[block_number * block_size]
-    return IPv4Network((first_address, prefix))
+    first_address = LOOPBACK_NETWORK[block * block_size]
+    return IPv4Network((first_address, subnet_prefix))
 
 
 def _moved_host(host: Host, subnet: IPv4Network, data: str) -> Host:

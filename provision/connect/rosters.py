@@ -91,7 +91,10 @@ class Roster:
 
 
 def shared_settings(inventory: Inventory) -> dict[str, object]:
-    """Return the settings that the controller must share with the hosts to get right answers."""
+    """Return the settings on which the inventory and the hosts must agree.
+
+    Each key is also the label that names the setting in an error message.
+    """
     settings: dict[str, object] = {
         "[cluster] counting": inventory.cluster.counting,
         "[workers] user": inventory.workers.user,
@@ -101,7 +104,8 @@ def shared_settings(inventory: Inventory) -> dict[str, object]:
         settings["[redis] port"] = inventory.redis.port
 
     replicas = inventory.replicas or inventory.solution_replicas
-    if len(replicas) == 1:  # the only replica is named after the first host
+    # A single replica is named after the first host, so the order of the hosts then matters.
+    if len(replicas) == 1:
         settings["The first host"] = replicas[0].name
     return settings
 
@@ -134,9 +138,13 @@ def on_this_machine(inventory: Inventory, host_folders: str) -> dict[Path, Roste
 
 
 def _from_files(inventory: Inventory, files: Mapping[Path, str]) -> dict[Path, Roster]:
-    """Decode the rosters in `files`, which maps paths to contents. Skip damaged and empty ones."""
+    """Return the rosters by host directory, except for damaged and empty ones.
+
+    `files` maps the paths of files in the hosts' etc/ directories to their contents.
+    """
     rosters = {}
-    for etc in sorted({path.parent for path in files}):
+    etc_folders = {path.parent for path in files}
+    for etc in sorted(etc_folders):
         roster_text = files.get(etc / ROSTER, "")
         config_text = files.get(etc / CONFIG, "")
         try:
@@ -175,25 +183,29 @@ def _decode(inventory: Inventory, roster_text: str, config_text: str) -> Roster:
 
 
 def _decode_host(inventory: Inventory, entry: Mapping[str, Any]) -> Host | None:
-    """Return the host that a roster's entry describes, or None if the entry is invalid.
-
-    The entry is validated like a [[hosts]] table. The settings that a roster does not record are
-    taken from the inventory's first host.
-    """
-    fields = LOCAL_HOST if capabilities(inventory).is_local else SSH_HOST
-    recorded_keys = [key for key in PLACE if key in entry and key in fields]
-
-    # An unset user or port is stored as "" or 0, which would fail validation.
-    table = {key: entry[key] for key in recorded_keys if entry[key] != fields[key].default}
-    problems: list[str] = []
-    values = read_table("", table, fields, problems)
-    if problems:
+    """Return the host that a roster's entry describes, or None if the entry is invalid."""
+    settings = _validated_settings(inventory, entry)
+    if settings is None:
         return None
 
-    settings = {key: values[key] for key in recorded_keys}
     if not settings.get("ssh_address"):
-        settings["ssh_address"] = values["address"]
+        settings["ssh_address"] = settings["address"]
+    # A roster does not record everything, so borrow the other settings from the first host.
     return replace(inventory.hosts[0], **settings)
+
+
+def _validated_settings(inventory: Inventory, entry: Mapping[str, Any]) -> dict[str, Any] | None:
+    """Check a roster's entry like a [[hosts]] table. Return its settings, or None if invalid."""
+    fields = LOCAL_HOST if capabilities(inventory).is_local else SSH_HOST
+    recorded = {key: entry[key] for key in PLACE if key in entry and key in fields}
+
+    # Leave out the defaults, because an unset user ("") or port (0) would fail validation.
+    table = {key: value for key, value in recorded.items() if value != fields[key].default}
+    problems: list[str] = []
+    validated = read_table("", table, fields, problems)
+    if problems:
+        return None
+    return {key: validated[key] for key in recorded}
 
 
 def current(inventory: Inventory, rosters: Mapping[str, Roster]) -> dict[str, Roster]:

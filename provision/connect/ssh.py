@@ -63,10 +63,10 @@ MESSAGE_CHARACTERS = 2 * OUTPUT_CHARACTERS
 USABLE_FOLDER = re.compile(r"[A-Za-z0-9_./+-]{1,56}")
 FALLBACK_FOLDERS = ("/tmp", "/var/tmp")  # noqa: S108 - we create a private directory in them
 
-# FIRST runs on the master connection. It prints the OS name if the host is unsupported (GUARD needs
-# bash, and our wheels need glibc), runs the connector's greeting, and then echoes its input.
+# MASTER_SCRIPT runs on the master connection. It prints the OS name if the host is unsupported
+# (GUARD needs bash, and our wheels need glibc), runs the greeting, and then echoes its input.
 UNFIT = "faultline-unfit"
-FIRST = (
+MASTER_SCRIPT = (
     "if command -v bash >/dev/null; then case $(ldd --version 2>&1) in *musl*) false;; esac;"
     f" else false; fi || echo {UNFIT} $(grep ^PRETTY_NAME= /etc/os-release);"
     " echo; {greeting} </dev/null 2>/dev/null; exec cat"
@@ -160,8 +160,7 @@ class SshConnector(Connector):
     def _connect(self) -> _Connection:
         """Open a new connection, check that the host is supported, and run the greeting."""
         self._target()  # fails early if ssh is missing or rejects the settings
-        greeting = self._as_root(["sh", "-c", self.greeting.command]) if self.greeting else ":"
-        connection = _Connection(self.host, self._known_hosts, greeting)
+        connection = _Connection(self.host, self._known_hosts, self._greeting_command())
         self._connection = connection  # set now, so that `close` can interrupt the wait below
 
         if not connection.wait_until_open():
@@ -177,6 +176,11 @@ class SshConnector(Connector):
         if self.greeting:
             self.greeting.receive("".join(connection.first_lines))
         return connection
+
+    def _greeting_command(self) -> str:
+        if self.greeting is None:
+            return ":"  # the shell's no-op
+        return self._as_root(["sh", "-c", self.greeting.command])
 
     def _explain(self, log: str) -> str:
         """Turn the log of a failed connection into an error message with advice."""
@@ -248,18 +252,14 @@ class SshConnector(Connector):
             lines = (line.decode("utf-8", "replace").rstrip("\n") for line in process.stdout)
 
             # The login shell's output comes first, and the script's output follows the marker.
-            login_output = []
-            for line in lines:
-                if line.endswith(mark):
-                    yield from lines
-                    _, exit_code = self._stderr_and_exit_code(mark, process.stderr.read())
-                    yield exit_code
-                    return
-                login_output.append(line)
+            login_output, has_started = _read_until(mark, lines)
+            if not has_started:
+                errors = process.stderr.read() or login_output.encode()
+                raise self._login_error(errors, process.wait())
 
-            # There was no marker, so the script never started.
-            errors = process.stderr.read() or "\n".join(login_output).encode()
-            raise self._login_error(errors, process.wait())
+            yield from lines
+            _, exit_code = self._stderr_and_exit_code(mark, process.stderr.read())
+            yield exit_code
 
     def _stderr_and_exit_code(self, mark: str, errors: bytes) -> tuple[bytes, int]:
         """Extract a command's standard error and exit code from `errors`.
@@ -280,7 +280,7 @@ class SshConnector(Connector):
 
     def _login_error(self, output: bytes, code: int) -> ConnectionFailed:
         """Build the error for a session that exited before running its command."""
-        self._require_not_ended()
+        self._require_not_ended()  # if we killed the session ourselves, report that instead
         where = self._where()
         connection = self._connection
         if connection is not None and connection.is_lost():
@@ -369,9 +369,10 @@ class _Connection:
         socket_option = f"-oControlPath={folder}/socket"
 
         options = [*_master_options(host, known_hosts, folder), socket_option]
-        first_command = f"sh -c {shlex.quote(FIRST.format(greeting=greeting))}"
+        script = MASTER_SCRIPT.format(greeting=greeting)
+        remote_command = f"sh -c {shlex.quote(script)}"
         self._process = subprocess.Popen(
-            ["ssh", "-F", folder / "config", *options, "--", host.ssh_address, first_command],
+            ["ssh", "-F", folder / "config", *options, "--", host.ssh_address, remote_command],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -382,7 +383,8 @@ class _Connection:
         self._log_reader = Thread(target=self._read_log, daemon=True)
         self._log_reader.start()
 
-        #: The command prefix for using this connection. It fails rather than reconnecting.
+        #: The command prefix for using this connection. The socket decides where it leads, so
+        #: "host" is a placeholder. If the socket is gone, ProxyCommand stops ssh from reconnecting.
         self.prefix = ["ssh", "-F", "/dev/null", socket_option, "-oProxyCommand=false", "host"]
         #: The host's OS name, if `wait_until_open` found that it is unsupported.
         self.unfit_system = ""
@@ -454,20 +456,19 @@ def _private_folder() -> tempfile.TemporaryDirectory[str]:
 
 
 def _host_key_options(host: Host, known_hosts: Path | None, folder: Path) -> dict[str, str]:
-    """Return the options that override ssh_config's known_hosts files. Usually, there are none.
-
-    ssh rejects a revoked key only for the host names and ports that are listed with it, so this
-    adds a file in `folder` that revokes the same keys for every host.
-    """
+    """Return the options that override ssh_config's known_hosts files. Usually, there are none."""
     options = {}
     if known_hosts:
         options["UserKnownHostsFile"] = ssh_config.file_option(known_hosts)
 
+    # ssh rejects a revoked key only for the host names and ports that are listed with it, so give
+    # it one more file, which revokes the same keys for every host.
     files = ssh_config.key_files(host, known_hosts)
-    if keys := ssh_config.revoked_keys(files.all):
-        revoked = folder / "revoked"
-        revoked.write_text("".join(f"@revoked * {key}\n" for key in keys), "utf-8")
-        paths = [ssh_config.quoted(str(path)) for path in (*files.system, revoked)]
+    if revoked_keys := ssh_config.revoked_keys(files.all):
+        extra_file = folder / "revoked"
+        extra_file.write_text("".join(f"@revoked * {key}\n" for key in revoked_keys), "utf-8")
+
+        paths = [ssh_config.quoted(str(path)) for path in (*files.system, extra_file)]
         options["GlobalKnownHostsFile"] = " ".join(paths)
     return options
 
@@ -512,6 +513,16 @@ def _frame(mark: str, script: str, content: bytes, timeout: float | None) -> byt
     encoded = script.encode(errors="surrogateescape")
     header = f"{mark} {len(encoded)} {len(content)} {timeout or 0}\n"
     return header.encode() + encoded + b"\n" + content + b"\n"
+
+
+def _read_until(mark: str, lines: Iterator[str]) -> tuple[str, bool]:
+    """Consume lines through the marker. Return the text before it, and whether it was found."""
+    earlier_lines: list[str] = []
+    for line in lines:
+        if line.endswith(mark):
+            return "\n".join(earlier_lines), True
+        earlier_lines.append(line)
+    return "\n".join(earlier_lines), False
 
 
 def _after(mark: str, output: bytes) -> bytes | None:

@@ -21,6 +21,7 @@ SECONDS = 30
 
 def config() -> str:
     """Return an ssh_config that includes the standard files and makes root the default user."""
+    # ssh uses the first value that it finds, so our defaults come after the included files.
     lines = [
         f"Include {_include_pattern(Path.home() / '.ssh/config')}",
         "Include /etc/ssh/ssh_config",
@@ -28,6 +29,7 @@ def config() -> str:
         "User root",
     ]
     if _is_home_overridden():
+        # ssh ignores $HOME when it expands "~", so list that file ahead of ssh's own defaults.
         in_home = file_option(Path.home() / ".ssh/known_hosts")
         lines.append(f"UserKnownHostsFile {in_home} ~/.ssh/known_hosts ~/.ssh/known_hosts2")
     return "".join(f"{line}\n" for line in lines)
@@ -79,6 +81,8 @@ def login_command(host: Host, known_hosts: Path | None, *flags: str) -> str:
     Raises ValueError if OpenSSH rejects the host's settings.
     """
     words = ["ssh", *flags]
+
+    # ssh ignores $HOME, so if that has been changed, we must name the files in it.
     user_config = Path.home() / ".ssh/config"
     if _is_home_overridden() and user_config.is_file():
         words += ["-F", str(user_config)]
@@ -88,7 +92,8 @@ def login_command(host: Host, known_hosts: Path | None, *flags: str) -> str:
     words += options(host_with_user)
 
     if known_hosts or _is_home_overridden():
-        files = " ".join(file_option(path) for path in key_files(host, known_hosts).user)
+        paths = key_files(host, known_hosts).user
+        files = " ".join(file_option(path) for path in paths)
         words.append(f"-oUserKnownHostsFile={files or 'none'}")
     return shlex.join([*words, "-oRemoteCommand=none", host.ssh_address])
 

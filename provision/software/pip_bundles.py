@@ -106,7 +106,9 @@ def _unmet_requirements(wanted: list[str], wheels: list[Path], platform: Platfor
     checked = set()
     while to_check:
         requirement = to_check.pop()
-        requirement.marker = None  # we know that the host needs it, so pip must not skip it
+        # The host needs it, so drop any condition such as `; python_version < "3.12"`. If we ask
+        # pip for it later, pip would test that condition against the controller.
+        requirement.marker = None
         if str(requirement) in checked:
             continue
         checked.add(str(requirement))

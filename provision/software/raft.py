@@ -16,6 +16,13 @@ MODULE = "redisraft.so"
 INSTALL = "fab install-raft --module PATH"
 #: How long to wait for a node to start, in tenths of a second.
 START_POLLS = 100
+#: Shell commands that print the last three errors in the file `log` to stderr, on one line.
+PRINT_ERRORS = """\
+        # The module asks for Redis's unstable branch, which no longer works.
+        errors=$(sed -n -e 's/^.*unstable. branch.*/RedisRaft needs Redis 7.2/p' \\
+            -e 's/^.* # //p' -e 's/^.*<raft> //p' log | grep -v overcommit)
+        [ -n "$errors" ] || errors=$(cat log)
+        echo "${errors:-It did not start.}" | tail -n 3 | paste -sd';' | sed 's/;/; /g' >&2"""
 
 
 def path(name: str) -> Path:
@@ -28,17 +35,18 @@ def has_tls(file: Path) -> bool:
     return b"SSL_CTX_new" in file.read_bytes()
 
 
-def trial(server: str, module: str, nobody: str = "") -> str:
+def trial(server: str, module: str, as_nobody: str = "") -> str:
     """Return a script that starts and stops a standalone Raft node as a test.
 
-    `nobody` is the command prefix that drops privileges. If the node does not start, the script
-    prints the server's errors and fails.
+    `as_nobody` is a command prefix that runs the node as the user "nobody". If the node does not
+    start, the script prints the server's errors and fails.
     """
+    # This is a format for the shell's printf, which fills in the module's path.
     config = (
         r'port 0\nunixsocket socket\nsave ""\nappendonly no\ndatabases 1\n'
         r'loadmodule "%s"\nraft.addr 127.0.0.1:1\n'
     )
-    give_folder_to_nobody = "chown 65534:65534 ." if nobody else ":"
+    give_folder_to_nobody = "chown 65534:65534 ." if as_nobody else ":"
 
     # Start the node in a temporary directory, and watch its log until it is ready or has exited.
     return f"""
@@ -46,16 +54,12 @@ folder=$(mktemp -d) && cd "$folder" && {give_folder_to_nobody} || exit 1
 trap 'kill $node 2>/dev/null; wait; rm -rf "$folder"' EXIT
 : >log
 printf {shlex.quote(config)} {shlex.quote(module)} |
-    LC_ALL=C exec {nobody} {shlex.quote(server)} - >log 2>&1 &
+    LC_ALL=C exec {as_nobody} {shlex.quote(server)} - >log 2>&1 &
 node=$!
 n=0
 until grep -qi 'ready to accept connections' log; do
     if [ $n -ge {START_POLLS} ] || ! kill -0 $node 2>/dev/null; then
-        # The module asks for Redis's unstable branch, which no longer works.
-        errors=$(sed -n -e 's/^.*unstable. branch.*/RedisRaft needs Redis 7.2/p' \\
-            -e 's/^.* # //p' -e 's/^.*<raft> //p' log | grep -v overcommit)
-        [ -n "$errors" ] || errors=$(cat log)
-        echo "${{errors:-It did not start.}}" | tail -n 3 | paste -sd';' | sed 's/;/; /g' >&2
+{PRINT_ERRORS}
         exit 1
     fi
     sleep 0.1

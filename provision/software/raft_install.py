@@ -97,7 +97,7 @@ def _copy_executable(original: str, copy: Path) -> None:
 def _require_node_starts(work: Path) -> None:
     """Raise CommandError unless the server in `work` can start with the module in `work`."""
     script = raft.trial(str(work / raft.SERVER), str(work / raft.MODULE))
-    if error := _failure(["sh", "-c", script], work):
+    if error := _run_for_error(["sh", "-c", script], work):
         reason = sentence(error.replace(f"{work}/", ""))
         raise CommandError(
             f"The server could not start with this module: {reason}\nPass RedisRaft's"
@@ -152,7 +152,7 @@ def _build_redis(source: str | None, work: Path, show: Show) -> Path:
     show("Building Redis, which takes a few minutes")
     # jemalloc would tie the server to this machine's page size, which the hosts may not share.
     make = ["make", f"-j{os.cpu_count() or 1}", "BUILD_TLS=yes", "MALLOC=libc", "redis-server"]
-    if error := _failure(make, tree / "src"):
+    if error := _run_for_error(make, tree / "src"):
         raise CommandError(f"Could not build Redis:\n{error}\n{remedy}")
     return tree / "src/redis-server"
 
@@ -160,7 +160,7 @@ def _build_redis(source: str | None, work: Path, show: Show) -> Path:
 def _download_and_unpack(work: Path) -> None:
     archive = work / "redis.tar.gz"
     archive.write_bytes(_download())
-    if error := _failure(["tar", "--no-same-owner", "-xzf", str(archive)], work):
+    if error := _run_for_error(["tar", "--no-same-owner", "-xzf", str(archive)], work):
         raise CommandError(f"Could not unpack Redis: {error}")
 
 
@@ -182,7 +182,7 @@ def _download() -> bytes:
     return response.content
 
 
-def _failure(command: list[str], folder: Path) -> str:
+def _run_for_error(command: list[str], folder: Path) -> str:
     """Run a command. Return the end of its error output if it fails, and "" otherwise."""
     done = subprocess.run(
         command, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, check=False

@@ -36,10 +36,10 @@ def suits(python: tuple[int, ...]) -> bool:
 
 def archive(name: str, wheel: bytes) -> bytes:
     """Return a zip file with the bytecode of the wheel `name`, from the cache if possible."""
-    # The header identifies the version of Python, which the bytecode depends on.
-    key = hashlib.sha256(_header(0) + wheel).hexdigest()[:16]
+    # Bytecode depends on the version of Python, which any .pyc header identifies.
+    key = hashlib.sha256(_pyc_header(source_size=0) + wheel).hexdigest()[:16]
     path = cache() / "bytecode" / f"{name}.{key}"
-    with suppress(OSError):
+    with suppress(OSError):  # it is not cached yet
         return path.read_bytes()
 
     content = _compile_wheel(wheel)
@@ -84,10 +84,10 @@ def _compile_wheel(wheel: bytes) -> bytes:
 def _compile_module(name: str, source: bytes) -> bytes:
     with warnings.catch_warnings(action="ignore"):
         code = compile(source, name, "exec", dont_inherit=True, optimize=0)
-    return _header(len(source)) + marshal.dumps(code)
+    return _pyc_header(len(source)) + marshal.dumps(code)
 
 
-def _header(source_size: int) -> bytes:
+def _pyc_header(source_size: int) -> bytes:
     """Return a .pyc header (PEP 552). Python ignores the bytecode if the source is edited."""
     return MAGIC_NUMBER + struct.pack("<III", 0, SOURCE_TIME, source_size)
 

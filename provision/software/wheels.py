@@ -82,29 +82,29 @@ class Bundle:
 def bundle(platform: Platform) -> Bundle:
     """Return the runnable bundle for a platform. Raises WheelError if a download fails."""
     dependencies = dependency_wheels(platform)
-    compiled = extension(platform.machine)
-    project = _sources()
-
-    hashed_files = {"installer": INSTALLER.read_bytes(), "pins": locked(platform).encode()}
-    hashed_files |= project
-    if compiled is not None:
-        hashed_files |= {path.name: path.read_bytes() for path in kernel_sources()}
+    extensions = extension(platform.machine)  # None if they cannot be built here
+    sources = _sources()
 
     @functools.cache
     def pack() -> bytes:
         wheels = {path.name: path.read_bytes() for path in dependencies}
-        name, content = project_wheel(project, compiled)
-        wheels[name] = content
+        wheel_name, wheel = project_wheel(sources, extensions)
+        wheels[wheel_name] = wheel
         return runnable(_with_bytecode(wheels, platform))
 
-    return Bundle(_bundle_name(platform, hashed_files), pack)
+    name = _bundle_name(platform, sources, has_extensions=extensions is not None)
+    return Bundle(name, pack)
 
 
-def _bundle_name(platform: Platform, files: dict[str, bytes]) -> str:
-    """Return a hash of the platform, faultline's version, and the names and contents of files."""
+def _bundle_name(platform: Platform, sources: dict[str, bytes], has_extensions: bool) -> str:
+    """Return a hash of everything that a bundle is made from."""
+    inputs = {"installer": INSTALLER.read_bytes(), "pins": locked(platform).encode(), **sources}
+    if has_extensions:  # hash their source, because the compiled code differs between controllers
+        inputs |= {path.name: path.read_bytes() for path in kernel_sources()}
+
     python = ".".join(map(str, platform.python))
     key = hashlib.sha256(f"{python} {platform.machine} {version()}\n".encode())
-    for name, data in sorted(files.items()):
+    for name, data in sorted(inputs.items()):
         key.update(f"{name} {hashlib.sha256(data).hexdigest()}\n".encode())
     return key.hexdigest()[:16]
 
