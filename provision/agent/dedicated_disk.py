@@ -23,6 +23,8 @@ from provision.agent.protocol import ON_DISK, Request
 
 #: `discard` keeps the image sparse. `noinit_itable` prevents background writes by the kernel.
 OPTIONS = "loop,nosuid,nodev,discard,noinit_itable"
+#: Use 4 KiB blocks, reserve none for root, and do not fill the journal with zeros.
+MKFS_OPTIONS = ("-q", "-F", "-b", "4096", "-m", "0", "-E", "lazy_journal_init")
 #: The fraction of a new image that is available for data, allowing for ext4's overhead.
 ROOM = 0.8
 RELEASE_SECONDS = 30.0
@@ -99,18 +101,21 @@ class Disk:
         if self._exists():
             return
 
-        self.copy.unlink(missing_ok=True)
-        self.copy.touch(0o600)
-        os.truncate(self.copy, size)
-        run("mkfs.ext4", "-q", "-F", "-b", "4096", "-m", "0", "-E", "lazy_journal_init", self.copy)
-        self.take_copy()
-
+        self._create_image(size)
         try:
             self._attach()
         except OSError:  # this host cannot mount images, so leave none behind
             self.image.unlink()
             self.point.rmdir()
             raise
+
+    def _create_image(self, size: int) -> None:
+        """Format a sparse file, and only then move it into place as the image."""
+        self.copy.unlink(missing_ok=True)
+        self.copy.touch(0o600)
+        os.truncate(self.copy, size)
+        run("mkfs.ext4", *MKFS_OPTIONS, self.copy)
+        self.replace_image_with_copy()
 
     def _require_room(self, size: int) -> None:
         """Raise OSError if the data would have to move to an image that is too small for it."""
@@ -130,7 +135,7 @@ class Disk:
         *_, total, _label = run("du", "-scxB1", *directories).split()
         return int(total)
 
-    def take_copy(self) -> None:
+    def replace_image_with_copy(self) -> None:
         """Atomically replace the disk image with the copy at `self.copy`."""
         sync(self.copy)
         self.copy.replace(self.image)
@@ -159,7 +164,8 @@ class Disk:
         """
         self.folder.chmod(0o700)  # stop other users from planting symlinks while root copies
         try:
-            if self._exists() and self._size() != size:
+            has_wrong_size = self._exists() and self._size() != size
+            if has_wrong_size:  # to resize an image, move the data out and into a new one
                 self._move_out()
             if size:
                 self.make(size)
@@ -188,7 +194,7 @@ class Disk:
             if not path.is_symlink():
                 self._copy(path, self.point / path.name)
                 path.rename(self._aside / path.name)
-                self.mount()  # creates the symlink
+                self.mount()  # it is mounted already, so this only creates the symlink
 
         # Delete the originals only when the copies and the symlinks would survive a crash.
         run("sync", "-f", self.point)

@@ -186,11 +186,7 @@ class Records:
     def _read(self, path: Path) -> Record | None:
         """Read a record that any version wrote. Return None if its file is gone."""
         try:
-            content = json.loads(path.read_text())
-            content |= upgrade_record(content)
-            # Ignore extra fields from newer versions, which are never needed for healing.
-            fields = {name: content[name] for name in Record._fields}
-            return Record(**fields)
+            return _decode_record(path.read_text())
         except FileNotFoundError:  # the fault has just been healed
             return None
         except (ValueError, TypeError, KeyError, AttributeError) as error:
@@ -199,6 +195,13 @@ class Records:
                 f"The fault record {path} is damaged. Undo the fault by hand, then remove the"
                 f" file. The error was: {reason}"
             ) from None
+
+
+def _decode_record(text: str) -> Record:
+    stored = json.loads(text)
+    fields = stored | upgrade_record(stored)
+    # Ignore extra fields from newer versions, which are never needed for healing.
+    return Record(**{name: fields[name] for name in Record._fields})
 
 
 def _end_time(record: Record) -> float:

@@ -113,8 +113,9 @@ def since(lines: str, start: float) -> list[FaultEntry]:
 
     active = []
     for fault in faults.values():
-        stage = fault.pop("stage", "")
-        if stage != "refused" and intended_end(fault) >= start:
+        stage = fault.pop("stage", "")  # it only matters within the log
+        was_refused = stage == "refused"
+        if not was_refused and intended_end(fault) >= start:
             active.append(fault)
     return sorted(active, key=lambda fault: float(fault["began"]))
 

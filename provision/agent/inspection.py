@@ -121,10 +121,7 @@ def listeners(address: str, port: int) -> list[Listener]:
     for _ in attempts(ENDING_SECONDS, POLL_SECONDS):
         sockets = _listening_sockets(address, port)
         holders = {socket: _find_holder([socket], processes.all_processes()) for socket in sockets}
-
-        # If we may inspect a socket's process but cannot find it, the process is exiting.
-        unexplained = [socket for socket, holder in holders.items() if holder is None]
-        if not any(_may_inspect(socket.uid) for socket in unexplained):
+        if not any(_is_exiting(socket, holder) for socket, holder in holders.items()):
             break
 
     return [_describe_listener(socket, holder) for socket, holder in holders.items()]
@@ -140,9 +137,10 @@ def _listening_sockets(address: str, port: int) -> list[SocketRow]:
     return list(by_inode.values())
 
 
-def _may_inspect(uid: int) -> bool:
-    """Return True if this process has permission to look at the processes of a user."""
-    return os.geteuid() in (0, uid)
+def _is_exiting(socket: SocketRow, holder: Holder | None) -> bool:
+    """Return True if we cannot find a socket's process, although we are allowed to inspect it."""
+    may_inspect = os.geteuid() in (0, socket.uid)
+    return holder is None and may_inspect
 
 
 def _describe_listener(socket: SocketRow, holder: Holder | None) -> Listener:

@@ -55,17 +55,19 @@ def remove_shared(cluster: str, fault_id: str, rules: Sequence[iptables.Rule]) -
 
 
 def _remove_from(chain: iptables.Chain, fault_id: str) -> None:
+    """Remove a fault's rules from a shared chain, or the whole chain if it has no others."""
     chain.try_change(f"-N {chain.name}")  # listing a missing chain would fail
     listing = system_commands.run("iptables", "-w", "-t", chain.table, "-S", chain.name)
     all_rules = listing.splitlines()[1:]  # the first line declares the chain
 
     # Each rule has its fault's ID as a comment, which iptables may put in quotes.
     fault_rules = [rule for rule in all_rules if fault_id in rule.replace('"', "").split()]
-    if fault_rules == all_rules:
-        chain.delete()
-    else:
+    has_other_rules = len(fault_rules) < len(all_rules)
+    if has_other_rules:
         deletions = ["-D" + rule.removeprefix("-A") for rule in fault_rules]
         chain.change(*deletions)
+    else:
+        chain.delete()
 
 
 class ShellFault(Fault):

@@ -16,6 +16,8 @@ from provision.agent.protocol import Request
 TRIES = 7
 #: The interval between the starts of these handshakes, which may overlap.
 PAUSE_SECONDS = 0.02
+#: The value of SO_LINGER (enabled, for 0 s) with which closing a socket resets its connection.
+RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 class Probe(Request[dict[str, str]]):
@@ -40,11 +42,14 @@ class Probe(Request[dict[str, str]]):
             unblocked = [target for target in self.targets if target not in blocked]
             codes = _connect(unblocked, self.seconds)
 
-        errors = {}
-        for target in self.targets:
-            code = codes.get(target, errno.ETIMEDOUT)
-            errors[target] = errno.errorcode.get(code, "")  # success, which is 0, has no name
-        return errors
+        return {target: _error_name(codes.get(target)) for target in self.targets}
+
+
+def _error_name(code: int | None) -> str:
+    """Return the name of an errno value, or "" for success. None means that nobody answered."""
+    if code is None:
+        return "ETIMEDOUT"
+    return errno.errorcode.get(code, "")
 
 
 def describe(error: str) -> str:
@@ -61,7 +66,7 @@ def _quiet_socket() -> socket.socket:
     """
     connection = socket.socket()
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
     return connection
 
 

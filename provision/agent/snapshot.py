@@ -51,6 +51,8 @@ ROUTINE = re.compile(
 #: The supervisord log lines that are used to count restarts, and how many of them to keep.
 MARKS = ("supervisord started with pid", "spawned: ", "stopped: ")
 STARTS = 100_000
+#: The replication modes whose clients have to find a leader: Raft, and Sentinel with WAIT.
+LEADER_BASED_MODES = ("raft", "wait")
 
 
 class Usage(TypedDict, total=False):
@@ -92,16 +94,20 @@ class TakeSnapshots(Request[Any]):
     word: str | None = None
     state: AskDriver | None = None
 
+    @property
+    def is_series(self) -> bool:
+        return bool(self.every)
+
     def run(self, folder: str) -> Iterator[Snapshot]:
-        os.environ["FAULTLINE_FORMAT"] = str(self.format)
-        if not self.every:
+        os.environ["FAULTLINE_FORMAT"] = str(self.format)  # the word count checks its version
+        if not self.is_series:  # there will be no later snapshot, so bring the facts up to date
             with suppress(OSError):  # the status is needed most when something is broken
                 CheckFaults().run(folder)
             crash_loops.settle(folder)
 
         observer = Observer(self, folder)
         yield observer.snapshot()
-        while self.every:
+        while self.is_series:
             time.sleep(self.every - time.time() % self.every)  # in step with the other hosts
             yield observer.snapshot()
 
@@ -122,27 +128,39 @@ class Observer:
         self._cpu_readings: dict[int, CpuReading] = {}
 
     def snapshot(self) -> Snapshot:
-        is_series = bool(self._request.every)
+        return self._next_in_series() if self._request.is_series else self._single_snapshot()
+
+    def _next_in_series(self) -> Snapshot:
+        """Take a snapshot that includes two readings of the replica if a job is running."""
         state = self._replica.read()
-        # CPU usage is measured between two listings, so a single snapshot needs an extra one.
-        programs = [] if is_series else self._programs()
         second_reading_at = time.time() + BETWEEN_SECONDS
         reaches = self._request.probe.run(self._folder)
 
         if job := _job_to_read_twice(state):
-            time.sleep(max(0.0, second_reading_at - time.time()))
-            if is_series:  # otherwise, the controller takes the second reading if it needs one
-                state = self._replica.read_again(job)
-            programs = self._programs()
-        elif not programs:
+            _sleep_until(second_reading_at)
+            state = self._replica.read_again(job)
+
+        return self._build_snapshot(state, self._programs(), reaches)
+
+    def _single_snapshot(self) -> Snapshot:
+        """Take a snapshot with one reading of the replica. The controller may ask for another."""
+        state = self._replica.read()
+        programs = self._programs()
+        second_reading_at = time.time() + BETWEEN_SECONDS
+        reaches = self._request.probe.run(self._folder)
+
+        if _job_to_read_twice(state):
+            _sleep_until(second_reading_at)
+            programs = self._programs()  # CPU usage is measured between two listings
+        elif not programs:  # supervisord did not respond, so try once more
             programs = self._programs()
 
-        return self._complete(state, programs, reaches)
+        return self._build_snapshot(state, programs, reaches)
 
-    def _complete(
+    def _build_snapshot(
         self, state: HostState, programs: list[ProgramReport], reaches: dict[str, str]
     ) -> Snapshot:
-        """Build a snapshot from the readings whose timing matters, and read everything else."""
+        """Add the host's logs, faults and latest measurement to the given readings."""
         log_lines = self._logs.new_lines()
         not_ready = self._diagnose(programs)
         with accounts.acting_as(*self._worker_ids):
@@ -222,9 +240,9 @@ class StateReader:
 
     def read(self) -> HostState:
         """Return the replica's state. If it cannot be read, the state says so."""
-        if self._request.state:
-            return self._ask_solution(self._request.state)
-        if not self._request.counting:
+        if solution_request := self._request.state:
+            return self._ask_solution(solution_request)
+        if not self._request.counting:  # this cluster has no word count
             return cast("HostState", {"reachable": False, "job": None})
 
         try:
@@ -255,7 +273,7 @@ class StateReader:
         config_file = self._folder / "etc/wc.json"
         with accounts.acting_as(self._uid, self._gid):
             # For a single snapshot, the fork server is faster than importing the Redis client.
-            if not self._request.every and (reply := self._ask_fork_server(config_file)):
+            if not self._request.is_series and (reply := self._ask_fork_server(config_file)):
                 return cast("HostState", json.loads(reply))
 
             config = import_installed("wc.host.config").load(config_file)
@@ -267,15 +285,16 @@ class StateReader:
         A new client starts at the first host, and would time out each time if that host is cut off.
         """
         client = self._connect(config)
-        is_reusable = False
         try:
             state = self._status(config, client)
-            is_healthy = not (state.get("error") or state.get("refuses"))
-            is_reusable = is_healthy and config.replication in ("raft", "wait")
-            return state
-        finally:
-            if not is_reusable:
-                self._disconnect()
+        except BaseException:
+            self._disconnect()
+            raise
+
+        has_failed = state.get("error") or state.get("refuses")
+        if has_failed or config.replication not in LEADER_BASED_MODES:
+            self._disconnect()
+        return state
 
     def _status(self, config: Config, client: Replica) -> HostState:
         status: Callable[..., HostState] = import_installed("wc.queries.host_status").status
@@ -363,18 +382,26 @@ class LogFollower:
 
     def _read_new_text(self, path: Path) -> str:
         """Return what has been added to a log since the last call."""
-        with suppress(FileNotFoundError), path.open("rb") as log:  # it is being rotated
-            end = os.fstat(log.fileno()).st_size
-            start = min(self._offsets.get(path, 0), end)
-            self._offsets[path] = end
+        try:
+            log = path.open("rb")
+        except FileNotFoundError:  # it is being rotated
+            return ""
+
+        with log:
+            size = os.fstat(log.fileno()).st_size
+            start = min(self._offsets.get(path, 0), size)  # rotation makes the log shrink
+            self._offsets[path] = size
 
             # Only supervisord's log is needed in full, to count the restarts.
             if path != self._supervisord_log:
-                start = max(start, end - TAIL_BYTES)
+                start = max(start, size - TAIL_BYTES)
 
             log.seek(start)
-            return log.read(end - start).decode(errors="replace")
-        return ""
+            return log.read(size - start).decode(errors="replace")
+
+
+def _sleep_until(moment: float) -> None:
+    time.sleep(max(0.0, moment - time.time()))
 
 
 def _is_about_a_restart(line: str) -> bool:
@@ -415,9 +442,17 @@ def _latest_measurement(folder: str, job: JobFacts | None) -> dict[str, Any]:
         return {}
 
     path = Path(folder, "jobs", job["name"], "samples.jsonl")
-    with suppress(OSError, ValueError), path.open("rb") as samples:
-        size = os.fstat(samples.fileno()).st_size
-        samples.seek(max(0, size - TAIL_BYTES))
-        *_, last_line, _unfinished_line = samples.read().split(b"\n")
-        return dict(json.loads(last_line))
-    return {}
+    try:
+        measurement: dict[str, Any] = json.loads(_last_complete_line(path))
+    except (OSError, ValueError):  # there is no measurement yet
+        return {}
+    return measurement
+
+
+def _last_complete_line(path: Path) -> bytes:
+    """Return the last line of a file that ends with a newline, or b"" if there is none."""
+    with path.open("rb") as file:
+        size = os.fstat(file.fileno()).st_size
+        file.seek(max(0, size - TAIL_BYTES))
+        *complete_lines, _unfinished_line = file.read().split(b"\n")
+    return complete_lines[-1] if complete_lines else b""

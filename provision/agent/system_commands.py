@@ -60,7 +60,7 @@ def _await_output(
             output, errors = process.communicate(stdin, seconds)
         except subprocess.TimeoutExpired:
             os.killpg(process.pid, signal.SIGKILL)
-            raise TimeoutError(f"{program} timed out after {COMMAND_SECONDS:g} s.") from None
+            raise TimeoutError(f"{program} timed out after {seconds:g} s.") from None
 
     if process.returncode == 0:
         return output

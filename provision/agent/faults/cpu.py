@@ -52,18 +52,22 @@ class LimitCpu(Fault):
 
     def _has_left_group(self, groups: Hierarchy, folder: str, program: str) -> bool:
         """Return True if a program is running, but none of its processes are in the cgroup."""
-        if any(not process_tree.is_reaper(pid) for pid in groups.pids(self.group)):
+        members = groups.pids(self.group)
+        has_only_reapers = all(process_tree.is_reaper(pid) for pid in members)
+        if not has_only_reapers:
             return False
 
         main = supervisord.main_process(folder, program)
-        if not _runs_its_program(main) or main.pid in groups.pids(self.group):
+        if not _is_up(main):
+            return False
+        if main.pid in groups.pids(self.group):  # it has just joined
             return False
 
-        # Look again, because the process may be missing from the cgroup only because it is exiting.
-        return _runs_its_program(main)
+        # A process also leaves its cgroup when it exits, so make sure that it is still up.
+        return _is_up(main)
 
 
-def _runs_its_program(main: processes.Process) -> bool:
+def _is_up(main: processes.Process) -> bool:
     """Return True if a process is past the steps that join the cgroup, and is not exiting."""
     words = processes.command_line(main.pid)
     if not any(words):  # a process loses its command line as soon as it starts to exit
@@ -104,9 +108,10 @@ class MeasureCpu(Request[CpuShare]):
         groups = hierarchy()
         measurement = probe(groups, self.group)
 
+        # A process has escaped if it is alive, but was in the group neither before nor after.
         pids_in_group = {*measurement.pids, *groups.pids(self.group)}
         outside = [member for member in members if member.pid not in pids_in_group]
-        escaped = process_tree.still_alive(outside)  # the others have simply exited
+        escaped = process_tree.still_alive(outside)
 
         return CpuShare(
             seconds=measurement.seconds,

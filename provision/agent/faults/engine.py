@@ -98,11 +98,7 @@ class StartFault(Request[Any]):
         records = Records(folder)
         with records.lock():
             replaced = self._faults_to_replace(folder)
-            if replaced and self.fault.inherits:
-                before: SavedState = replaced[0].before
-            else:
-                before = self.fault.prepare(folder)
-
+            before = self._state_to_restore(folder, replaced)
             record = self._new_record(before)
             records.write(record)
             self._inject_with_timer(folder, record, replaced)
@@ -136,6 +132,13 @@ class StartFault(Request[Any]):
             oldest = replaced.pop(0)
             _end(folder, oldest)
         return replaced
+
+    def _state_to_restore(self, folder: str, replaced: list[Record]) -> SavedState:
+        """Return the state that healing needs, such as the CPU limit from before any fault."""
+        if replaced and self.fault.inherits:
+            inherited: SavedState = replaced[0].before
+            return inherited
+        return self.fault.prepare(folder)
 
     def _new_record(self, before: SavedState) -> Record:
         now = time.time()
@@ -198,6 +201,9 @@ class Timer:
         self._record = record
         self._fault = fault
         self._repeat_seconds = repeat_seconds
+        # When the next repeat and the next check are due, in seconds since boot.
+        self._next_repeat = math.inf
+        self._next_check = 0.0
 
     def run(self) -> None:
         """Wait until the fault expires, then heal it, retrying on failure."""
@@ -217,24 +223,32 @@ class Timer:
 
     def _await_end(self) -> None:
         """Repeat and check the fault on schedule, until it expires, is healed or ends early."""
-        next_repeat = since_boot() + self._repeat_seconds if self._repeat_seconds else math.inf
-        next_check = since_boot()
+        if self._repeat_seconds:
+            self._next_repeat = since_boot() + self._repeat_seconds
 
         while not self._record.has_expired and self._is_recorded():
-            if since_boot() >= next_repeat:
-                self._repeat()
-                # If we have fallen behind, do not make up for the repeats that we missed.
-                next_repeat = max(next_repeat + self._repeat_seconds, since_boot())
+            self._repeat_if_due()
+            self._sleep_until(self._next_repeat)
+            if since_boot() >= self._next_check and self._check_for_early_end():
+                return
 
-            self._sleep_until(next_repeat)
+    def _repeat_if_due(self) -> None:
+        if since_boot() < self._next_repeat:
+            return
 
-            if since_boot() >= next_check:
-                cpu_before = _cpu_seconds()
-                if self._has_ended_early():
-                    return
-                # The more CPU time a check takes, the longer we wait before the next one.
-                cpu_used = _cpu_seconds() - cpu_before
-                next_check = since_boot() + cpu_used / CHECK_CPU_SHARE
+        self._repeat()
+        # If we have fallen behind, do not make up for the repeats that we missed.
+        self._next_repeat = max(self._next_repeat + self._repeat_seconds, since_boot())
+
+    def _check_for_early_end(self) -> bool:
+        """Return True if the fault has ended early, and schedule the next check."""
+        cpu_before = _cpu_seconds()
+        has_ended = self._has_ended_early()
+        cpu_used = _cpu_seconds() - cpu_before
+
+        # The more CPU time a check takes, the longer we wait before the next one.
+        self._next_check = since_boot() + cpu_used / CHECK_CPU_SHARE
+        return has_ended
 
     def _sleep_until(self, moment: float) -> None:
         """Sleep until a time since boot, but wake early for the deadline or the next check."""
@@ -300,8 +314,11 @@ class EndFaults(Request[Ending]):
         were_active = _in_effect(folder, matching)
         _end_all(folder, matching)
 
+        now = time.time()
+        vanished = self._vanished_faults(folder, now)
+        _log_intended_end(folder, vanished, now)
+
         # A fault that had already vanished does not count as healed.
-        vanished = self._collect_vanished(folder)
         vanished_ids = {fault["id"] for fault in vanished}
         healed = [fault for fault in were_active if fault["id"] not in vanished_ids]
 
@@ -309,9 +326,8 @@ class EndFaults(Request[Ending]):
             _await_programs(folder, healed)
         return Ending(ended=healed, left=ListFaults().run(folder), vanished=vanished)
 
-    def _collect_vanished(self, folder: str) -> list[history.FaultEntry]:
-        """Return the matching faults that vanished, and log that they are no longer expected."""
-        now = time.time()
+    def _vanished_faults(self, folder: str, now: float) -> list[history.FaultEntry]:
+        """Return the log entries of the matching faults that should be active, but vanished."""
         # A fault that is named by its ID is reported even if its deadline has passed.
         start = 0 if self.ids else now
         try:
@@ -319,16 +335,11 @@ class EndFaults(Request[Ending]):
         except OSError:  # the log must never get in the way of healing
             return []
 
-        vanished = [
+        return [
             fault
             for fault in logged_faults
             if "vanished" in fault and self._matches(fault["id"], fault["fault"], fault["target"])
         ]
-        for fault in vanished:
-            if fault["vanished"]["until"] > now:
-                fault["vanished"]["until"] = now
-                history.add(folder, fault)
-        return vanished
 
     def _matches(self, fault_id: str, kind: str, target: str) -> bool:
         if self.ids is not None and fault_id not in self.ids:
@@ -401,6 +412,14 @@ def _end_replaced(folder: str, record: Record, successor: Record) -> None:
     if record.before != successor.before:
         _fault_of(record).heal(folder, record)
     records.close(record)
+
+
+def _log_intended_end(folder: str, vanished: list[history.FaultEntry], now: float) -> None:
+    """Log that these faults are no longer meant to be active, so that they are reported once."""
+    for fault in vanished:
+        if fault["vanished"]["until"] > now:
+            fault["vanished"]["until"] = now
+            history.add(folder, fault)
 
 
 def _await_programs(folder: str, healed: list[ActiveFault]) -> None:
@@ -480,12 +499,7 @@ def _in_effect(folder: str, records: list[Record]) -> list[ActiveFault]:
 
 def _describe(folder: str, record: Record) -> ActiveFault:
     is_stale = record.has_expired or Records(folder).timer(record.id) is None
-
-    # Only partitions have ports, resets and rules. Their first rule lists the blocked addresses.
-    arguments = record.effect["arguments"]
-    rules = arguments.get("rules", [])
-    blocked_addresses = rules[0].get("blocks", []) if rules else []
-
+    arguments = record.effect["arguments"]  # only partitions have ports, resets and rules
     return ActiveFault(
         id=record.id,
         fault=record.fault,
@@ -496,5 +510,14 @@ def _describe(folder: str, record: Record) -> ActiveFault:
         keeps_down=lifecycle.kept_down_by(record),
         ports=arguments.get("ports", []),
         resets=arguments.get("resets", []),
-        blocks=blocked_addresses,
+        blocks=_blocked_addresses(record),
     )
+
+
+def _blocked_addresses(record: Record) -> list[str]:
+    """Return the addresses that a partition cuts off. Its first rule lists them for all rules."""
+    rules = record.effect["arguments"].get("rules")
+    if not rules:
+        return []
+    addresses: list[str] = rules[0].get("blocks", [])
+    return addresses

@@ -88,15 +88,17 @@ def _ip_header(source: Endpoint, target: Endpoint, segment_bytes: int) -> bytes:
 
 
 def _tcp_segment(source: Endpoint, target: Endpoint) -> bytes:
-    """Build a SYN-ACK that has no data, and zeros for its sequence numbers."""
+    """Build a segment with the SYN and ACK flags, no data, and zeros as its sequence numbers."""
     header = struct.pack("!HH8xBB6x", source.port, target.port, TCP_DATA_OFFSET, SYN_ACK)
 
-    # The checksum negates the sum of the 16-bit words in the addresses, the header, the protocol
-    # number and the length. Modulo 0xFFFF, a long integer equals the sum of its words (RFC 1071).
-    addresses = source.address.packed + target.address.packed
-    word_sum = int.from_bytes(addresses + header) + socket.IPPROTO_TCP + len(header)
-    checksum = -word_sum % 0xFFFF
-
     segment = bytearray(header)
-    segment[TCP_CHECKSUM] = checksum.to_bytes(2)
+    segment[TCP_CHECKSUM] = _tcp_checksum(source, target, header).to_bytes(2)
     return bytes(segment)
+
+
+def _tcp_checksum(source: Endpoint, target: Endpoint, header: bytes) -> int:
+    """Negate the sum of the addresses, header, protocol and length, as 16-bit words (RFC 1071)."""
+    data = source.address.packed + target.address.packed + header
+    # The sum is modulo 0xFFFF, where a long integer is equal to the sum of its words.
+    word_sum = int.from_bytes(data) + socket.IPPROTO_TCP + len(header)
+    return -word_sum % 0xFFFF

@@ -25,6 +25,8 @@ WITNESS_TABLE = "security"
 #: The comment on a rule that matches nothing, but whose packet counter starts at 1. If the counter
 #: is 0, someone has reset the chain's counters.
 RESET_DETECTOR = "detects-counter-resets"
+#: That rule. No packet has the reserved protocol 255, and `-c` sets the packet and byte counters.
+RESET_DETECTOR_RULE = f"-p 255 -m comment --comment {RESET_DETECTOR} -c 1 0 -j RETURN"
 #: A table in the output of iptables-save, and in the output of nft.
 IPTABLES_TABLE = r"(?ms)^\*(?P<name>\w+)$(?P<text>.*?)^COMMIT"
 NFT_TABLE = r"(?ms)^table (?P<family>ip6?) (?P<name>\w+) (?P<text>.*?)^}"
@@ -84,29 +86,28 @@ class Chain(NamedTuple):
 
     def move_to_front(self) -> None:
         """Make the jump to this chain the first rule of its hook again, atomically."""
-        if self.try_change(f"-D {self.hook} -j {self.name}", f"-I {self.hook} 1 -j {self.name}"):
+        if self.try_change(self._unhook_line, f"-I {self.hook} 1 -j {self.name}"):
             return
         insert = f"insert rule {self.family} {self.table} {self.hook} counter jump {self.name}"
         run("nft", f"{self._nft_unhook_command()}; {insert}")
 
     def delete(self) -> None:
         """Delete the chain, its rules and the jump to it, if they exist."""
-        empty = f":{self.name} -"  # declaring a chain empties it, or creates it if it is missing
-        unhook = f"-D {self.hook} -j {self.name}"
-        delete = f"-X {self.name}"
+        if self.try_change(self._empty_line, self._unhook_line, self._delete_line):
+            return
+        if self.try_change(self._empty_line, self._delete_line):  # there was no jump
+            return
+        if self.is_witness and not self._has_table():  # so the chain was never created
+            return
+        self._delete_step_by_step()
 
-        if self.try_change(empty, unhook, delete):  # the usual case
-            return
-        if self.try_change(empty, delete):  # there was no jump
-            return
-        if self.is_witness and not self._has_table():
-            return
-
+    def _delete_step_by_step(self) -> None:
+        """Delete a chain that has several jumps to it, or one that only nft can remove."""
         # Empty the chain first, so that the fault ends even if its jumps cannot be removed.
-        self.change(empty)
+        self.change(self._empty_line)
         try:
-            while not self.try_change(empty, delete):  # restoring saved rules can repeat the jump
-                self._remove_jump()
+            while not self.try_change(self._empty_line, self._delete_line):
+                self._remove_jump()  # restoring saved rules can repeat the jump
         except OSError as error:
             raise OSError(
                 f"The {self.program} chain {self.name} no longer affects traffic, but the jump to"
@@ -114,12 +115,24 @@ class Chain(NamedTuple):
                 f" run `fab heal`. The error was: {error}"
             ) from None
 
+    @property
+    def _empty_line(self) -> str:
+        return f":{self.name} -"  # declaring a chain empties it, or creates it if it is missing
+
+    @property
+    def _unhook_line(self) -> str:
+        return f"-D {self.hook} -j {self.name}"
+
+    @property
+    def _delete_line(self) -> str:
+        return f"-X {self.name}"
+
     def _has_table(self) -> bool:
         """Return True if the kernel has the chain's table, and so accepts an empty change to it."""
         return self.try_change()
 
     def _remove_jump(self) -> None:
-        if not self.try_change(f"-D {self.hook} -j {self.name}"):
+        if not self.try_change(self._unhook_line):
             run("nft", self._nft_unhook_command())
 
     def _nft_unhook_command(self) -> str:
@@ -205,10 +218,7 @@ def _create(chain: Chain, rule_lines: list[str], until: float) -> None:
     """Create a chain with its rules, and make its hook jump to it first."""
     commands = [f"-N {chain.name}", *rule_lines, f"-I {chain.hook} 1 -j {chain.name}"]
     if not chain.is_witness:
-        # This rule's counter stays at 1 until someone resets it, because no packet has the reserved
-        # protocol 255.
-        detector = f"-p 255 -m comment --comment {RESET_DETECTOR} -c 1 0 -j RETURN"
-        commands.append(f"-A {chain.name} {detector}")
+        commands.append(f"-A {chain.name} {RESET_DETECTOR_RULE}")
 
     expiry = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(math.ceil(until)))
     skip_after_expiry = f"-I {chain.name} 1 -m time --datestart {expiry} -j RETURN"

@@ -28,14 +28,25 @@ def read(chains: Sequence[Chain]) -> Listings:
     listings: Listings = {}
     for family in {chain.family for chain in chains}:
         family_chains = [chain for chain in chains if chain.family == family]
-        try:
-            listings |= _read_together(family_chains)
-        except TimeoutError:
-            raise
-        except (OSError, ValueError):  # a single unreadable chain fails the whole command
-            for chain in family_chains:
-                with suppress(OSError):
-                    listings[chain] = _read_alone(chain)
+        listings |= _read_family(family_chains)
+    return listings
+
+
+def _read_family(chains: Sequence[Chain]) -> Listings:
+    """Read chains of one family, with a single command if possible."""
+    try:
+        return _read_together(chains)
+    except TimeoutError:  # also an OSError, but no sign of an unreadable chain
+        raise
+    except (OSError, ValueError):  # a single unreadable chain fails the whole command
+        return _read_separately(chains)
+
+
+def _read_separately(chains: Sequence[Chain]) -> Listings:
+    listings = {}
+    for chain in chains:
+        with suppress(OSError):
+            listings[chain] = _read_alone(chain)
     return listings
 
 
@@ -53,7 +64,7 @@ def _read_alone(chain: Chain) -> list[ListedRule]:
         listing = run(chain.program, "-w", "-t", chain.table, "-v", "-S", chain.name)
     except OSError as error:
         is_built_in = chain.name == chain.hook
-        if is_built_in:
+        if is_built_in:  # iptables cannot list it if it contains a native nftables rule
             return _read_jumps_with_nft(chain)
         if re.search("No chain|does not exist|is incompatible", str(error)):
             return []  # our chain was deleted, or replaced with native nftables rules

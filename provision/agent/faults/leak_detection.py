@@ -73,19 +73,20 @@ def _has_leaked(chain: Chain, listings: Listings) -> bool:
     witness = chain._replace(table=WITNESS_TABLE)
     crossed = _count(listings.get(witness, []), PASSING_TARGETS)
 
-    lets_some_through = any(rule.target in PASSING_TARGETS for rule in listings[chain])
-    if not lets_some_through:
+    blocks_everything = not any(rule.target in PASSING_TARGETS for rule in listings[chain])
+    if blocks_everything:
         return crossed > 0
 
-    # The counts can also differ because NAT rewrites an address between the two tables, so only
-    # compare them if another rule comes before our chain.
-    if not _is_overtaken(chain, listings):
-        return False
+    # NAT between the two tables can also make the counts differ, so only compare them if packets
+    # had a way around our chain.
+    return _is_overtaken(chain, listings) and _let_fewer_through(chain, crossed)
 
+
+def _let_fewer_through(chain: Chain, crossed: int) -> bool:
+    """Return True if a chain's counters prove that it let fewer than `crossed` packets through."""
     # Read our counters again, so that they include every packet that the witness has counted.
     rules = _rules_of(chain, iptables_listing.read([chain]))
-    let_through = _count(rules, PASSING_TARGETS)
-    return _counters_are_intact(rules) and crossed > let_through
+    return _counters_are_intact(rules) and _count(rules, PASSING_TARGETS) < crossed
 
 
 def _counters_are_intact(rules: Sequence[ListedRule]) -> bool:

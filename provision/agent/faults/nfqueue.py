@@ -95,11 +95,14 @@ class PacketQueue:
         for option in (socket.SO_RCVBUF, SO_RCVBUFFORCE):
             with suppress(PermissionError):  # only real root can exceed net.core.rmem_max
                 self.socket.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
+        self._bind_free_number()
 
+    def _bind_free_number(self) -> None:
+        """Claim a queue that no other process is using, and set `self.number` to its number."""
         for number in random.sample(NUMBERS, BIND_TRIES):
             self.number = number
             error_code = self._bind()
-            if not error_code:
+            if error_code == 0:
                 return
         raise OSError(error_code, os.strerror(error_code))
 
@@ -107,16 +110,17 @@ class PacketQueue:
         """Try to claim the queue `self.number`. Return an errno value, or 0 on success."""
         settings = {
             COMMAND: BIND,
-            PARAMETERS: COPY_META,
-            MASK: GSO,
-            FLAGS: GSO,
+            PARAMETERS: COPY_META,  # send us only the metadata of each packet
+            MASK: GSO,  # which flags to change
+            FLAGS: GSO,  # their new values
             MAX_LENGTH: LIMIT.to_bytes(4),
         }
-        self.socket.send(self._message(CONFIG, settings, ACK))
+        self.socket.send(self._message(CONFIG, settings, flags=ACK))
 
+        # The acknowledgement starts with a negative errno value, or 0.
         reply = self.socket.recv(RECEIVE_BYTES)
-        (negated_errno,) = struct.unpack_from("i", reply, HEADER_BYTES)
-        return -int(negated_errno)
+        (status,) = struct.unpack_from("i", reply, HEADER_BYTES)
+        return -int(status)
 
     def arrived(self) -> list[bytes]:
         """Return the IDs of newly queued packets, without blocking."""

@@ -87,8 +87,10 @@ class Partition(Fault):
     def check(self, folder: str, record: Record) -> str:
         # The rules expire by the wall clock, which can jump, but the fault's own timer does not.
         rules_have_expired = time.time() > record.deadline + GRACE_SECONDS
+        if rules_have_expired and record.has_expired:
+            return ""
         if rules_have_expired:
-            return "" if record.has_expired else "the host's clock jumped past its deadline"
+            return "the host's clock jumped past its deadline"
 
         daemon = delay_daemon(record)
         if daemon and not daemon.process().is_alive:

@@ -29,11 +29,11 @@ from provision.agent.programs.process_tree import ProcessTree
 from provision.agent.protocol import EXTRA_WORKERS, Request
 
 #: The file that exists between the two steps. It contains the fault's ID.
-DUE = "run/power-cut.due"
+DUE_FILE = "run/power-cut.due"
 #: The outcome of the second step, which may have been run by the timer rather than on request.
-DONE = "run/power-cut.done"
+OUTCOME_FILE = "run/power-cut.done"
 #: The PIDs of the frozen programs. If the second step is late, supervisord has already killed some.
-FROZEN = "run/power-cut.frozen"
+FROZEN_PIDS_FILE = "run/power-cut.frozen"
 #: The maximum number of seconds to wait for the scheduled time, in case this host's clock is wrong.
 LONGEST_WAIT = 2.0
 #: How long to wait for writes to the disk to stop before giving up.
@@ -61,7 +61,7 @@ class PowerCut(Fault):
 
     def clean_up_after_reboot(self, folder: str, record: Record) -> None:
         # An unfinished cut would otherwise be completed later, and kill the new processes.
-        Path(folder, DUE).unlink(missing_ok=True)
+        Path(folder, DUE_FILE).unlink(missing_ok=True)
         Disk(folder).copy.unlink(missing_ok=True)
 
     def check(self, folder: str, record: Record) -> str:
@@ -83,11 +83,11 @@ class FinishPowerCut(Request[Losses]):
     def run(self, folder: str) -> Losses:
         with locked_disk(folder):
             _cut_if_due(folder)
-            if not Path(folder, DONE).exists():
+            if not Path(folder, OUTCOME_FILE).exists():
                 raise OSError(
                     "Could not simulate the power cut. The data is intact, so you can try again."
                 )
-            killed, shortened = json.loads(Path(folder, DONE).read_text())
+            killed, shortened = json.loads(Path(folder, OUTCOME_FILE).read_text())
         return Losses(killed=killed, shortened=shortened)
 
     def timeout(self) -> float:
@@ -107,20 +107,25 @@ def freeze(folder: str, moment: float, fault_id: str = "") -> None:
     with locked_disk(folder):
         programs = supervisord.programs(folder)
         tree = _supervised_processes(folder)
-        Path(folder, DONE).unlink(missing_ok=True)
-        Path(folder, DUE).write_text(fault_id)
 
-        # List the processes beforehand, so that they can all be stopped at the same moment.
-        members = tree.members()
-        seconds_until_moment = max(0.0, moment - time.time())
-        time.sleep(min(seconds_until_moment, LONGEST_WAIT))
-        for member in members:
-            member.send(signal.SIGSTOP)
-        tree.pause()  # this also catches any that were forked since
+        Path(folder, OUTCOME_FILE).unlink(missing_ok=True)  # from an earlier cut
+        Path(folder, DUE_FILE).write_text(fault_id)
+        _pause_at(moment, tree)
 
-        Path(folder, FROZEN).write_text(json.dumps(_main_pids(folder)))
+        Path(folder, FROZEN_PIDS_FILE).write_text(json.dumps(_main_pids(folder)))
         for program in programs:
             lifecycle.request_stop(folder, program["name"])  # its SIGTERM stays pending
+
+
+def _pause_at(moment: float, tree: ProcessTree) -> None:
+    # List the processes beforehand, so that they can all be stopped at the same moment.
+    members = tree.members()
+    seconds_until_moment = max(0.0, moment - time.time())
+    time.sleep(min(seconds_until_moment, LONGEST_WAIT))
+
+    for member in members:
+        member.send(signal.SIGSTOP)
+    tree.pause()  # this also catches any that were forked since
 
 
 def power_on(folder: str, ending: Collection[str]) -> None:
@@ -140,22 +145,23 @@ def power_on(folder: str, ending: Collection[str]) -> None:
 
 def _cut_if_due(folder: str) -> None:
     """If the host is frozen for a power cut, kill its programs and lose their unsynced writes."""
-    due_file = Path(folder, DUE)
+    due_file = Path(folder, DUE_FILE)
     if not due_file.exists():
         return
 
     disk = Disk(folder)
     try:
         killed = _kill_programs(folder)
-        disk.mount()
+        disk.mount()  # an interrupted attempt may have left it unmounted
         shortened = _lose_unsynced_writes(disk, folder)
 
-        Path(folder, DONE).write_text(json.dumps([killed, shortened]))
+        Path(folder, OUTCOME_FILE).write_text(json.dumps([killed, shortened]))
         fault_id = due_file.read_text()
         history.add_losses(folder, fault_id, shortened)
     finally:
-        due_file.unlink()  # a failed power cut must not keep the host down
-        Path(folder, FROZEN).unlink(missing_ok=True)
+        # Even a failed power cut must leave the host ready to start.
+        due_file.unlink()
+        Path(folder, FROZEN_PIDS_FILE).unlink(missing_ok=True)
         disk.copy.unlink(missing_ok=True)
         disk.mount()
 
@@ -187,8 +193,11 @@ def _kill_programs(folder: str) -> dict[str, int]:
 
     # supervisord may have killed some programs since the freeze, so prefer the PIDs from then.
     frozen_pids = _frozen_pids(folder)
-    killed = {name: frozen_pids.get(name) or pid for name, pid in pids.items()}
-    return {name: pid for name, pid in killed.items() if pid}
+    killed = {}
+    for name, current_pid in pids.items():
+        if pid := frozen_pids.get(name) or current_pid:
+            killed[name] = pid
+    return killed
 
 
 def _kill_processes(members: list[Process]) -> None:
@@ -202,9 +211,10 @@ def _kill_processes(members: list[Process]) -> None:
 
 def _frozen_pids(folder: str) -> dict[str, int]:
     try:
-        return dict(json.loads(Path(folder, FROZEN).read_text()))
+        pids: dict[str, int] = json.loads(Path(folder, FROZEN_PIDS_FILE).read_text())
     except (FileNotFoundError, ValueError):  # the first step was interrupted
         return {}
+    return pids
 
 
 def _lose_unsynced_writes(disk: Disk, folder: str) -> dict[str, int]:
@@ -218,12 +228,10 @@ def _lose_unsynced_writes(disk: Disk, folder: str) -> dict[str, int]:
     # While this descriptor is open, unmounting only detaches the file system and does not flush it.
     with opened(disk.point) as old_root:
         disk.unmount()
-        redis_directory = os.stat("redis", dir_fd=old_root)
-        for writer in _unsupervised_writers(folder, redis_directory):
-            ProcessTree(writer, with_top=True).kill()
+        _kill_unsupervised_writers(folder, old_root)
 
         _copy_while_quiet(disk, device)
-        disk.take_copy()
+        disk.replace_image_with_copy()
         disk.mount()
 
         with opened(disk.point) as new_root:
@@ -256,29 +264,37 @@ def _activity(device: Path) -> DiskActivity:
     )
 
 
-def _unsupervised_writers(folder: str, redis_directory: os.stat_result) -> list[Process]:
-    """Find word count processes that can write to the disk but are not managed by supervisord."""
+def _kill_unsupervised_writers(folder: str, root: int) -> None:
+    """Kill the word count processes that can write to the disk, but that supervisord does not run.
+
+    `root` is a descriptor of the disk's root directory.
+    """
+    redis_directory = os.stat("redis", dir_fd=root)
     writers = []
     for process in processes.all_processes():
         with suppress(OSError):  # it has exited, or we may not inspect it
-            if _can_write_to_disk(process, folder, redis_directory):
+            if _is_writer(process, folder, redis_directory.st_uid, redis_directory.st_dev):
                 writers.append(process)
-    return writers
+
+    for writer in writers:
+        ProcessTree(writer, with_top=True).kill()
 
 
-def _can_write_to_disk(process: Process, folder: str, redis_directory: os.stat_result) -> bool:
+def _is_writer(process: Process, folder: str, redis_uid: int, disk_device: int) -> bool:
     """Return True for a word count process that runs on this host, or has its disk open."""
     arguments = [Path(word) for word in processes.command_line(process.pid)]
     uid = os.stat(f"/proc/{process.pid}").st_uid
-    if Path(folder, "etc/wc.json") in arguments:  # a command that is running on this host
+
+    runs_on_this_host = Path(folder, "etc/wc.json") in arguments
+    if runs_on_this_host:
         return True
 
-    # A worker on another local host, or a checkpoint process whose Redis has been killed.
-    any_hosts_config = f"{Path(folder).parent}/*/etc/wc.json"
-    is_word_count = any(argument.match(any_hosts_config) for argument in arguments)
-    is_redis = uid != 0 and uid == redis_directory.st_uid
-    if is_word_count or is_redis:
-        return redis_directory.st_dev in _devices_in_use(process)
+    config_pattern = f"{Path(folder).parent}/*/etc/wc.json"
+    runs_on_another_host = any(argument.match(config_pattern) for argument in arguments)
+    # A checkpoint process can outlive its Redis. We know it by its user, unless that is root.
+    may_be_checkpoint = uid == redis_uid and uid != 0
+    if runs_on_another_host or may_be_checkpoint:
+        return disk_device in _devices_in_use(process)
     return False
 
 

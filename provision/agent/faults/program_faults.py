@@ -215,12 +215,12 @@ class KillClient(Fault):
         return _identify_client(folder, self.program)
 
     def inject(self, folder: str, record: Record) -> None:
-        tree = _client_tree(target(record))
-        parent = tree.top
+        client = target(record)
+        tree = _client_tree(client)
+        parent = tree.top  # it restarts the client whenever it is allowed to run
         try:
-            # Pause the parent first, so that we cannot kill the client's replacement as well.
-            process_tree.pause_alone(parent)
-            parent.send(process_tree.KILL_PROGRAM)
+            process_tree.pause_alone(parent)  # or we might kill the client's replacement as well
+            parent.send(process_tree.KILL_PROGRAM)  # tells it that the exit is expected
             tree.kill()
         finally:
             if not self.keep_down:

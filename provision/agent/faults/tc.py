@@ -71,27 +71,40 @@ def require_free(queues: Sequence[Queue], fault_handles: Collection[str]) -> Non
 def add(queue: Queue) -> None:
     """Add a queue to a device that has none. Call `require_free` first."""
     device = queue["device"]
-    root = f"{queue['handle']}:"
-    parent = f"{root}1"
-    _add_qdisc(f"dev {device} root handle {root}", "htb")
-    _tc(f"class add dev {device} parent {root} classid {parent} htb rate {UNLIMITED} burst 16kb")
-
+    parent = _add_htb(device, queue["handle"])
     if queue["rate"]:
-        # TBF drops any segment that is larger than its burst.
-        burst = max(queue.get("burst", 0), _mtu(device) + HEADER_BYTES)
-        options = f"rate {queue['rate']} burst {burst} limit {LIMIT_BYTES}"
-        _add_qdisc(f"dev {device} parent {parent} handle {TBF_HANDLE}", "tbf", options)
-        parent = f"{TBF_HANDLE}1"
-
+        parent = _add_tbf(device, parent, queue)
     if queue["delay"]:
-        times = f"{queue['delay'] * 1e6:.0f}us {queue['jitter'] * 1e6:.0f}us"
-        _add_qdisc(f"dev {device} parent {parent}", "netem", f"delay {times} limit {LIMIT}")
+        _add_netem(device, parent, queue)
+
+
+def _add_htb(device: str, handle: str) -> str:
+    """Add the root qdisc, and return the ID of its class for the selected packets."""
+    root = f"{handle}:"
+    class_id = f"{handle}:1"
+    _add_qdisc(f"dev {device} root handle {root}", "htb")
+    _tc(f"class add dev {device} parent {root} classid {class_id} htb rate {UNLIMITED} burst 16kb")
+    return class_id
+
+
+def _add_tbf(device: str, parent: str, queue: Queue) -> str:
+    """Add the qdisc that limits the rate, and return the ID of its only class."""
+    # TBF drops any segment that is larger than its burst.
+    burst = max(queue.get("burst", 0), _mtu(device) + HEADER_BYTES)
+    options = f"rate {queue['rate']} burst {burst} limit {LIMIT_BYTES}"
+    _add_qdisc(f"dev {device} parent {parent} handle {TBF_HANDLE}", "tbf", options)
+    return f"{TBF_HANDLE}1"
+
+
+def _add_netem(device: str, parent: str, queue: Queue) -> None:
+    times = f"{queue['delay'] * 1e6:.0f}us {queue['jitter'] * 1e6:.0f}us"
+    _add_qdisc(f"dev {device} parent {parent}", "netem", f"delay {times} limit {LIMIT}")
 
 
 def _add_qdisc(position: str, kind: str, options: str = "") -> None:
     try:
         _tc(f"qdisc add {position} {kind} {options}")
-    except TimeoutError:
+    except TimeoutError:  # also an OSError, but no sign of a missing module
         raise
     except OSError as error:
         raise OSError(
@@ -115,9 +128,13 @@ def remove(queues: Sequence[Queue]) -> None:
     longest_delay = max(delays, default=0)
     time.sleep(min(longest_delay, DRAIN_SECONDS))
 
-    with ExitStack() as steps:  # tries every queue, even if one fails
+    with ExitStack() as steps:  # runs every step, even if one fails
         for queue in present:
-            steps.callback(_tc, f"qdisc del dev {queue['device']} root handle {queue['handle']}:")
+            steps.callback(_delete, queue)
+
+
+def _delete(queue: Queue) -> None:
+    _tc(f"qdisc del dev {queue['device']} root handle {queue['handle']}:")
 
 
 def exist(queues: Sequence[Queue]) -> bool:
@@ -126,7 +143,8 @@ def exist(queues: Sequence[Queue]) -> bool:
     for queue in queues:
         device = re.escape(queue["device"])
         patterns.append(rf"htb {queue['handle']}: dev {device} root")
-        if queue.get("burst"):
+        has_tbf = queue.get("burst")  # old queues can have a rate, but no TBF and no burst
+        if has_tbf:
             patterns.append(rf"tbf {TBF_HANDLE} dev {device} parent")
         if queue["delay"]:
             patterns.append(rf"netem \w+: dev {device} parent")

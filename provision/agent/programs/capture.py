@@ -79,11 +79,17 @@ class Capture:
         stamp = stamped(time.clock_gettime(time.CLOCK_REALTIME), "").encode()
 
         # A final newline gets no stamp, because the next line has not arrived yet.
-        text = data[:-1].replace(b"\n", b"\n" + stamp) + data[-1:]
+        ends_line = data.endswith(b"\n")
+        text = data.removesuffix(b"\n").replace(b"\n", b"\n" + stamp)
+        if ends_line:
+            text += b"\n"
         if not self._is_in_line:
             text = stamp + text
-        self._is_in_line = not data.endswith(b"\n")
 
+        self._is_in_line = not ends_line
+        self._append(text)
+
+    def _append(self, text: bytes) -> None:
         unwritten = memoryview(text)
         with suppress(OSError):  # a broken log must not block the process
             while unwritten and self._log is not None:

@@ -72,8 +72,10 @@ class RunTracker:
             self._end_run(event)
 
     def _end_run(self, event: Event) -> None:
+        """Extend a program's series of short runs if it crashed early, or else end the series."""
         name = event.program
-        seconds = event.at - self._running_since.pop(name, 0)
+        started_at = self._running_since.pop(name, -math.inf)  # it may predate the log
+        seconds = event.at - started_at
         self._last_status[name] = event.status
 
         was_deliberate = event.verb == "stopped" or self._was_killed_by_fault(event)
@@ -91,17 +93,20 @@ class RunTracker:
 
     def crash_loops(self) -> dict[str, CrashLoop]:
         """Return the programs whose last RUNS runs were all short."""
-        loops = {}
-        for name, run_seconds in self._short_runs.items():
-            if len(run_seconds) < RUNS:
-                continue
+        return {
+            name: CrashLoop(self._last_status[name], self._stable_at(name))
+            for name, run_seconds in self._short_runs.items()
+            if len(run_seconds) >= RUNS
+        }
 
-            # Ignore the length of the first run, which may have begun long before the trouble did.
-            _first_run, *later_runs = run_seconds[-RUNS:]
-            running_since = self._running_since.get(name, math.inf)
-            stable_at = running_since + 2 * max(later_runs) + 1
-            loops[name] = CrashLoop(self._last_status[name], stable_at)
-        return loops
+    def _stable_at(self, name: str) -> float:
+        """Return when a program's current run will have clearly outlasted its last short runs."""
+        if name not in self._running_since:
+            return math.inf
+
+        # Ignore the length of the first run, which may have begun long before the trouble did.
+        _first_run, *later_runs = self._short_runs[name][-RUNS:]
+        return self._running_since[name] + 2 * max(later_runs) + 1
 
 
 def find(folder: str, programs: Sequence[supervisord.ProgramInfo]) -> dict[str, CrashLoop]:
@@ -122,17 +127,20 @@ def find(folder: str, programs: Sequence[supervisord.ProgramInfo]) -> dict[str, 
 
 
 def settle(folder: str) -> None:
-    """Wait briefly for suspect programs to exit again or recover, in case they were just fixed."""
+    """Wait for the programs that are about to recover from a crash loop, as they may be fixed.
+
+    The wait is over when each of them has either recovered or exited again.
+    """
     with suppress(OSError):  # supervisord is down
         deadline = time.time() + SETTLE_SECONDS
         loops = find(folder, supervisord.programs(folder))
-        undecided = {name: loop for name, loop in loops.items() if loop.stable_at < deadline}
+        awaited = {name: loop for name, loop in loops.items() if loop.stable_at < deadline}
 
-        # A loop disappears when its program recovers, and changes when the program exits again.
-        while undecided:
+        while awaited:
             time.sleep(POLL_SECONDS)
+            # A loop disappears when its program recovers, and changes when the program exits.
             loops = find(folder, supervisord.programs(folder))
-            undecided = {name: loop for name, loop in undecided.items() if loops.get(name) == loop}
+            awaited = {name: loop for name, loop in awaited.items() if loop == loops.get(name)}
 
 
 def _may_be_looping(program: supervisord.ProgramInfo) -> bool:

@@ -27,7 +27,7 @@ class DeferPrograms(Request[None]):
                 continue
             with suppress(OSError):  # a full disk must not keep the program from starting
                 path.touch()
-                deadline = time.time() + seconds
+                deadline = time.time() + seconds  # it is stored as the modification time
                 os.utime(path, (deadline, deadline))
 
 

@@ -177,15 +177,20 @@ def _prefer_hosts_file() -> None:
     # If this variable is set, glibc bypasses nscd for host names, even if nscd starts later.
     os.environ.setdefault("LOCALDOMAIN", "")
 
-    # Make "files" the first source on the "hosts:" line, unless it already is.
     config = _read(NSSWITCH) if os.path.exists(NSSWITCH) else ""
-    reordered = re.sub(r"(?m)^[ \t]*hosts[ \t]*:(?![ \t]*files\b)", "hosts: files ", config)
+    reordered = _with_hosts_file_first(config)
     if reordered != config:
         _mount_over(NSSWITCH, reordered)
 
-    # Programs such as sudo drop the variable, so also hide nscd unless user lookups may need it.
-    if os.path.isdir(NSCD) and _account_sources(config) <= LOCAL_SOURCES:
+    # Programs such as sudo drop the variable, so also hide nscd if we can.
+    accounts_need_nscd = not _account_sources(config).issubset(LOCAL_SOURCES)
+    if os.path.isdir(NSCD) and not accounts_need_nscd:
         _mount("tmpfs", NSCD, MS_RDONLY, "tmpfs")
+
+
+def _with_hosts_file_first(config: str) -> str:
+    """Make "files" the first source on the "hosts:" line of an nsswitch.conf, if it is not."""
+    return re.sub(r"(?m)^[ \t]*hosts[ \t]*:(?![ \t]*files\b)", "hosts: files ", config)
 
 
 def _account_sources(config: str) -> set[str]:
@@ -207,11 +212,13 @@ def _real_user() -> User | None:
         return None
 
     # Each line of a map has the first ID inside, the first ID outside, and the number of IDs.
-    match uid_map:
-        case [_, outside_uid, "1"]:
-            _, outside_gid, *_ = gid_map
-            return User(_nobody_if_root(int(outside_uid)), _nobody_if_root(int(outside_gid)))
-    return None
+    maps_one_user = len(uid_map) == 3 and uid_map[2] == "1"
+    if not maps_one_user:
+        return None
+
+    _, outside_uid, _ = uid_map
+    _, outside_gid, *_ = gid_map
+    return User(_nobody_if_root(int(outside_uid)), _nobody_if_root(int(outside_gid)))
 
 
 def _nobody_if_root(account_id: int) -> int:

@@ -12,8 +12,8 @@ supervisord has accepted the request. A paused process can neither exit nor hand
 import os
 import signal
 import time
-from collections.abc import Collection, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cgroups import processes
@@ -46,8 +46,10 @@ class StartPrograms(Request[None]):
         records = Records(folder)
         with records.lock():
             blocking_faults = [record for record in records.all() if kept_down_by(record) in names]
+
+            # Stop watching them first, or their timers would report that they have vanished.
             for record in blocking_faults:
-                records.unwatch(record)  # or the start would look as if the fault had vanished
+                records.unwatch(record)
 
             start(folder, names, ending=[record.id for record in blocking_faults])
             for record in blocking_faults:
@@ -73,13 +75,13 @@ class RestartPrograms(Request[None]):
         if any(kept_down_by(record) == ALL_PROGRAMS for record in Records(folder).all()):
             raise OSError("The host is powered off. Run `fab power-on` first.")
 
-        programs = supervisord.programs(folder)
-        group = [program["name"] for program in programs if program["group"] == self.stop_group]
-        # There is no need to let a program save data that is about to be deleted.
-        stop(folder, [*group, *self.names], kill=self.empty)
+        to_stop = [*_programs_in_group(folder, self.stop_group), *self.names]
         if self.empty:
+            stop(folder, to_stop, kill=True)  # they need not save data that we are about to delete
             for name in self.names:
                 _delete_data(folder, name)
+        else:
+            stop(folder, to_stop)
 
         DeferPrograms(seconds=self.deferrals or {}).run(folder)
         StartPrograms(names=self.names, awaited=self.awaited).run(folder)
@@ -101,6 +103,11 @@ class KillPrograms(Request[None]):
         stop(folder, self.names, kill=True)
 
 
+def _programs_in_group(folder: str, group: str) -> list[str]:
+    programs = supervisord.programs(folder)
+    return [program["name"] for program in programs if program["group"] == group]
+
+
 def kept_down_by(record: Record) -> str:
     """Return the name of the program that must stay stopped while a fault is active.
 
@@ -118,13 +125,13 @@ def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> 
 
     `ending` lists the IDs of faults to ignore because they are being healed.
     """
-    kept_down = {
-        kept_down_by(record)
-        for record in Records(folder).all()
-        if not record.has_expired and record.id not in ending
-    }
+    active_faults = [record for record in Records(folder).all() if not record.has_expired]
+    kept_down = {kept_down_by(record) for record in active_faults if record.id not in ending}
+    if ALL_PROGRAMS in kept_down:
+        return
+
     to_start = {supervisord.short_name(name) for name in names} - kept_down
-    if ALL_PROGRAMS in kept_down or not to_start:
+    if not to_start:
         return
 
     for program in supervisord.programs(folder):
@@ -190,22 +197,36 @@ def request_stop(folder: str, name: str) -> None:
 def await_stop(folder: str, name: str, *, kill: bool) -> None:
     """Wait for a program that supervisord is stopping to exit.
 
-    Kill it at once if `kill` is set, or after PATIENCE_SECONDS if its reaper has failed to.
+    If `kill` is set, kill it at once. Otherwise, kill it if its reaper has not done so within
+    PATIENCE_SECONDS.
     """
-    patience_ends = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + PATIENCE_SECONDS
     has_resent_sigterm = False
     while (program := supervisord.info(folder, name))["statename"] == "STOPPING":
-        top = processes.look(program["pid"])
-        reaper_is_late = time.monotonic() > patience_ends and process_tree.is_reaper(top.pid)
+        pid = program["pid"]
+        reaper_is_late = time.monotonic() > deadline and process_tree.is_reaper(pid)
 
         if kill or reaper_is_late:
-            process_tree.kill_program(process_tree.main_process(top.pid), with_children=True)
-        elif not has_resent_sigterm and _has_executed(top):
-            top.send(signal.SIGTERM)  # the first one is lost if supervisord had only just forked
-            ProcessTree(top, with_top=True).resume()  # it cannot exit while paused
-            has_resent_sigterm = True
+            process_tree.kill_program(process_tree.main_process(pid), with_children=True)
+        elif not has_resent_sigterm:
+            has_resent_sigterm = _resend_sigterm(pid)
 
         time.sleep(POLL_SECONDS)
+
+
+def _resend_sigterm(pid: int) -> bool:
+    """Send SIGTERM to a child of supervisord again. Return False if it is too early for that.
+
+    The signal is lost if it arrives after supervisord's fork, but before the child's exec.
+    """
+    child = processes.look(pid)
+    has_executed = processes.command_line(child.pid) != processes.command_line(child.parent)
+    if not has_executed:
+        return False
+
+    child.send(signal.SIGTERM)
+    ProcessTree(child, with_top=True).resume()  # it cannot exit while paused
+    return True
 
 
 def resume_reaper(folder: str, name: str) -> None:
@@ -227,28 +248,37 @@ def _await_other_state(folder: str, name: str, state: str) -> str:
 def _kill(folder: str, names: Collection[str]) -> None:
     """Kill programs so that supervisord does not restart them.
 
-    A program's reaper is paused meanwhile. The program therefore dies at once, but supervisord only
-    sees the exit after it has been told to stop the program.
+    supervisord only sees a program exit when its reaper does. We therefore keep the reaper paused
+    until the program is dead and supervisord has been told to stop it.
     """
+    unique_names = list(dict.fromkeys(names))
     reapers = _reapers_by_name(folder, names)
-    try:
-        # Tell all the reapers first, because one program may exit when another one dies.
-        for reaper in reapers.values():
-            process_tree.pause_alone(reaper)
-            reaper.send(process_tree.KILL_PROGRAM)
-
-        for name in dict.fromkeys(names):
+    with _reapers_paused_for_kill(reapers.values()):
+        for name in unique_names:
             if name in reapers:
                 ProcessTree(reapers[name], with_top=False).kill()
                 request_stop(folder, name)
             else:
                 _kill_without_reaper(folder, name)
-    finally:
-        for reaper in reapers.values():
-            reaper.send(signal.SIGCONT)
 
     for reaper in reapers.values():
         ProcessTree(reaper, with_top=False).await_exit()
+
+
+@contextmanager
+def _reapers_paused_for_kill(reapers: Collection[processes.Process]) -> Iterator[None]:
+    """Pause reapers during the block, and tell them that their programs are about to be killed.
+
+    They are all told first, because one program may exit when another one dies.
+    """
+    try:
+        for reaper in reapers:
+            process_tree.pause_alone(reaper)
+            reaper.send(process_tree.KILL_PROGRAM)
+        yield
+    finally:
+        for reaper in reapers:
+            reaper.send(signal.SIGCONT)
 
 
 def _reapers_by_name(folder: str, names: Collection[str]) -> dict[str, processes.Process]:
@@ -269,11 +299,6 @@ def _kill_without_reaper(folder: str, name: str) -> None:
 
     late_children = processes.children(tree.top.pid)  # it may have forked just before the pause
     tree.kill(known_members=members + late_children)
-
-
-def _has_executed(process: processes.Process) -> bool:
-    """Return True if a process runs its own command, and is no longer a mere fork of its parent."""
-    return processes.command_line(process.pid) != processes.command_line(process.parent)
 
 
 def _delete_data(folder: str, name: str) -> None:

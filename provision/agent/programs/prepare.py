@@ -55,30 +55,51 @@ class Preparation(TypedDict):
     unfinished: bool
 
 
-def main(state: str, archive: str, *init_words: str) -> int:
+def main(state_directory: str, archive: str, *init_words: str) -> int:
     """Prepare the current directory for its program, and return the exit code."""
     _wait_while_deferred(Path(archive))
-    record_file = Path(state, "record.json")
-    init = list(init_words)
+    record_file = Path(state_directory, "record.json")
+    init_command = list(init_words)
 
     with tarfile.open(archive) as tar:
         record = _load(record_file, tar)
-        is_first_setup = _needs_first_setup(record, init)
-        if is_first_setup:
-            _empty(Path())
-            record = Preparation(files={}, init=[], unfinished=bool(init))
-        _save(record_file, record)
-        _unpack_changes(tar, record["files"])
+        if _needs_first_setup(record, init_command):
+            return _set_up(tar, record_file, init_command)
+        _update(tar, record_file, record, init_command)
+    return 0
 
-    if init and is_first_setup:
-        if not _initialize(init):
-            return 1
-        record["init"] = init
-    elif init and init != record["init"]:
+
+def _set_up(tar: tarfile.TarFile, record_file: Path, init_command: list[str]) -> int:
+    """Empty the directory, unpack the archive and run the init command. Return the exit code."""
+    _empty(Path())
+    record = Preparation(files={}, init=[], unfinished=bool(init_command))
+    _save(record_file, record)
+    _unpack_changes(tar, record["files"])
+
+    if init_command and not _initialize(init_command):
+        return 1
+
+    record["init"] = init_command
+    record["unfinished"] = False
+    _sync_all()
+    _finish(record_file, record)
+    return 0
+
+
+def _update(
+    tar: tarfile.TarFile, record_file: Path, record: Preparation, init_command: list[str]
+) -> None:
+    """Unpack whatever has changed since the directory was set up, and keep the program's data."""
+    _save(record_file, record)
+    old_versions = dict(record["files"])
+    _unpack_changes(tar, record["files"])
+
+    if init_command and init_command != record["init"]:
         sys.stderr.write(INIT_CHANGED)
 
-    _finish(record_file, record, is_first_setup)
-    return 0
+    if record["files"] != old_versions:
+        _sync_all()
+    _finish(record_file, record)
 
 
 def _wait_while_deferred(archive: Path) -> None:
@@ -126,12 +147,8 @@ def _initialize(init: list[str]) -> bool:
     return True
 
 
-def _finish(record_file: Path, record: Preparation, is_first_setup: bool) -> None:
-    """Make any changes durable, and record that the program is starting now."""
-    record["unfinished"] = False
-    has_changed = is_first_setup or record != json.loads(record_file.read_bytes())
-    if has_changed:
-        _sync_all()
+def _finish(record_file: Path, record: Preparation) -> None:
+    """Save the record, and note that the program is starting now."""
     _save(record_file, record)
 
     # ready.py takes the modification time of this directory as the program's start time.

@@ -77,7 +77,7 @@ def of(main: Process, *, with_children: bool = False) -> ProcessTree:
 def kill_program(main: Process, *, with_children: bool = False) -> None:
     """Kill a program's processes, and wait until the exit is visible to supervisord."""
     tree = of(main, with_children=with_children)
-    has_reaper = not tree.with_top
+    has_reaper = not tree.with_top  # a reaper is the top of its tree, but not a member
     if has_reaper:
         reaper = tree.top
         reaper.send(KILL_PROGRAM)
@@ -120,15 +120,16 @@ class ProcessTree(NamedTuple):
             members = self.members()
             stopped_now = {member.pid for member in members if _is_stopped(member, members)}
 
-            # Check twice in a row, because the CPU limiter may be about to resume a process.
-            stopped_twice = stopped_now & stopped_before
-            running = [member for member in members if member.pid not in stopped_twice]
+            # The CPU limiter may be about to resume a process, so it only counts as paused once we
+            # have seen it stopped twice in a row.
+            paused = stopped_now & stopped_before
+            stopped_before = stopped_now
+
+            running = [member for member in members if member.pid not in paused]
             if not running:
                 return
-
             for member in running:
                 member.send(signal.SIGSTOP)
-            stopped_before = stopped_now
         raise _no_effect(signal.SIGSTOP, running)
 
     def resume(self) -> None:

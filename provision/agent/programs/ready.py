@@ -88,9 +88,8 @@ class AwaitReady(Request[dict[str, NotReady]]):
             if not not_ready or time.monotonic() >= deadline:
                 return not_ready
 
-            # Repeat only the failed checks. The pause depends on which ones those are.
-            checks = {name: checks[name] for name in not_ready}
-            has_slow_checks = SLOW_CHECKS.intersection(checks.values())
+            checks = {name: checks[name] for name in not_ready}  # repeat only the failed ones
+            has_slow_checks = any(check in SLOW_CHECKS for check in checks.values())
             time.sleep(SLOW_POLL_SECONDS if has_slow_checks else POLL_SECONDS)
 
     def timeout(self) -> float:
@@ -140,19 +139,21 @@ def _examine(folder: str, programs: list[ProgramInfo], name: str, check: str) ->
         return _not_ready("is paused")  # the kernel still accepts connections for it
 
     reason = _reason(folder, program, name, check)
-    if not reason:
-        return None
+    return _diagnose(folder, program, name, main.pid, reason) if reason else None
 
+
+def _diagnose(folder: str, program: ProgramInfo, name: str, main_pid: int, reason: str) -> NotReady:
+    """Add a program's last exit and CPU time to the reason why it is not ready."""
     ended_at = _recent_exit(program)
-    if ended_at:
+    if ended_at:  # if its command is misspelt, there is no point in waiting
         last_line = _last_line(folder, name)
         if last_line.endswith(NOT_FOUND):
             return _not_ready(last_line, ended_at, is_final=True)
 
     not_ready = _not_ready(reason, ended_at)
     if program["pid"]:
-        cpu_seconds = processes.cpu_ns(main.pid) / 1e9
-        not_ready["process"] = ProcessUsage(pid=main.pid, cpu_seconds=cpu_seconds)
+        cpu_seconds = processes.cpu_ns(main_pid) / 1e9
+        not_ready["process"] = ProcessUsage(pid=main_pid, cpu_seconds=cpu_seconds)
     return not_ready
 
 
@@ -244,10 +245,15 @@ def _check(folder: str, name: str, check: str) -> str:
             return _run_reason(folder, name)
         if kind == "http":
             return _http_reason(target)
-        address, _, port = target.rpartition(":")
-        socket.create_connection((address, int(port)), ANSWER_SECONDS).close()
+        return _tcp_reason(target)
     except OSError as error:
         return f"{check}: {error.strerror or error}"
+
+
+def _tcp_reason(target: str) -> str:
+    """Return "" if ADDRESS:PORT accepts a connection. Raises OSError if it does not."""
+    address, _, port = target.rpartition(":")
+    socket.create_connection((address, int(port)), ANSWER_SECONDS).close()
     return ""
 
 

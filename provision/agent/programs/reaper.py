@@ -49,7 +49,7 @@ class Reaper:
     def __init__(self, data: str, group: str) -> None:
         self._data = data
         self._group = group
-        self._name = group.rpartition("/")[2]
+        _, _, self._name = group.rpartition("/")  # the cgroup is named after the program
         #: A file that exists while the reaper runs, and stays behind if the reaper is killed.
         self._running_file = Path(data, "run", f"{self._name}.reaper")
         self._tree = ProcessTree(processes.look(os.getpid()), with_top=False)
@@ -66,12 +66,12 @@ class Reaper:
         self._start(command)
 
         request = self._await_end()
-        if request == signal.SIGTERM:
-            self._stop()
-        elif request is None:
+        if request is None:  # the program exited on its own
             self._report_exit()
+        elif request == signal.SIGTERM:
+            self._stop()
 
-        self._kill()
+        self._kill_remaining()
         self._output.finish()
         self._running_file.unlink(missing_ok=True)
         exit_with(self._exit_code or 0)
@@ -99,6 +99,7 @@ class Reaper:
             time.sleep(process_tree.POLL_SECONDS)
 
     def _start(self, command: list[str]) -> None:
+        """Start the program's main process, and begin to copy its output to the log."""
         if not adopt_orphans():
             self._say(
                 "this kernel does not support subreapers, so faults will miss orphaned processes"
@@ -106,7 +107,8 @@ class Reaper:
 
         pid = os.fork()
         if pid == 0:
-            self._execute(command)
+            self._execute(command)  # never returns
+
         self._main_pid = pid
         self._output.start()  # its thread inherits the blocked signals
 
@@ -150,10 +152,7 @@ class Reaper:
 
             seconds_left = deadline - time.monotonic()
             if seconds_left <= 0:
-                late = process_tree.named(self._tree.members())
-                self._say(
-                    f"sending SIGKILL to {late}, still running {STOP_SECONDS:g} s after SIGTERM"
-                )
+                self._report_timeout()
                 return
 
             received = signal.sigtimedwait(AWAITED, seconds_left)
@@ -161,7 +160,15 @@ class Reaper:
                 return
 
             # An orphan may have been forked after we sent SIGTERM, and nothing else will stop it.
-            targets = [member for member in self._tree.members() if member.parent == os.getpid()]
+            targets = self._children()
+
+    def _children(self) -> list[processes.Process]:
+        """Return the main process and the orphans that we have adopted, if they are alive."""
+        return [member for member in self._tree.members() if member.parent == os.getpid()]
+
+    def _report_timeout(self) -> None:
+        late = process_tree.named(self._tree.members())
+        self._say(f"sending SIGKILL to {late}, still running {STOP_SECONDS:g} s after SIGTERM")
 
     def _terminate_once(self, targets: list[processes.Process]) -> None:
         """Send SIGTERM to the targets that have not had it yet."""
@@ -181,7 +188,7 @@ class Reaper:
             self._say(f"{text}. Sending SIGKILL to {process_tree.named(survivors)}. {FOREGROUND}")
         self._record(text)
 
-    def _kill(self) -> None:
+    def _kill_remaining(self) -> None:
         """Kill all remaining processes so that the program can restart cleanly."""
         while self._reap():
             try:

@@ -69,8 +69,7 @@ def changes(programs: list[supervisord.ProgramInfo], count: int) -> tuple[list[s
 def main() -> None:
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     expiry_by_count: dict[int, float] = {}
-    # We do not know about any requests from before this process started.
-    earlier_requests_expire = time.monotonic() + REQUEST_SECONDS
+    started_at = time.monotonic()
     log.info("scaler: ready")
 
     for event in _events():
@@ -81,8 +80,10 @@ def main() -> None:
                 expiry_by_count[count] = now + REQUEST_SECONDS
 
         requested_counts = [count for count, expiry in expiry_by_count.items() if expiry > now]
-        if requested_counts or now > earlier_requests_expire:
-            adjust(os.curdir, max(requested_counts, default=0))
+        if requested_counts:
+            adjust(os.curdir, max(requested_counts))
+        elif now > started_at + REQUEST_SECONDS:  # any request from before our start has expired
+            adjust(os.curdir, 0)
 
 
 def _events() -> Iterator[Event]:

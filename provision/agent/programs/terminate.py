@@ -18,8 +18,8 @@ REDIS_SECONDS = 240
 TERM_SECONDS = 3
 KILL_SECONDS = 30  # large processes can be slow to exit on a busy machine
 POLL_SECONDS = 0.02
-#: The working directories of programs are at most two levels below the host's directory.
-PATHS_UPWARD = ("", "/..", "/../..")
+#: What the command lines of redis-server and valkey-server have in common.
+REDIS_COMMAND = "-server"
 
 
 class TerminateAll(Request[None]):
@@ -47,19 +47,24 @@ class TerminateAll(Request[None]):
 
 def _stop_gracefully(folder: str, uids: set[int]) -> None:
     """Send SIGTERM to supervisord and then to whatever remains, and give each time to exit."""
-
-    def matching(text: str) -> list[Process]:
-        commands = _host_processes(folder, uids)
-        return [process for process, command in commands.items() if text in command]
-
-    _send(matching("supervisord"), signal.SIGTERM)
-    wait_until(lambda: not matching("supervisord"), SUPERVISORD_SECONDS, POLL_SECONDS)
+    _send(_matching("supervisord", folder, uids), signal.SIGTERM)
+    _await_exit("supervisord", folder, uids, SUPERVISORD_SECONDS)
 
     # A stopped process handles SIGTERM only after SIGCONT.
     _send(_host_processes(folder, uids), signal.SIGTERM, signal.SIGCONT)
-    # Give redis-server or valkey-server time to save its data.
-    wait_until(lambda: not matching("-server"), REDIS_SECONDS, POLL_SECONDS)
+    _await_exit(REDIS_COMMAND, folder, uids, REDIS_SECONDS)  # it saves its data first
     wait_until(lambda: not _host_processes(folder, uids), TERM_SECONDS, POLL_SECONDS)
+
+
+def _matching(text: str, folder: str, uids: set[int]) -> list[Process]:
+    """Return the host's processes whose command lines contain `text`."""
+    commands = _host_processes(folder, uids)
+    return [process for process, command in commands.items() if text in command]
+
+
+def _await_exit(text: str, folder: str, uids: set[int], seconds: float) -> None:
+    """Wait up to `seconds` for the host's processes whose command lines contain `text` to exit."""
+    wait_until(lambda: not _matching(text, folder, uids), seconds, POLL_SECONDS)
 
 
 def _kill_all(folder: str, uids: set[int]) -> None:
@@ -107,17 +112,27 @@ def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
     """
     words = processes.command_line(process.pid)
     owner = os.stat(f"/proc/{process.pid}")
+
     if _is_launcher(words, folder) or _is_systemd_supervisord(words, folder):
         return True
-    if owner.st_uid not in uids:
+
+    is_hosts_user = owner.st_uid in uids
+    if not is_hosts_user:
         return _mentions(words, folder) and _works_inside(process.pid, folder)
     if _is_word_count_command(words, folder):
         return True
 
     with accounts.acting_as(owner.st_uid, owner.st_gid):  # in a container, root cannot inspect it
-        if _works_inside(process.pid, folder):
-            return _mentions(words, folder) or not process.has_terminal
+        return _was_started_for_host(process, words, folder)
+
+
+def _was_started_for_host(process: Process, words: list[str], folder: str) -> bool:
+    """Tell the host's processes from others that belong to the same user."""
+    if not _works_inside(process.pid, folder):
         return _descends_from_supervisord(process.pid, folder)
+
+    may_be_interactive = process.has_terminal
+    return _mentions(words, folder) or not may_be_interactive
 
 
 def _mentions(words: list[str], folder: str) -> bool:
@@ -147,16 +162,19 @@ def _descends_from_supervisord(pid: int, folder: str) -> bool:
 
 def _works_inside(pid: int, folder: str) -> bool:
     """Return True if a process's working directory is in `folder`, even via a symlink or chroot."""
-    link = f"/proc/{pid}/cwd"
-    directory = os.readlink(link).removesuffix(" (deleted)")
+    cwd = f"/proc/{pid}/cwd"
+    directory = os.readlink(cwd).removesuffix(" (deleted)")
     prefixes = (f"{folder}/", f"{os.path.realpath(folder)}/")
     if f"{directory}/".startswith(prefixes):
         return True
 
-    # In a chroot the path is different, so compare the directories themselves.
-    with suppress(OSError):
-        return any(os.path.samefile(link + upward, folder) for upward in PATHS_UPWARD)
-    return False
+    # In a chroot the path is different, so compare the directories themselves. Programs start at
+    # most two levels below the host's directory.
+    candidates = (cwd, f"{cwd}/..", f"{cwd}/../..")
+    try:
+        return any(os.path.samefile(candidate, folder) for candidate in candidates)
+    except OSError:
+        return False
 
 
 def _send(targets: Iterable[Process], *signals: signal.Signals) -> None:
