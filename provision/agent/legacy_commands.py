@@ -32,20 +32,21 @@ def main(module: str) -> None:
         runpy.run_module(f"provision.agent.programs.{MOVED_PROGRAMS[module]}", run_name="__main__")
         return
 
+    # `python -m faults.host` takes the command as its first argument. The others are named for it.
     words = sys.argv[1:] if module == "__main__" else [module, *sys.argv[1:]]
     try:
-        _run(words)
+        not_ready = _run(words)
     except OSError as error:
         sys.exit(str(error))
-    sys.exit(0)
+    sys.exit(1 if module == "ready" and not_ready else 0)
 
 
-def _run(words: list[str]) -> None:
+def _run(words: list[str]) -> list[str] | None:
+    """Run the command that fits the words. Only `ready` returns anything."""
     for usage, command in COMMANDS.items():
         arguments = _match(usage, words)
         if arguments is not None:
-            command(*arguments)
-            return
+            return command(*arguments)
     sys.exit(EXIT_USAGE)
 
 
@@ -157,8 +158,8 @@ def _measure_round_trips(seconds: str, *targets: str) -> None:
     print(json.dumps(MeasureRoundTrips(targets=targets, seconds=float(seconds)).run("")))
 
 
-def _await_ready(seconds: str, folder: str, *assignments: str) -> None:
-    """Wait for programs, each given as NAME=CHECK. Exit with code 1 if any is not ready."""
+def _await_ready(seconds: str, folder: str, *assignments: str) -> list[str]:
+    """Wait for programs, each given as NAME=CHECK, and return those that are not ready."""
     checks = {}
     for assignment in assignments:
         name, _, check = assignment.partition("=")
@@ -166,8 +167,7 @@ def _await_ready(seconds: str, folder: str, *assignments: str) -> None:
 
     not_ready = AwaitReady(checks=checks, seconds=float(seconds)).run(folder)
     print(json.dumps({name: problem["reason"] for name, problem in not_ready.items()}))
-    if not_ready:
-        sys.exit(1)
+    return list(not_ready)
 
 
 def _delay(_fault_id: str, *numbers: str) -> None:
@@ -209,7 +209,7 @@ def _restart(folder: str, *words: str) -> None:
 
 
 #: Each command's function receives the words in angle brackets, and then any that "..." stands for.
-COMMANDS: dict[str, Callable[..., None]] = {
+COMMANDS: dict[str, Callable[..., list[str] | None]] = {
     "begin --data <folder>": _begin,
     "list --data <folder> ...": _list,
     "heal --data <folder> ...": _heal,

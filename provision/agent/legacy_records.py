@@ -1,7 +1,7 @@
 """Convert the fault records of older versions. legacy.py has the faults that they refer to."""
 
 import re
-from typing import Any, NamedTuple, TypedDict
+from typing import Any, TypedDict
 
 from cgroups import processes
 from provision.agent.protocol import EncodedMessage
@@ -19,27 +19,10 @@ class Changes(TypedDict, total=False):
     effect: EncodedMessage
 
 
-class ShellRecord(NamedTuple):
-    """A record from the time when a shell script, `heal`, undid each fault."""
-
-    id: str
-    fault: str
-    target: str
-    before: str
-    heal: str
-
-
 def upgrade_record(record: dict[str, Any]) -> Changes:
     """Return the fields that must change to bring a stored fault record up to date, if any."""
     if "effect" not in record:
-        old_record = ShellRecord(
-            fault=record["fault"],
-            before=record["before"],
-            target=record["target"],
-            id=record["id"],
-            heal=record["heal"],
-        )
-        return _upgrade_shell_record(old_record)
+        return _upgrade_shell_record(record)
 
     effect = record["effect"]
     if effect["action"] == "Partition" and "shared_chains" not in effect["arguments"]:
@@ -47,47 +30,53 @@ def upgrade_record(record: dict[str, Any]) -> Changes:
     return {}
 
 
-def _upgrade_shell_record(record: ShellRecord) -> Changes:
-    """Upgrade a record that stores a shell command to heal its fault.
+def _upgrade_shell_record(record: dict[str, Any]) -> Changes:
+    """Upgrade a record from the time when a shell script, `heal`, undid each fault.
 
     Faults that can interact with other faults, such as pauses and power cuts, are converted to the
     current `Fault` classes. So are partitions, whose scripts fail on hosts with native nftables
-    rules. Any other fault is still healed by the shell command in its record.
+    rules. Any other fault is still healed by its script.
     """
-    if record.fault in ("pause", "pause-worker"):
-        return _as_program_fault("Pause", record)
-    if record.fault in ("stop", "stop-redis", "kill"):
-        return _as_program_fault("Stop", record)
-    if record.fault == "power-cut":
-        return {"effect": EncodedMessage(version=1, action="PowerCut", arguments={})}
-    if record.fault == "fill-disk":
-        return {"effect": EncodedMessage(version=1, action="FillDisk", arguments={})}
-    if re.search(UNHOOK, record.heal):
-        return _as_partition(record)
+    kind = record["fault"]
+    if kind in ("pause", "pause-worker"):
+        return _as_program_fault("Pause", record["target"], record["before"])
+    if kind in ("stop", "stop-redis", "kill"):
+        return _as_program_fault("Stop", record["target"], record["before"])
+    if kind == "power-cut":
+        return {"effect": _effect("PowerCut")}
+    if kind == "fill-disk":
+        return {"effect": _effect("FillDisk")}
 
-    arguments = {"undo": record.heal, "ports": _ports(record.heal)}
-    return {"effect": EncodedMessage(version=1, action="ShellFault", arguments=arguments)}
-
-
-def _as_program_fault(action: str, record: ShellRecord) -> Changes:
-    pid_and_start = [int(word) for word in record.before.split()]
-    effect = EncodedMessage(version=1, action=action, arguments={"program": record.target})
-    return {"before": pid_and_start, "effect": effect}
+    script = record["heal"]  # the faults above can be healed without it
+    is_partition = re.search(UNHOOK, script)
+    if is_partition:
+        daemon = _delay_daemon(record["id"], record["before"])
+        return {"before": daemon, "effect": _partition_effect(script)}
+    return {"effect": _effect("ShellFault", undo=script, ports=_ports(script))}
 
 
-def _as_partition(record: ShellRecord) -> Changes:
+def _effect(action: str, **arguments: Any) -> EncodedMessage:
+    return EncodedMessage(version=1, action=action, arguments=arguments)
+
+
+def _as_program_fault(action: str, program: str, before: str) -> Changes:
+    pid_and_start = [int(word) for word in before.split()]
+    return {"before": pid_and_start, "effect": _effect(action, program=program)}
+
+
+def _partition_effect(script: str) -> EncodedMessage:
     """Recover a partition's chains and queue from its script, the only place that names them."""
-    jumps = list(re.finditer(UNHOOK, record.heal))
+    jumps = list(re.finditer(UNHOOK, script))
+    cluster = jumps[0]["cluster"]
     rules = [{"table": jump["table"], "hook": jump["hook"], "text": ""} for jump in jumps]
 
     queue = None
-    if removal := re.search(REMOVE_QUEUE, record.heal):
+    if removal := re.search(REMOVE_QUEUE, script):
         queue = {"handle": removal["handle"], "rate": "", "delay": 0, "jitter": 0}
 
-    cluster = jumps[0]["cluster"]
-    arguments = {"cluster": cluster, "rules": rules, "queue": queue, "ports": _ports(record.heal)}
-    effect = EncodedMessage(version=1, action="SharedChainPartition", arguments=arguments)
-    return {"before": _delay_daemon(record), "effect": effect}
+    return _effect(
+        "SharedChainPartition", cluster=cluster, rules=rules, queue=queue, ports=_ports(script)
+    )
 
 
 def _ports(script: str) -> list[int]:
@@ -99,14 +88,14 @@ def _ports(script: str) -> list[int]:
     return [int(port) for port in ports.split()]
 
 
-def _delay_daemon(record: ShellRecord) -> list[int] | None:
+def _delay_daemon(fault_id: str, before: str) -> list[int] | None:
     """Return the queue number, PID and start time of a partition's NFQUEUE daemon, if any."""
-    if not record.before:
+    if not before:
         return None
-    pid, queue_number = map(int, record.before.split())
+    pid, queue_number = map(int, before.split())
 
     # The record has no start time, so the command line must prove that the PID was not reused.
     command_line = processes.read(pid, "cmdline").split(b"\0")
-    if record.id.encode() not in command_line:
+    if fault_id.encode() not in command_line:
         return None
     return [queue_number, pid, processes.look(pid).start]

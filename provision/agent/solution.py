@@ -25,11 +25,12 @@ class AskDriver(Request[dict[str, Any]]):
 
     def run(self, folder: str) -> dict[str, Any]:
         try:
-            return dict(json.loads(self._ask(folder)))
+            reply: dict[str, Any] = json.loads(self._ask(folder))
         except (FileNotFoundError, ConnectionRefusedError):
             return {"error": "The driver is not running. Run `fab provision`."}
         except (OSError, ValueError):
             return {"error": "The driver did not answer. Run `fab logs --process driver`."}
+        return reply
 
     def _ask(self, folder: str) -> bytes:
         """Send the call to the driver as a line of JSON, and return the line that it sends back."""
