@@ -65,15 +65,18 @@ def check_ports(
     `reached` names the hosts that have responded. If no host has failed, a note explains why any
     links could not be tested.
     """
-    counts = reporter.counts
-    changed = [name for name in counts if counts[name].changed and not counts[name].failed]
-    starting = [] if dry_run else changed
+    starting = []  # the hosts whose servers may not have opened their ports yet
+    if not dry_run:
+        for name, counts in reporter.counts.items():
+            if counts.changed and not counts.failed:
+                starting.append(name)
 
-    survey = _Survey(cluster, unavailable=counts.keys() - reached)
+    unavailable = [name for name in reporter.counts if name not in reached]
+    survey = _Survey(cluster, unavailable)
     blocked = survey.blocked(_links_of(cluster.inventory, reached), starting)
     _report_blocked(blocked, reporter)
 
-    has_failures = any(host_counts.failed for host_counts in counts.values())
+    has_failures = any(counts.failed for counts in reporter.counts.values())
     if survey.obstacles and not has_failures:
         reporter.note(_describe_obstacles(survey.obstacles))
 
@@ -96,37 +99,47 @@ def _links_of(inventory: Inventory, names: Collection[str]) -> list[Link]:
 
 
 def _report_blocked(blocked: Mapping[Link, str], reporter: Reporter) -> None:
-    """Report each blocked link as a failure of its target, or of its source with `--limit`."""
+    """Report each blocked link as a failure of one of its hosts, preferably the target."""
     errors_by_host: dict[str, dict[Link, str]] = defaultdict(dict)
     for link, error in blocked.items():
-        host = link.target if link.target.name in reporter.counts else link.source
+        is_target_selected = link.target.name in reporter.counts  # --limit may leave it out
+        host = link.target if is_target_selected else link.source
         errors_by_host[host.name][link] = error
 
     for name, errors in errors_by_host.items():
-        counts = reporter.counts[name]
-        earlier_error = counts.error
-        message = _describe_blocked(errors)
-        reporter.fail(name, message)
-        # A firewall may explain the earlier error, such as a replica's timeout, so it goes first.
-        counts.error = f"{message}\n{earlier_error}".strip()
+        _fail_with_cause(name, _describe_blocked(errors), reporter)
+
+
+def _fail_with_cause(name: str, cause: str, reporter: Reporter) -> None:
+    """Report a failure, and list it in the recap ahead of the host's earlier error, if any.
+
+    A blocked link may well explain that error, such as a replica's timeout.
+    """
+    counts = reporter.counts[name]
+    earlier_error = counts.error
+    reporter.fail(name, cause)
+    counts.error = f"{cause}\n{earlier_error}".strip()
 
 
 def _describe_blocked(errors: Mapping[Link, str]) -> str:
+    """Say which hosts cannot connect to which, given each blocked link's errno name."""
     sources_by_target = defaultdict(list)
     for link, error in errors.items():
-        target = f"{link.target.name} at {link.address} ({describe(error).lower()})"
+        reason = describe(error).lower()
+        target = f"{link.target.name} at {link.address} ({reason})"
         sources_by_target[target].append(link.source.name)
 
-    problems = " ".join(
-        f"{', '.join(sources)} cannot connect to {target}."
-        for target, sources in sources_by_target.items()
-    )
+    sentences = []
+    for target, sources in sources_by_target.items():
+        sentences.append(f"{', '.join(sources)} cannot connect to {target}.")
+
     port_numbers = sorted({link.port for link in errors})
     ports = " and ".join(f"port {number}" for number in port_numbers)
-    return (
-        f"{problems} Allow TCP {ports} in every firewall between these hosts, check their addresses"
+    sentences.append(
+        f"Allow TCP {ports} in every firewall between these hosts, check their addresses"
         " in the inventory, and run `fab provision` again."
     )
+    return " ".join(sentences)
 
 
 def _describe_obstacles(obstacles: Iterable[_Obstacle]) -> str:
@@ -151,19 +164,21 @@ class _Survey:
     def blocked(self, links: list[Link], starting: Collection[str]) -> dict[Link, str]:
         """Return the errno name for each blocked link. Wait for servers on the `starting` hosts."""
         suspects = self._probe(links, QUICK_SECONDS)
-        before = self._await_servers(suspects, starting)
+        inspections_before = self._await_servers(suspects, starting)
 
-        errors = self._probe(self._without_faults(suspects, before), PATIENT_SECONDS)
+        # Give the suspects a second chance, with a longer timeout.
+        unexplained = self._rule_out_faults(suspects, inspections_before)
+        errors = self._probe(unexplained, PATIENT_SECONDS)
         overloaded_ports = self._find_overloaded_ports(errors)
-        after = self._inspect(errors)
+        inspections_after = self._inspect(errors)
 
         blocked = {}
-        for link in self._without_faults(errors, after):
+        for link in self._rule_out_faults(errors, inspections_after):
             target = link.target.name
-            listened_throughout = _listeners(link, before) & _listeners(link, after)
+            is_refused = errors[link] in REFUSALS
             if link.port in overloaded_ports.get(target, ()):
                 self.obstacles.add(_Obstacle(target, f"port {link.port} is overloaded"))
-            elif errors[link] in REFUSALS and not listened_throughout:
+            elif is_refused and not _kept_listening(link, inspections_before, inspections_after):
                 self.obstacles.add(_Obstacle(target, f"not listening on port {link.port}"))
             else:
                 blocked[link] = errors[link]
@@ -175,7 +190,7 @@ class _Survey:
         """Give the servers on the `starting` hosts time to listen. Return the last inspections."""
         for _ in attempts(START_SECONDS, POLL_SECONDS):
             inspections = self._inspect(links)
-            unexplained = self._without_faults(links, inspections)
+            unexplained = self._rule_out_faults(links, inspections)
             awaited = [link for link in unexplained if link.target.name in starting]
             if all(_listeners(link, inspections) for link in awaited):
                 break
@@ -192,8 +207,9 @@ class _Survey:
         sources = {link.source for link in self._testable(links)}
         replies = self._ask(probe, sources)
 
+        # A source that failed to reply now counts as absent, so fewer links may be testable.
         errors = {}
-        for link in self._testable(links):  # without the sources that did not reply
+        for link in self._testable(links):
             errors_by_address = replies[link.source.name]
             if error := errors_by_address[link.address]:
                 errors[link] = error
@@ -229,7 +245,7 @@ class _Survey:
         return "not provisioned" if lacks_agent or connector.lacks_network else "unavailable"
 
     def _testable(self, links: Iterable[Link]) -> list[Link]:
-        """Return the links whose hosts both respond to the controller."""
+        """Return the links whose hosts both respond. Add any absent hosts to `obstacles`."""
         testable = []
         for link in links:
             absent = [host.name for host in link.hosts if host.name in self._absent]
@@ -239,10 +255,10 @@ class _Survey:
                 testable.append(link)
         return testable
 
-    def _without_faults(
+    def _rule_out_faults(
         self, links: Iterable[Link], inspections: Mapping[str, Inspection]
     ) -> list[Link]:
-        """Return the links whose failure cannot be explained by an active fault."""
+        """Return the links that no active fault affects. Add any such faults to `obstacles`."""
         unexplained = []
         for link in self._testable(links):
             if faults := self._faults_affecting(link, inspections):
@@ -263,6 +279,16 @@ class _Survey:
                 if fault["fault"] == "partition" or targets_server:
                     obstacles.append(_Obstacle(host.name, f"active {fault['fault']} fault"))
         return obstacles
+
+
+def _kept_listening(
+    link: Link, before: Mapping[str, Inspection], after: Mapping[str, Inspection]
+) -> bool:
+    """Return True if the same process was listening on a link's port at both inspections.
+
+    Only then can we blame a refused connection on a REJECT rule, which looks like a closed port.
+    """
+    return bool(_listeners(link, before) & _listeners(link, after))
 
 
 def _listeners(link: Link, inspections: Mapping[str, Inspection]) -> set[str]:

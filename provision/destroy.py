@@ -160,6 +160,11 @@ class Scope:
     remaining: list[Host]
     is_everything: bool = False
 
+    @property
+    def must_keep_results(self) -> bool:
+        """True if the removal has to be checked, because it could lose results by accident."""
+        return bool(self.doomed) and not self.is_everything
+
 
 def run(
     inventory: Inventory,
@@ -213,26 +218,30 @@ def destroy(
         else:
             data_link.remove_if_unused(inventory)
 
-        if hosts:
-            _report_other_clusters(cluster, reporter)
-        else:
+        only_orphans = not hosts
+        if only_orphans:
             _remove_from_rosters(cluster, [host.name for host in removed])
+        else:
+            _report_other_clusters(cluster, reporter)
 
 
 def _scope(cluster: Hosts, hosts: list[Host], *, is_limited: bool) -> Scope:
     """Decide what to remove. An empty list of `hosts` stands for the cluster's orphans."""
     inventory = cluster.inventory
+    if not hosts:
+        orphans = rosters.orphans(inventory, cluster.read_rosters())
+        return Scope(doomed=orphans, remaining=list(inventory.hosts))
+
     remaining = [host for host in inventory.hosts if host not in hosts]
-    if hosts and remaining:
+    if remaining:
         return Scope(doomed=hosts, remaining=remaining)
 
+    # Every host in the inventory is doomed. The orphans go too, unless the user named the hosts.
     orphans = rosters.orphans(inventory, cluster.read_rosters())
-    if not hosts:
-        return Scope(doomed=orphans, remaining=remaining)
     if not is_limited:
         return Scope(doomed=[*hosts, *orphans], remaining=[], is_everything=True)
 
-    # The user named every host. If there is only one, they may just want to rebuild it.
+    # Someone who names a cluster's only host may just want to rebuild it.
     is_everything = len(hosts) > 1 and not orphans
     return Scope(doomed=hosts, remaining=orphans, is_everything=is_everything)
 
@@ -242,18 +251,18 @@ def _report_other_clusters(cluster: Hosts, reporter: Reporter) -> None:
 
     Raises NotRemoved if there is one, and there was nothing to remove under the inventory's name.
     """
-    cluster_existed = any(counts.changed or counts.failed for counts in reporter.counts.values())
     others = other_clusters.find(cluster)
-    ours = [other.description for other in others if other.is_ours]
+    ours = [other for other in others if other.is_ours]
 
-    if cluster_existed:
-        for description in ours:
-            reporter.note(description)
-    elif ours:
-        raise NotRemoved(" ".join(["Nothing was removed.", *ours]))
-    else:
-        for other in others:  # the user may have meant one of these
-            reporter.note(other.description)
+    cluster_existed = any(counts.changed or counts.failed for counts in reporter.counts.values())
+    if ours and not cluster_existed:
+        descriptions = " ".join(other.description for other in ours)
+        raise NotRemoved(f"Nothing was removed. {descriptions}")
+
+    # If there was nothing to remove, the user may have meant any of the others.
+    worth_noting = ours if cluster_existed else others
+    for other in worth_noting:
+        reporter.note(other.description)
 
 
 def _remove_from_rosters(cluster: Hosts, names: list[str]) -> None:
@@ -272,21 +281,23 @@ def _clear_hosts(
     inventory: Inventory, scope: Scope, reporter: Reporter, *, force: bool, forget: bool
 ) -> list[Host]:
     """Remove the processes and files of the doomed hosts. Return the hosts where that worked."""
-    reporter.counts = {host.name: StepCounts() for host in scope.doomed}  # including the orphans
-    orphans = rosters.unlisted(inventory, [*scope.doomed, *scope.remaining])
+    # So far, the reporter does not know the orphans.
+    reporter.counts = {host.name: StepCounts() for host in scope.doomed}
 
+    orphans = rosters.unlisted(inventory, [*scope.doomed, *scope.remaining])
     with (
         Hosts(inventory.with_hosts(orphans), may_differ=True) as cluster,
         exclusive_hosts(cluster, scope.doomed),
     ):
-        if scope.is_everything or not scope.doomed:
-            errors = _remove_hosts(cluster, scope.doomed, reporter)
-        else:
+        if scope.must_keep_results:
             remedy = _remedy(inventory, scope)
             errors = _remove_guarded(cluster, scope, reporter, remedy, force=force)
+        else:
+            errors = _remove_hosts(cluster, scope.doomed, reporter)
 
-        for orphan in rosters.unlisted(inventory, scope.doomed):
-            if isinstance(errors.get(orphan.name), ConnectionFailed):
+        for orphan in orphans:
+            is_unreachable = isinstance(errors.get(orphan.name), ConnectionFailed)
+            if is_unreachable:
                 _give_up_on(orphan, errors, reporter, forget=forget)
 
         for name, error in errors.items():

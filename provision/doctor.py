@@ -63,6 +63,10 @@ FREE_BYTES = 2 * GIB  # warn if there is less free space than this
 EXPIRY_NOTICE = timedelta(days=90)  # warn if a certificate expires sooner than this
 TRY_AGAIN = "Fix the problem and run `fab doctor` again."
 RENEW = "Run `fab provision` to renew it."
+#: Here, {address} is shown as it is. It refers to the placeholder in a program's command.
+USE_PRIVATE_ADDRESS = (
+    "Programs cannot listen on {address}. Behind NAT, use the host's private address."
+)
 UNKNOWN = "cannot tell whether processes survive a logout"
 CHECK_LOGIND = "Check `systemctl status systemd-logind dbus`."
 NO_SCOPE = (
@@ -161,7 +165,7 @@ def _namespace_features() -> Iterator[Finding]:
     """Try what hosts and partitions need from the kernel, in temporary namespaces."""
     checks, cleanup = capability_checks.namespace_checks(secrets.token_hex(3))
     try:
-        yield from _try((*checks, *capability_checks.PARTITIONS), _run_here)
+        yield from _try_capabilities((*checks, *capability_checks.PARTITIONS), _run_here)
     finally:
         _run_here(cleanup)
 
@@ -173,6 +177,7 @@ def _ssh_hosts(inventory: Inventory) -> Iterator[Finding]:
         try:
             return list(_ssh_host(inventory, cluster.connector(host)))
         except ConnectorError as error:
+            # The finding names the host already, so remove it from the start of the message.
             reason = str(error).removeprefix(f"{host.name} ").removeprefix(f"{host.name}: ")
             return [
                 Finding(PROBLEM, "ssh", reason, TRY_AGAIN),
@@ -203,7 +208,7 @@ def _ssh_host(inventory: Inventory, connector: Connector) -> Iterator[Finding]:
     yield from _any_machine(inventory, host.data, run)
     yield from _placement(inventory, host, run)
     yield from _drift(inventory, host, run)
-    yield from _try((capability_checks.CGROUPS, *capability_checks.PARTITIONS), run)
+    yield from _try_capabilities((capability_checks.CGROUPS, *capability_checks.PARTITIONS), run)
     yield from _certificates(folder, run)
     if python_version >= PYTHON_AT_LEAST:  # this check needs the agent
         yield from _ssh_logout_risks(inventory, connector)
@@ -224,7 +229,7 @@ def _folders_of_other_clusters(inventory: Inventory, host: Host, run: Run) -> It
 def _any_machine(inventory: Inventory, data: str, run: Run) -> Iterator[Finding]:
     """Run the checks that are the same for this machine and for an SSH host."""
     yield from _programs(inventory, run)
-    yield from _try(capability_checks.inventory_checks(inventory), run)
+    yield from _try_capabilities(capability_checks.inventory_checks(inventory), run)
     yield _free_space(data, run)
 
 
@@ -240,7 +245,9 @@ def _output(done: ShellResult) -> str:
     return done.stdout if done.exit_code == 0 else done.stderr
 
 
-def _try(checks: Iterable[capability_checks.CapabilityCheck], run: Run) -> Iterator[Finding]:
+def _try_capabilities(
+    checks: Iterable[capability_checks.CapabilityCheck], run: Run
+) -> Iterator[Finding]:
     """Run the command of each check, and report whether it works."""
     for check in checks:
         done = run(check.command)
@@ -300,11 +307,10 @@ def _placement(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
     for problem in placement_problems(facts, inventory, host):
         yield Finding(PROBLEM, "settings", problem, TRY_AGAIN)
 
-    # On a host with Redis, this is one of the problems above.
+    # A missing address only counts as a problem if the host runs Redis. Otherwise, it is a warning.
     if facts.lacks_address and host not in inventory.redis_hosts:
         text = f"none of this host's interfaces has the address {host.address}"
-        fix = "Programs cannot listen on {address}. Behind NAT, use the host's private address."
-        yield Finding(WARNING, "address", text, fix)
+        yield Finding(WARNING, "address", text, USE_PRIVATE_ADDRESS)
 
 
 def _drift(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
@@ -312,15 +318,19 @@ def _drift(inventory: Inventory, host: Host, run: Run) -> Iterator[Finding]:
     facts = _gather(integrity_facts(inventory, host), run)
     fix = "Run `fab provision` to repair it."
 
-    folder = inventory.folder(host)
-    environments_in_use = _output(run(f"readlink {folder}/env {folder}/etc/*.env; true")).split()
-    for path in environments_in_use:
-        state = facts.environments.get(Path(path).name, DAMAGED)
-        if state == DAMAGED:
+    for path in _environments_in_use(inventory.folder(host), run):
+        state = facts.environments.get(Path(path).name)
+        if state is None or state == DAMAGED:
             yield Finding(PROBLEM, "environment", f"{path} has missing or modified files", fix)
 
     for path in sorted(facts.wrong_trees):
         yield Finding(PROBLEM, "files", f"{path} has files with the wrong owner or mode", fix)
+
+
+def _environments_in_use(folder: str, run: Run) -> list[str]:
+    """Return the paths of the Python environments that a host's data directory links to."""
+    listing = run(f"readlink {folder}/env {folder}/etc/*.env; true")
+    return _output(listing).split()
 
 
 def _programs(inventory: Inventory, run: Run) -> Iterator[Finding]:
@@ -329,10 +339,11 @@ def _programs(inventory: Inventory, run: Run) -> Iterator[Finding]:
     yield from _redis(inventory, facts)
 
     for name in needed_programs(inventory):
-        has_version_check = name == "redis-server" or "python" in name
         if name in facts.missing:
             yield _missing_program(name, facts)
-        elif not has_version_check:
+        elif name == "redis-server" or "python" in name:
+            continue  # other checks report these, with their versions
+        else:
             yield Finding(OK, name, WORKS)
 
 
@@ -343,10 +354,10 @@ def _missing_program(name: str, facts: Facts) -> Finding:
 
 
 def _redis(inventory: Inventory, facts: Facts) -> Iterator[Finding]:
-    """Check the servers and the Python that the inventory names, and the version of Redis."""
+    """Report any unusable server or Python that the inventory names, or else Redis's version."""
     if facts.server_problems:
         text = " ".join(facts.server_problems)
-        # Of these settings, only `python` is in the [cluster] table.
+        # A problem starts with its setting, such as "[cluster] python" or "[redis] server".
         subject = "python" if text.startswith("[cluster]") else "redis-server"
         yield Finding(PROBLEM, subject, text, TRY_AGAIN)
         return
@@ -407,15 +418,18 @@ def _free_space(folder: str, run: Run) -> Finding:
 
 
 def _certificates(folder: str, run: Run) -> Iterator[Finding]:
-    """Check a host's certificates, if it has any. Its clients use the same one as its servers."""
+    """Check the CA certificate and the one that a host's servers and clients share, if any."""
     paths = tls_files(folder)
-    has_certificates = run(f"[ -e {paths['ca']} ] || [ -e {paths['certificate']} ]").exit_code == 0
-    if not has_certificates:
+    either_exists = run(f"[ -e {paths['ca']} ] || [ -e {paths['certificate']} ]")
+    if either_exists.exit_code != 0:
         return
 
     from provision.host.secrets import certificates  # noqa: PLC0415 - slow to import
 
-    host_time = datetime.fromtimestamp(int(_output(run("date +%s"))), UTC)
+    # A host goes by its own clock to decide whether a certificate has expired.
+    host_seconds = int(_output(run("date +%s")))
+    host_time = datetime.fromtimestamp(host_seconds, UTC)
+
     subjects = {"ca": "CA certificate", "certificate": "host certificate"}
     pems = {name: _output(run(f"cat {paths[name]}")).encode() for name in subjects}
 
@@ -460,18 +474,20 @@ def _leftovers(inventory: Inventory) -> Iterator[Finding]:
     if not is_linux():
         return
 
-    other_clusters = local_leftovers.by_cluster(inventory)
-    of_orphans = other_clusters.pop(inventory.cluster.name, [])
-    running = [name for name in sorted(other_clusters) if _are_in_use(other_clusters[name])]
-    stopped = [name for name in sorted(other_clusters) if name not in running]
+    leftovers = local_leftovers.by_cluster(inventory)
+    our_leftovers = leftovers.get(inventory.cluster.name)
+
+    other_clusters = sorted(name for name in leftovers if name != inventory.cluster.name)
+    running = [name for name in other_clusters if _are_in_use(leftovers[name])]
+    stopped = [name for name in other_clusters if name not in running]
 
     if running:
         yield Finding(OK, "other clusters", f"{', '.join(running)}: running and possibly in use")
-    if of_orphans:
-        yield _orphaned(of_orphans)
+    if our_leftovers:
+        yield _orphaned(our_leftovers)
     for name in stopped:
-        yield _stopped_cluster(name, other_clusters[name])
-    if not of_orphans and not stopped:
+        yield _stopped_cluster(name, leftovers[name])
+    if not our_leftovers and not stopped:
         yield Finding(OK, "leftovers", "none")
 
 
@@ -556,7 +572,8 @@ def _local_logout_risks(inventory: Inventory) -> Iterator[Finding]:
 
     session = risks[0]  # the user and the login session are the same for all local hosts
     supervisord_pids = [risk["supervisord"] for risk in risks if risk["supervisord"]]
-    if session["user"]:
+    kills_new_processes = session["user"] != ""
+    if kills_new_processes:
         yield _logout_kills_new_processes(session)
     elif kills_namespaces:
         yield _logout_kills_namespaces()
@@ -600,7 +617,8 @@ def _ssh_logout_risks(inventory: Inventory, connector: Connector) -> Iterator[Fi
         yield Finding(WARNING, "logout", f"{UNKNOWN}: {error.reason}", CHECK_LOGIND)
         return
 
-    if risks["user"]:
+    kills_new_processes = risks["user"] != ""
+    if kills_new_processes:
         text = "faults may not expire, because their timers die with the SSH session"
         yield Finding(WARNING, "logout", text, NO_SCOPE)
 

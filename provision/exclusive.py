@@ -20,7 +20,6 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -76,25 +75,35 @@ class Locked(ProvisionError):
 @contextmanager
 def results_lock(cluster: Hosts, warn: Callable[[str], None]) -> Iterator[None]:
     """Lock the results on all hosts. Raises Locked if that takes longer than RESULTS_SECONDS."""
-    inventory = cluster.inventory
+    with _wait_for_results_lock(cluster, warn):
+        yield
+
+
+def _wait_for_results_lock(cluster: Hosts, warn: Callable[[str], None]) -> ExitStack:
     deadline = time.monotonic() + RESULTS_SECONDS
-    for attempt in count():
-        with ExitStack() as locks:
-            try:
-                locks.enter_context(cluster_lock(inventory.cluster.name, RESULTS))
-                locks.enter_context(exclusive_hosts(cluster, list(inventory.hosts), RESULTS))
-            except Locked as error:
-                if time.monotonic() >= deadline:
-                    raise
-                if attempt == 0:
-                    warn(f"{error} This command will then continue.")
-            else:
-                yield
-                return
+    has_warned = False
+    while True:
+        try:
+            return _lock_results(cluster)
+        except Locked as error:
+            if time.monotonic() >= deadline:
+                raise
+            if not has_warned:
+                warn(f"{error} This command will then continue.")
+                has_warned = True
 
         # Two controllers may each have locked some of the hosts. With a random pause, one of them
         # retries first and gets them all.
         time.sleep(random.uniform(0, ENDING_SECONDS))  # noqa: S311 - not a secret
+
+
+def _lock_results(cluster: Hosts) -> ExitStack:
+    """Lock the results here and on every host, or nowhere. Closing the stack releases the locks."""
+    inventory = cluster.inventory
+    with ExitStack() as locks:
+        locks.enter_context(cluster_lock(inventory.cluster.name, RESULTS))
+        locks.enter_context(exclusive_hosts(cluster, list(inventory.hosts), RESULTS))
+        return locks.pop_all()
 
 
 @contextmanager

@@ -46,9 +46,10 @@ def reason(inventory: Inventory, facts: Mapping[Host, Facts]) -> str:
         if change := _incompatible_change(host_facts.config, mode, servers):
             return change
 
-    have_all_responded = len(facts) == len(servers)
-    if mode == "raft" and have_all_responded and _has_lost_majority(facts):
-        return LOST_MAJORITY
+    if mode == "raft":
+        have_all_responded = len(facts) == len(servers)  # every host has a server in this mode
+        if have_all_responded and _has_lost_majority(facts):
+            return LOST_MAJORITY
     return ""
 
 
@@ -143,7 +144,8 @@ def _unknown_results(hosts: list[Host], reports: Reports) -> list[Risk]:
 
 def _unsaved_results(change: str, reports: Reports, kept: Versions) -> list[Risk]:
     """Report the jobs whose latest counts are not among the results that will be `kept`."""
-    unsaved = lacking(_versions_to_keep(change, reports), kept)
+    required = _versions_to_keep(change, reports)
+    unsaved = lacking(required, kept)
     if not unsaved:
         return []
 
@@ -152,6 +154,7 @@ def _unsaved_results(change: str, reports: Reports, kept: Versions) -> list[Risk
         cause = f"The results of {jobs} are not saved. {reasons(reports.problems)}"
         return [Risk(cause, GO_BACK)]
 
+    # No host had trouble saving, so these jobs must still be running.
     cause = f"The counts of {jobs} are not final, and would be lost."
     remedy = "Wait for all jobs to finish, or run `fab end-stream` or `fab cancel-job`."
     return [Risk(cause, remedy)]

@@ -30,11 +30,13 @@ def upgraded_roster(roster: Mapping[str, Any], config: Mapping[str, Any]) -> dic
     Old rosters do not tell members from orphans. If every member runs Redis, wc.json does.
     Otherwise, all hosts count as members until the cluster is provisioned again.
     """
+    # Older versions list the Redis servers only under "replicas".
     servers = config.get("servers") or config.get("replicas") or []
     replication = config.get("replication", "crdt")
     recorded_hosts = roster.get("hosts", [])
 
-    if servers and replication != "single":
+    all_members_run_redis = servers and replication != "single"
+    if all_members_run_redis:
         members = [{"name": server["host"], "address": server["address"]} for server in servers]
     else:
         members = recorded_hosts

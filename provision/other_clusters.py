@@ -86,8 +86,8 @@ def _remote_rosters(cluster: Hosts) -> dict[Path, Roster]:
 def _of_other_users(inventory: Inventory) -> Iterator[OtherCluster]:
     """Yield root's cluster of the same name or, under sudo, that of the user who ran sudo."""
     name = inventory.cluster.name
-    is_unprivileged = bool(own_namespaces.owner())
-    if is_unprivileged:
+    is_real_root = own_namespaces.owner() == ""
+    if not is_real_root:
         description = (
             f"Cluster {name} was created by root, and still exists. To remove it, run"
             f" `{sudo_command()}`."
@@ -110,8 +110,11 @@ def _in_folders(
         if not os.path.exists(folder / placement.MARK):
             continue
 
-        host_rosters = rosters.on_this_machine(inventory, f"{escape(str(folder))}/*")
-        projects = [roster.project for roster in host_rosters.values() if roster.project]
+        host_folders = f"{escape(str(folder))}/*"
+        host_rosters = rosters.on_this_machine(inventory, host_folders).values()
+
+        # The cluster counts as ours unless one of its hosts names another project.
+        projects = [roster.project for roster in host_rosters if roster.project]
         is_ours = all(project.has_inventory(inventory) for project in projects)
         yield OtherCluster(description, is_ours)
 

@@ -21,7 +21,7 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from socket import gethostname
-from typing import NamedTuple
+from typing import IO, NamedTuple
 
 from cgroups import dispositions, scopes
 from faultline_common.files import file_locks
@@ -61,6 +61,9 @@ cd /
 exec sleep infinity 2>/dev/null
 """
 UNSHARE = "unshare --user --map-root-user --mount --propagation slave --pid --fork --kill-child"
+#: Waits until its input is closed, and then runs the script in $1 in new namespaces. That script
+#: gets this shell's PID as its own $1.
+LAUNCH = f'read -r _; exec {UNSHARE} --mount-proc bash -c "$1" bash $$'
 #: Options of prctl(2).
 PR_SET_PDEATHSIG = 1
 PR_SET_DUMPABLE = 4
@@ -168,8 +171,9 @@ def enter(cluster: str = "rootless") -> None:
     with _in_use(data) as lock:
         holder = _holder(data)
 
-        sys.stdout.flush()
+        sys.stdout.flush()  # or the child would inherit the buffered output
         sys.stderr.flush()
+        # The parent stays outside the namespaces, to clean up after the command.
         if child := os.fork():
             exit_code = _wait(child)
             _stop_holder_if_unused(data, lock)
@@ -239,27 +243,33 @@ def _holder(data: Path) -> int:
     new_holder: subprocess.Popen[str] | None = None
     with (data / "holder").open("a+") as pid_file:
         for _ in attempts(HOLDER_SECONDS, POLL_SECONDS):
+            # If the lock is free, no holder is running or starting.
             if new_holder is None and file_locks.try_lock(pid_file.fileno()):
                 pid_file.truncate(0)
                 new_holder = _start_holder(data, pid_file.fileno())
 
-            pid_file.seek(0)
-            pid = pid_file.read().strip()
-            if pid and Path("/proc", pid).exists():
-                return int(pid)
+            if pid := _running_pid(pid_file):
+                return pid
 
-            if new_holder and new_holder.poll() is not None:
+            if new_holder and new_holder.poll() is not None:  # it exited before it was ready
                 _, errors = new_holder.communicate()
                 raise _creation_error(errors.strip())
     raise _creation_error(f"Timed out after {HOLDER_SECONDS:g} s.")
 
 
+def _running_pid(pid_file: IO[str]) -> int | None:
+    """Return the PID in a file, or None if the file is empty or that process has exited."""
+    pid_file.seek(0)
+    pid = pid_file.read().strip()
+    if pid and Path("/proc", pid).exists():
+        return int(pid)
+    return None
+
+
 def _start_holder(data: Path, lock: int) -> subprocess.Popen[str]:
     """Start the holder in new namespaces, outside our login session. It inherits `lock`."""
-    # The shell waits until its input is closed, so that we can move it before it has any children.
-    script = f'read -r _; exec {UNSHARE} --mount-proc bash -c "$1" bash $$'
     process = subprocess.Popen(
-        ["sh", "-c", script, "sh", HOLD],
+        ["sh", "-c", LAUNCH, "sh", HOLD],
         cwd=data,
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
@@ -270,6 +280,7 @@ def _start_holder(data: Path, lock: int) -> subprocess.Popen[str]:
         preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
     )
 
+    # The shell waits until its input is closed, so we can move it before it has any children.
     assert process.stdin  # noqa: S101 - narrows the type
     with process.stdin:
         scopes.leave_login(process.pid, "namespaces")
@@ -323,7 +334,8 @@ def _join(holder: int) -> None:
     # A process stays in its PID namespace. Only its children enter the one that it has joined.
     if child := os.fork():
         os._exit(_wait(child))
-    libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
+
+    libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM)  # do not outlive the parent
     libc.prctl(PR_SET_DUMPABLE, 1)  # otherwise we would not own our files in /proc
 
 

@@ -68,21 +68,24 @@ def _fingerprint(inventory: Inventory, program: UserProgram) -> str:
 
 def require_ours(inventory: Inventory, host_rosters: Mapping[str, Roster]) -> None:
     """Raise OtherProject if the hosts run the programs of another project that may still exist."""
-    owners = [roster.project for roster in rosters.current(inventory, host_rosters).values()]
-    others = [owner for owner in owners if owner and _may_exist_elsewhere(owner, inventory)]
+    others = []
+    for roster in rosters.current(inventory, host_rosters).values():
+        if roster.project and _may_exist_elsewhere(roster.project, inventory):
+            others.append(roster.project)
     if not others:
         return
 
-    project = project_of(inventory)
-    if project is None:
+    ours = project_of(inventory)
+    if ours is None:  # this is a temporary copy of a cluster
         return
+
     for other in others:
-        if other.checksum != project.checksum:
+        if other.checksum != ours.checksum:
             raise OtherProject(_refusal(inventory, other))
 
 
 def _may_exist_elsewhere(project: Project, inventory: Inventory) -> bool:
-    """Return False if `project` is in the same directory as `inventory`, or has been deleted."""
+    """Return True if `project` may still exist, in another directory than that of `inventory`."""
     if project.machine != gethostname():
         return True
 
@@ -94,8 +97,8 @@ def _may_exist_elsewhere(project: Project, inventory: Inventory) -> bool:
         path.stat()
     except (FileNotFoundError, NotADirectoryError):
         return False
-    except OSError:  # for example, it is in another user's home directory
-        return True
+    except OSError:
+        pass  # we cannot tell, for example because it is in another user's home directory
     return True
 
 

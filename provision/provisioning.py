@@ -133,9 +133,11 @@ def _require_free_addresses(
     inventory: Inventory, hosts: list[Host], existing_rosters: Mapping[str, Roster]
 ) -> None:
     """Raise ProvisionError if one of `hosts` wants an address that another host still uses."""
+    selected_names = {host.name for host in hosts}
     claimants = {host.address: host.name for host in hosts}
+
     for name, roster in existing_rosters.items():
-        if name in claimants.values():  # this run gives the host its new address
+        if name in selected_names:  # this run replaces the host's old address
             continue
 
         address = _address_in(roster, name)
@@ -229,19 +231,21 @@ def _create_namespaces(plan: Plan, hosts: list[Host]) -> None:
 
 def _update_hosts(plan: Plan, selected: list[Host]) -> None:
     """Work out the desired state of every host that has responded, and roll it out."""
-    excluded_facts = {}
-    secrets = _Secrets()
     if plan.inventory.cluster.counting:
-        excluded_facts = _gather_outside_limit(plan, selected)
-        secrets = _choose_secrets(plan, excluded_facts)
-        _install_servers(plan, excluded_facts)
+        facts_outside_limit = _gather_outside_limit(plan, selected)
+        secrets = _choose_secrets(plan, facts_outside_limit)
+        _install_servers(plan, facts_outside_limit)
+    else:  # without Redis, the hosts have nothing to agree on
+        facts_outside_limit = {}
+        secrets = _Secrets()
+
     if not plan.facts:  # installing Redis failed on every host
         return
 
     orphans = _find_orphans(plan)
     _note_missing_systemd(plan)
 
-    facts = _facts_by_host(plan, excluded_facts)
+    facts = _facts_by_host(plan, facts_outside_limit)
     sites = _desired_states(plan, facts, secrets, orphans)
     plan.stages = {host.name: site.stages for host, site in sites.items()}
 
@@ -259,9 +263,9 @@ def _gather_outside_limit(plan: Plan, selected: list[Host]) -> dict[str, Facts]:
     return facts
 
 
-def _facts_by_host(plan: Plan, excluded_facts: dict[str, Facts]) -> dict[Host, Facts]:
+def _facts_by_host(plan: Plan, facts_outside_limit: dict[str, Facts]) -> dict[Host, Facts]:
     """Return the facts of the plan's hosts and of the hosts outside `--limit`, in order."""
-    facts = plan.facts | excluded_facts
+    facts = plan.facts | facts_outside_limit
     return {host: facts[host.name] for host in plan.inventory.hosts if host.name in facts}
 
 
@@ -270,13 +274,13 @@ def _provisioned(facts: Mapping[Host, Facts]) -> list[Host]:
     return [host for host, host_facts in facts.items() if host_facts.is_provisioned]
 
 
-def _choose_secrets(plan: Plan, excluded_facts: dict[str, Facts]) -> _Secrets:
+def _choose_secrets(plan: Plan, facts_outside_limit: dict[str, Facts]) -> _Secrets:
     """Reuse the passwords and certificates that the hosts have, and create any that are missing."""
 
     def read_file(host: Host, path: str) -> bytes:
         return plan.cluster.connector(host).get(path)
 
-    survey = Survey(plan.inventory, _facts_by_host(plan, excluded_facts), read_file)
+    survey = Survey(plan.inventory, _facts_by_host(plan, facts_outside_limit), read_file)
     passwords = choose_passwords(survey)
 
     hosts = [plan.inventory.host(name) for name in plan.facts]
@@ -284,13 +288,13 @@ def _choose_secrets(plan: Plan, excluded_facts: dict[str, Facts]) -> _Secrets:
     return _Secrets(passwords, identities)
 
 
-def _install_servers(plan: Plan, excluded_facts: dict[str, Facts]) -> None:
+def _install_servers(plan: Plan, facts_outside_limit: dict[str, Facts]) -> None:
     """Make sure that the replication mode has suitable servers, before any server is stopped."""
     is_dry_run = plan.options.check
     if plan.inventory.redis.replication == "wait":
         if not is_dry_run:
             _install_redis(plan)
-        _require_one_release(_facts_by_host(plan, excluded_facts))
+        _require_one_release(_facts_by_host(plan, facts_outside_limit))
 
     if server_commands.copied_raft_files(plan.inventory) and not is_dry_run:
         _install_raft(plan)
@@ -300,12 +304,14 @@ def _install_redis(plan: Plan) -> None:
     """Install Redis on the hosts that lack it. A host where that fails drops out of the plan."""
 
     def install(host: Host) -> Facts:
-        old_facts = plan.facts.pop(host.name)
-        plan.apply(host, [SOFTWARE], old_facts)
+        plan.apply(host, [SOFTWARE], plan.facts[host.name])
         return plan.gather(host)
 
     hosts = [plan.inventory.host(name) for name, facts in plan.facts.items() if not facts.server]
     new_facts = plan.reporter.successes(plan.cluster.each(install, hosts))
+
+    for host in hosts:
+        del plan.facts[host.name]
     plan.facts |= new_facts
 
 
@@ -403,22 +409,29 @@ def _roll_out(
 
     `changes_links` means that updated hosts cannot connect to those that are not updated yet.
     """
+    provisioned = _provisioned(facts)
     with _also_connected_to(orphans, plan.cluster) as all_hosts:
         if change := mode_change.reason(plan.inventory, facts):
+            # The servers must be emptied, so all hosts are updated in a single batch.
             with _guarding_results(plan) as guard:
-                results = _find_results(plan, all_hosts, _provisioned(facts), orphans)
+                results = _find_results(plan, all_hosts, provisioned, orphans)
                 mode_change.prepare(plan, change, results, guard)
                 rollout.update(plan, [list(plan.inventory.hosts)], results)
             return
 
-        results = _find_results(plan, all_hosts, _provisioned(facts), orphans)
+        results = _find_results(plan, all_hosts, provisioned, orphans)
         if orphans and plan.inventory.redis.replication == "wait":
-            if not plan.options.check:
-                results.survey(ListResults(save=True))  # while the orphans' Redis still runs
-            rollout.retire(all_hosts, orphans, plan.reporter, check=plan.options.check)
+            _retire_orphans(plan, all_hosts, orphans, results)
 
         batches = rollout.batches(plan, has_jobs=results.has_jobs, changes_links=changes_links)
         rollout.update(plan, batches, results)
+
+
+def _retire_orphans(plan: Plan, all_hosts: Hosts, orphans: list[Host], results: Results) -> None:
+    """Have the hosts save their results while the orphans' Redis still runs, and then stop it."""
+    if not plan.options.check:
+        results.survey(ListResults(save=True))
+    rollout.retire(all_hosts, orphans, plan.reporter, check=plan.options.check)
 
 
 def _also_connected_to(orphans: list[Host], cluster: Hosts) -> AbstractContextManager[Hosts]:
@@ -474,9 +487,10 @@ def _isolation_warnings(plan: Plan, host: Host) -> list[str]:
     prefix = isolation_prefix.for_programs(plan.inventory, host)
     trial = plan.cluster.connector(host).run(shlex.join([*prefix, "true"]))
 
+    # A warning is a line such as "faultline: this program CONSEQUENCE". Keep only the consequence.
     warnings = []
     for line in trial.stderr.splitlines():
-        _, _, warning = line.partition(WARNING)
-        if warning:
-            warnings.append(warning)
+        _, _, consequence = line.partition(WARNING)
+        if consequence:
+            warnings.append(consequence)
     return warnings

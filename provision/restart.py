@@ -39,8 +39,9 @@ def wait_ready(
     _require_processes_on(inventory, hosts, processes)
 
     with Hosts(inventory) as cluster:
+        # With `every`, the word count's programs are awaited as well as the user's.
         not_ready, errors, advice = wait(cluster, hosts, timeout, every=True, only=processes)
-        result = _readiness(not_ready, errors, advice, listener)
+        result = _report_readiness(not_ready, errors, advice, listener)
 
     is_selection = processes or len(hosts) < len(inventory.hosts)
     if result.answer["ready"] and is_selection:
@@ -93,7 +94,7 @@ def restart(
 
         released = [host for host in starting if host.name not in errors]
         not_ready, unreachable, advice = wait(cluster, released)
-        return _readiness(not_ready, errors | unreachable, advice, listener)
+        return _report_readiness(not_ready, errors | unreachable, advice, listener)
 
 
 def _select_programs(
@@ -133,27 +134,27 @@ def _prepare_to_empty(cluster: Hosts, programs: Mapping[Host, list[str]]) -> Non
         cluster.each(lambda host: cluster.call(host, KillPrograms(names=programs[host])), programs)
 
 
-def _readiness(
-    not_ready: Reasons, failed: dict[str, Exception], advice: str, listener: Listener
+def _report_readiness(
+    not_ready: Reasons, errors: dict[str, Exception], advice: str, listener: Listener
 ) -> Result[Readiness]:
     """Warn about the programs that are not ready and the hosts that failed, and build the result.
 
     `advice` says how to wait longer, if that could help.
     """
-    errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
-    waiting = _describe_not_ready(not_ready)
-    for subject, reason in (waiting | errors).items():
-        listener.warn(f"{subject}: {reason}")
+    program_problems = _describe_not_ready(not_ready)
+    host_problems = {name: str(error).removeprefix(f"{name}: ") for name, error in errors.items()}
+    for subject, problem in (program_problems | host_problems).items():
+        listener.warn(f"{subject}: {problem}")
 
-    failure = reasons(waiting)
-    if waiting and advice:
+    program_summary = reasons(program_problems)
+    if program_problems and advice:
         listener.warn(advice)
-        failure = f"{advice} {failure}"
+        program_summary = f"{advice} {program_summary}"
 
     is_ready = not errors and not not_ready
-    answer = Readiness(ready=is_ready, not_ready=not_ready, errors=errors)
+    answer = Readiness(ready=is_ready, not_ready=not_ready, errors=host_problems)
     lines = ["All programs are ready."] if is_ready else []
-    return Result(answer, lines, failure, reasons(errors))
+    return Result(answer, lines, program_summary, reasons(host_problems))
 
 
 def _describe_not_ready(not_ready: Reasons) -> dict[str, str]:

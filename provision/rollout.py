@@ -120,7 +120,8 @@ def _stop_servers(cluster: Hosts, host: Host, *, check: bool) -> bool:
     run = partial(connector.run, check=False, outside=connector.lacks_network)
 
     states = run(f"{control} status sentinel {REDIS}").stdout
-    are_running = "RUNNING" in states and "no such process" not in states
+    has_both_programs = "no such process" not in states  # only `wait` mode has a Sentinel
+    are_running = has_both_programs and "RUNNING" in states
     if are_running and not check:
         run(f"{control} stop sentinel {REDIS}")
     return are_running
@@ -139,8 +140,9 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
     is_rolling = bool(later_batches)
     _update_batch(plan, first_batch, results, is_rolling=is_rolling)
 
-    # The user's programs are brought up together at the end, or batch by batch with --serial.
-    not_awaited = list(first_batch)
+    # The user's programs are brought up together at the end. With --serial, each of the later
+    # batches brings up its own programs instead.
+    to_bring_up = list(first_batch)
     for index, batch in enumerate(later_batches):
         if _must_stop(later_batches[index:], plan.reporter):
             break
@@ -148,10 +150,10 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
         if plan.options.serial:
             _bring_up_programs(plan, batch)
         else:
-            not_awaited += batch
+            to_bring_up += batch
 
     results.await_publication()
-    _bring_up_programs(plan, not_awaited)
+    _bring_up_programs(plan, to_bring_up)
 
 
 def _show_updates(plan: Plan, batches: list[list[Host]], results: Results) -> None:
@@ -206,7 +208,8 @@ def _bring_up_programs(plan: Plan, hosts: list[Host]) -> None:
     errors = start_order.release(plan.cluster, starting, plan.reporter.note)
 
     released = [host for host in starting if host.name not in errors]
-    may_daemonize = not all(program.of_solution for program in plan.inventory.programs)
+    # Unlike those of a solution, the user's programs might daemonize. `steady` detects that.
+    may_daemonize = any(not program.of_solution for program in plan.inventory.programs)
     not_ready, unreachable, advice = readiness.wait(plan.cluster, released, steady=may_daemonize)
     errors |= unreachable
 
@@ -231,7 +234,8 @@ def _announce_programs(plan: Plan, hosts: list[Host]) -> dict[Host, list[str]]:
     for host in working_hosts(hosts, reporter):
         counts = reporter.counts[host.name]
         programs = [program.name for program in plan.inventory.programs_of(host)]
-        if programs and (counts.changed or plan.facts[host.name].not_ready):
+        needs_waiting = counts.changed or plan.facts[host.name].not_ready
+        if programs and needs_waiting:
             starting[host] = programs
             reporter.step(host.name, "your programs")
             reporter.event(host.name, "begin", _action_text(programs))
@@ -277,7 +281,7 @@ def _await_host(plan: Plan, host: Host) -> None:
     reporter.event(host.name, "begin", "starting the workers")
     while True:
         not_ready = plan.cluster.call(host, AwaitReady(checks=checks, seconds=ROUND_SECONDS))
-        awaited = {name: not_ready[name] for name in not_ready if short_name(name) not in faulty}
+        awaited = _without_programs(not_ready, faulty)
         if not awaited:
             break
 
@@ -286,12 +290,17 @@ def _await_host(plan: Plan, host: Host) -> None:
         if deadline.has_expired(now):
             raise _timeout(not_ready, now - started, is_stalled=deadline.is_stalled(now))
 
-        checks = {name: checks[name] for name in not_ready}
-        reporter.waiting(host.name, f"starting {', '.join(map(short_name, checks))}")
+        checks = {name: checks[name] for name in not_ready}  # the others need no further checks
+        names = ", ".join(short_name(name) for name in not_ready)
+        reporter.waiting(host.name, f"starting {names}")
 
-    if not_ready:
+    if not_ready:  # only faulty programs are left
         reasons = _format_reasons(not_ready)
         reporter.note(f"Faults on {host.name} keep programs from being ready ({reasons}).")
+
+
+def _without_programs(states: Mapping[str, NotReady], short_names: set[str]) -> dict[str, NotReady]:
+    return {name: state for name, state in states.items() if short_name(name) not in short_names}
 
 
 def _faulty_programs(facts: Facts) -> set[str]:

@@ -39,8 +39,10 @@ def run(inventory: Inventory, host: Host | None, line: str, listener: Listener) 
 
     done = subprocess.run(words, capture_output=True, text=True, errors="replace", check=False)
     answer = Ran(exit_code=done.returncode, output=done.stdout, errors=done.stderr)
+
     last_errors = done.stderr.strip()[-ERROR_CHARACTERS:]
-    reason = f"exit code {done.returncode}: {last_errors}".rstrip(": ")
+    reason = f"exit code {done.returncode}: {last_errors}"
+    reason = reason.rstrip(": ")  # in case there was no error output
     return Result(answer, failed=reason, passed_on=done.returncode)
 
 

@@ -176,8 +176,11 @@ def namespace_error(may_install: bool) -> str:
         first_line, _, _ = trial.stderr.decode(errors="replace").strip().partition("\n")
         return first_line or "Could not create a test namespace."
 
-    manager, *missing = _output(f'echo "$({MANAGER})"; {missing_script(FIREWALL)}').splitlines()
-    can_install = may_install and manager == "apt-get"
+    # This prints the package manager, and then a line for each missing tool.
+    script = f'echo "$({MANAGER})"; {missing_script(FIREWALL)}'
+    manager, *missing = _output(script).splitlines()
+
+    can_install = may_install and manager == "apt-get"  # we do not run other package managers
     if missing and not can_install:
         return refusal(manager, missing)
     return ""
@@ -190,6 +193,8 @@ def missing_script(names: "Iterable[str]", python: str = "", redis: str = "") ->
     """
     python = python or python_word()
     redis = redis or redis_word()
+
+    # Most programs only have to be on the PATH. These are the exceptions.
     special_tests = {
         "redis-server": f"[ -n {redis} ]",
         "python3": f"command -v python3 || [ -n {python} ]",
@@ -212,14 +217,14 @@ def packages(manager: str, names: "Collection[str]", python: str = "python3") ->
 
     `python` is the name of the system's Python interpreter.
     """
-    column = list(INSTALL).index(manager)
+    column = list(INSTALL).index(manager)  # the tables have a column for each package manager
     if "python3.11" in names:  # related packages must match the new Python
         python = HOST["python3.11"][column]
 
     table = {**HOST, **DISKS, **OTHERS}
     needed = []
     for name in names:
-        cell = table[name][column]
+        cell = table[name][column]  # such as "gcc,libc6-dev" or "PYTHON-venv"
         needed += cell.replace("PYTHON", python).split(",")
     return list(dict.fromkeys(needed))
 
@@ -295,7 +300,7 @@ def main() -> int:
         print(NEEDS_LINUX)
         return 1
 
-    one_user = not _output(f"{NOBODY} echo yes")  # we cannot switch to another user
+    one_user = not _can_switch_users()
     python = python_word(shlex.quote(path) for path in own_python(one_user))
     if options.python:
         return _print_python(python)
@@ -306,6 +311,10 @@ def main() -> int:
 
     names = _programs_to_check(options.program, options.inventory, one_user)
     return _report_missing(names, python, one_user, only_packages=options.packages)
+
+
+def _can_switch_users() -> bool:
+    return bool(_output(f"{NOBODY} echo yes"))
 
 
 def _print_python(python: str) -> int:
@@ -340,8 +349,8 @@ def _report_missing(names: "list[str]", python: str, one_user: bool, *, only_pac
     `python` is a shell expression for the path of Python.
     """
     list_missing = missing_script(names, python, redis_word(own_servers(one_user)))
-    output = _output(f'echo "$({MANAGER})"; echo {python}; {list_missing}')
-    manager, python_path, *missing = output.splitlines()
+    script = f'echo "$({MANAGER})"; echo {python}; {list_missing}'
+    manager, python_path, *missing = _output(script).splitlines()
     if not missing:
         return 0
 
@@ -351,11 +360,12 @@ def _report_missing(names: "list[str]", python: str, one_user: bool, *, only_pac
         return 1
 
     message = refusal(manager, missing, python_name)
-    if not all(name in OPTIONAL for name in missing):
+    if any(name not in OPTIONAL for name in missing):
         print(message)
         return 1
+
     print(f"Continuing without optional dependencies. {message}")
-    return 1 if only_packages else 0
+    return 1 if only_packages else 0  # with --packages, 1 means that there is something to install
 
 
 def _name_in_packages(python_path: str) -> str:

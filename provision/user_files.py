@@ -65,14 +65,14 @@ def other_owner(path: Path) -> os.stat_result | None:
 def require_regular(path: Path) -> None:
     """Raise UsageError if the path exists but is not a regular file."""
     try:
-        if not stat.S_ISREG(path.stat().st_mode):
-            raise UsageError(
-                f"{path} is a directory, device, pipe or socket. Specify a regular file."
-            )
+        mode = path.stat().st_mode
     except FileNotFoundError:
         return
     except OSError as error:  # for example, a symlink loop
         raise UsageError(f"{path}: {error.strerror}") from None
+
+    if not stat.S_ISREG(mode):
+        raise UsageError(f"{path} is a directory, device, pipe or socket. Specify a regular file.")
 
 
 def require_writable(path: Path) -> None:
@@ -84,9 +84,10 @@ def require_writable(path: Path) -> None:
         return
 
     try:
+        # If the file exists, try opening it for writing, without truncating it.
         with suppress(FileNotFoundError):
             os.close(os.open(path, os.O_WRONLY))
-        # `write` needs to create a temporary file next to it.
+        # `write` also needs to create a temporary file next to it.
         tempfile.TemporaryFile(dir=path.parent).close()
     except OSError as error:
         raise UsageError(

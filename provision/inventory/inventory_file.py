@@ -125,14 +125,13 @@ def _read_hosts(
     document: Mapping[str, TomlValue], cluster: Values, problems: list[str]
 ) -> list[Values]:
     """Return the valid values of each host, listed or implied. Append errors to `problems`."""
-    host_tables = document.get("hosts")
-    if reason := _host_count_error(cluster, has_host_tables=host_tables is not None):
+    has_host_tables = "hosts" in document
+    if reason := _host_count_error(cluster, has_host_tables=has_host_tables):
         problems.append(f"[cluster] hosts = {cluster['hosts']}: {reason}")
-        if host_tables is None:
+        if not has_host_tables:
             return []
 
-    if host_tables is None:
-        host_tables = _numbered_hosts(cluster)
+    host_tables = document["hosts"] if has_host_tables else _numbered_hosts(cluster)
     if not isinstance(host_tables, list) or not host_tables:
         problems.append("No hosts are defined. Add at least one [[hosts]] table.")
         return []
@@ -310,7 +309,7 @@ def _check_quorum(workers: Values, redis: Values, hosts: list[Values]) -> Iterat
     if not quorum or not hosts:
         return
 
-    # In wait mode, the quorum counts the servers that make up the single replica.
+    # `wait` mode has only one replica too, but there the quorum counts its servers, one per host.
     replicas = 1 if redis.get("replication") in ("single", "raft") else len(hosts)
     if quorum > replicas:
         yield (

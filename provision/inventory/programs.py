@@ -161,7 +161,8 @@ def read_programs(
     for number, table in enumerate(tables, 1):
         where = fields.place_in_array("programs", table, number)
         values = fields.read_table(where, table, TABLE, problems)
-        if len(values) < len(TABLE):  # a value is invalid or missing, which has been reported
+        has_valid_keys = all(key in values for key in TABLE)
+        if not has_valid_keys:  # `read_table` has reported them
             continue
 
         keys = ProgramKeys(**values)
@@ -171,7 +172,9 @@ def read_programs(
             programs[program.name] = program
             errors += _host_errors(keys, program, host_names)
             errors += _command_errors(program, host_names)
-        problems.extend(f"{where} {error}" for error in dict.fromkeys(errors))
+
+        for error in dict.fromkeys(errors):  # several hosts' commands may have the same mistake
+            problems.append(f"{where} {error}")
     return tuple(programs.values())
 
 
@@ -198,6 +201,7 @@ def _host_errors(keys: ProgramKeys, program: UserProgram, host_names: list[str])
     for host in sorted(set(keys.hosts) - set(host_names)):
         yield f'Unknown host "{host}" in the hosts list. {fields.nearest(host, host_names)}'
 
+    # A key such as `command.h1` must end in one of the program's hosts, or in "others".
     valid_suffixes = [*program.hosts, OTHERS]
     for key, setting in keys.by_host.items():
         for host in sorted(setting.keys() - valid_suffixes):
@@ -290,9 +294,16 @@ def misspelt(text: str, hosts: Collection[str]) -> Iterator[str]:
 
         if any(_differ_only_in_number(name, host) for host in hosts):
             yield f"Unknown host {{{name}}}. Choose from {', '.join(hosts)}."
-        elif "-" not in name:
-            for similar in get_close_matches(name, VALUES, n=1, cutoff=0.7):
-                yield f"Unknown placeholder {{{name}}}. Did you mean {{{similar}}}?"
+        elif similar := _similar_placeholder(name):
+            yield f"Unknown placeholder {{{name}}}. Did you mean {{{similar}}}?"
+
+
+def _similar_placeholder(name: str) -> str:
+    """Return the placeholder that `name` may be a typo for, or "". None of them has a hyphen."""
+    if "-" in name:
+        return ""
+    matches = get_close_matches(name, VALUES, n=1, cutoff=0.7)
+    return matches[0] if matches else ""
 
 
 def _differ_only_in_number(name: str, other: str) -> bool:
@@ -302,22 +313,32 @@ def _differ_only_in_number(name: str, other: str) -> bool:
 
 
 def fill(
-    text: str, host: str, addresses: Mapping[str, str], data: str, everyone: Mapping[str, str]
+    text: str,
+    host: str,
+    program_addresses: Mapping[str, str],
+    data: str,
+    all_addresses: Mapping[str, str],
 ) -> str:
     """Expand the placeholders in `text` for one host.
 
-    `addresses` gives the address of each host that runs the program. `everyone` gives the address
-    of every host in the cluster, and is used to expand {NAME}.
+    `program_addresses` has the address of each host that runs the program, by name.
+    `all_addresses` has those of the whole cluster, for placeholders such as {h1}.
 
     {all:TEXT} expands TEXT once for each host that runs the program, and joins the results with
     commas. {peers:TEXT} does the same but skips the current host. In both placeholders, a bare port
     number is short for {address}:PORT.
     """
+    program_hosts = list(program_addresses)
 
-    def fill_values(template: str, name: str) -> str:
-        number = list(addresses).index(name) + 1
-        of_host = {"host": name, "address": addresses[name], "number": str(number), "data": data}
-        values = {**everyone, **of_host}
+    def expand_values(template: str, for_host: str) -> str:
+        values = {
+            **all_addresses,
+            "host": for_host,
+            "address": program_addresses[for_host],
+            "number": str(program_hosts.index(for_host) + 1),
+            "data": data,
+        }
+        # Anything else in braces is left as it is.
         return _VALUE.sub(lambda match: values.get(match["name"], match[0]), template)
 
     def expand_list(match: re.Match[str]) -> str:
@@ -325,10 +346,10 @@ def fill(
         if template.isdigit():
             template = "{address}:" + template
 
-        names = list(addresses)
+        members = program_hosts
         if match["hosts"] == "peers":
-            names = [name for name in names if name != host]
-        return ",".join(fill_values(template, name) for name in names)
+            members = [member for member in members if member != host]
+        return ",".join(expand_values(template, member) for member in members)
 
     with_lists = _LIST.sub(expand_list, text)
-    return fill_values(with_lists, host)
+    return expand_values(with_lists, host)

@@ -12,9 +12,13 @@ from dataclasses import replace
 from provision.inventory.programs import Role, UserProgram
 from provision.inventory.schema import Host, Inventory
 
-RUN = "python3 -m faultline.solution.host"
-#: Succeeds once the driver accepts connections.
-CONNECT = "import socket, sys; sys.exit(socket.socket(socket.AF_UNIX).connect_ex('driver.sock'))"
+#: The command of a solution's drivers and workers.
+RUN_SOLUTION = "python3 -m faultline.solution.host"
+#: The command of its Redis servers. `.redis` is a script among the program's files.
+RUN_REDIS = "sh .redis"
+_CONNECT = "import socket, sys; sys.exit(socket.socket(socket.AF_UNIX).connect_ex('driver.sock'))"
+#: A readiness check that succeeds once the driver accepts connections.
+DRIVER_IS_READY = f'run:python3 -IS -c "{_CONNECT}"'
 
 
 def with_solution(inventory: Inventory) -> Inventory:
@@ -24,9 +28,9 @@ def with_solution(inventory: Inventory) -> Inventory:
         return inventory
 
     pip = _with_redis_py(inventory.solution.pip)
-    redis = _program("redis", replicas, "sh .redis", ready=f"tcp:{inventory.redis.port}")
+    redis = _program("redis", replicas, RUN_REDIS, ready=f"tcp:{inventory.redis.port}")
     workers = _workers(inventory, pip)
-    driver = _program("driver", replicas, RUN, ready=f'run:python3 -IS -c "{CONNECT}"', pip=pip)
+    driver = _program("driver", replicas, RUN_SOLUTION, ready=DRIVER_IS_READY, pip=pip)
     return replace(inventory, programs=(redis, *workers, driver, *inventory.programs))
 
 
@@ -42,7 +46,7 @@ def _workers(inventory: Inventory, pip: tuple[str, ...]) -> list[UserProgram]:
     workers = []
     for index in range(max(counts.values())):
         hosts = [host for host, count in counts.items() if index < count]
-        workers.append(_program(f"worker-{index}", hosts, RUN, pip=pip))
+        workers.append(_program(f"worker-{index}", hosts, RUN_SOLUTION, pip=pip))
     return workers
 
 

@@ -83,7 +83,7 @@ class Results:
         if not has_work and not must_succeed:
             return
 
-        def catch_up(host: Host) -> None:
+        def update(host: Host) -> None:
             is_restarted = REDIS in restarted[host.name]
             if is_restarted or must_succeed:
                 self._catch_up_or_fail(host, is_restarted=is_restarted)
@@ -91,13 +91,14 @@ class Results:
                 self._try_to_catch_up(host)
 
         servers = [host for host in hosts if host in self._inventory.redis_hosts]
-        self._reporter.successes(self._cluster.each(catch_up, servers))
+        self._reporter.successes(self._cluster.each(update, servers))
 
     def await_publication(self) -> None:
         """Wait until the hosts that have caught up have published the results."""
         publishing = [host for host, jobs in self._unpublished.items() if jobs]
         self._cluster.each(self._await_publication_on, publishing)
 
+        # Waiting has updated `_unpublished`, so anything that is left did not finish in time.
         for host, jobs in self._unpublished.items():
             if jobs:
                 self._reporter.note(
@@ -159,35 +160,53 @@ class Results:
             self._current[host.name] = report
 
             missing = self._lacking(host)
-            copy_errors: list[str] = []
-            copied = [job for job in missing if self._copy(job, host, copy_errors)]
-            if copied:  # that is progress, and the next request loads the new files
+            has_copied, copy_errors = self._copy_all(missing, host)
+            if has_copied:  # that is progress, and the next request loads the new files
                 deadline = time.monotonic() + seconds
                 continue
 
             problems = report["errors"]
             if missing:
-                problems = [f"It is missing {named_jobs(missing)}.", *copy_errors[:1], *problems]
+                first_copy_error = copy_errors[:1]
+                problems = [f"It is missing {named_jobs(missing)}.", *first_copy_error, *problems]
             if not problems or time.monotonic() >= deadline:
                 return problems
             time.sleep(POLL_SECONDS)
 
-    def _copy(self, job: str, receiver: Host, errors: list[str]) -> bool:
-        """Copy a saved result to a host, or return False. Any errors are added to `errors`."""
-        for source in self._holders(job):
-            transfer = _Transfer(job, source, receiver)
-            if transfer in self._completed_transfers:  # this source's file did not help before
-                continue
+    def _copy_all(self, jobs: list[str], receiver: Host) -> tuple[bool, list[str]]:
+        """Copy the saved results of `jobs` to a host, each from the first source that works.
 
-            self._reporter.waiting(receiver.name, f"copying job {job} from {source.name}")
-            try:
-                self._saved_file(source, job).copy_to(self._saved_file(receiver, job))
-            except ConnectorError as error:
-                errors.append(f"Could not copy job {job} from {source.name}. {error}")
-            else:
-                self._completed_transfers.add(transfer)
-                return True
-        return False
+        Return whether anything was copied, and the error of each failed attempt.
+        """
+        has_copied = False
+        errors = []
+        for job in jobs:
+            for source in self._untried_sources(job, receiver):
+                try:
+                    self._copy(_Transfer(job, source, receiver))
+                except ConnectorError as error:
+                    errors.append(f"Could not copy job {job} from {source.name}. {error}")
+                else:
+                    has_copied = True
+                    break
+        return has_copied, errors
+
+    def _untried_sources(self, job: str, receiver: Host) -> list[Host]:
+        """Return the holders of a result, unless their file has already been sent to `receiver`."""
+        return [
+            source
+            for source in self._holders(job)
+            if _Transfer(job, source, receiver) not in self._completed_transfers
+        ]
+
+    def _copy(self, transfer: _Transfer) -> None:
+        """Copy a saved result between two hosts. Raises ConnectorError if that fails."""
+        activity = f"copying job {transfer.job} from {transfer.source.name}"
+        self._reporter.waiting(transfer.receiver.name, activity)
+
+        original = self._saved_file(transfer.source, transfer.job)
+        original.copy_to(self._saved_file(transfer.receiver, transfer.job))
+        self._completed_transfers.add(transfer)
 
     def _holders(self, job: str) -> list[Host]:
         """Return the sources that have saved the wanted version of a result."""

@@ -120,6 +120,7 @@ def last_copies(
 
     reports = host_reports.collect(cluster, [*doomed, *others], request_for)
 
+    # Find out what each doomed host may have.
     risks = []
     unreachable: dict[str, Exception] = {}
     at_risk: dict[str, Versions] = {}
@@ -135,8 +136,10 @@ def last_copies(
         else:
             at_risk[host.name] = versions
 
+    # A result is lost unless another host has the same version, or a later one.
+    doomed_versions = reports.latest(at_risk.values())
     remaining_copies = [_copies(inventory, host, reports, dry_run=dry_run) for host in others]
-    lost = lacking(reports.latest(at_risk.values()), *remaining_copies)
+    lost = lacking(doomed_versions, *remaining_copies)
     if lost:
         risks.append(Risk(_describe_loss(lost, at_risk, reports), remedy))
     return Removal(risks, unreachable)

@@ -132,7 +132,8 @@ def collect(
 
 def _read(cluster: Hosts, host: Host, request: ListResults) -> Holdings:
     """Return a host's report. Raises ConnectorError if it may have data that it cannot describe."""
-    # Without its namespace, a host must not use the network. It would reach other machines.
+    # If a host's namespace is gone, its addresses would lead to other machines. It must then answer
+    # without using the network.
     is_offline = cluster.connector(host).lacks_network
     try:
         return call(cluster, host, request.replace(offline=is_offline))
@@ -140,7 +141,9 @@ def _read(cluster: Hosts, host: Host, request: ListResults) -> Holdings:
         files = data_files(cluster, host)
         if error.is_outdated and not is_offline:
             return _old_report(call(cluster, host, ListJobs()), files)
-        if files["jobs"] or files["has_redis_files"]:
+
+        has_data = files["jobs"] or files["has_redis_files"]
+        if has_data:
             raise
         return holdings.empty()  # its code does not run, but it has nothing to lose
 
@@ -197,9 +200,12 @@ def data_files(cluster: Hosts, host: Host) -> DataFiles:
 
 
 def _old_report(reply: JobsReply, files: DataFiles) -> Holdings:
-    """Describe a host that is too old to check its results, so none of them counts as a copy."""
+    """Build a report for a host whose version of faultline can only list its jobs.
+
+    Such a host cannot check its results, so none of them counts as saved or as a copy.
+    """
     report = holdings.empty()
-    report["jobs"] = dict.fromkeys(files["jobs"], 0)
+    report["jobs"] = dict.fromkeys(files["jobs"], 0)  # revision 0, unless the reply knows better
 
     for job in reply["jobs"]:
         name = job["name"]
