@@ -406,7 +406,7 @@ class _HostRemoval:
 
     def _remove_disk(self) -> None:
         request = ManageDisk(step="remove")
-        unmount = disk_image.command("unmount the disk", self._inventory, self._host, request)
+        unmount = disk_image.agent_command("unmount the disk", self._inventory, self._host, request)
         script = DISK.format(unmount=unmount.command, **self._values)
         self._step(unmount.reason, script, unmount.stdin)
 

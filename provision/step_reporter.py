@@ -151,8 +151,9 @@ class Reporter:
     ) -> None:
         """Report an event on a host.
 
-        `kind` is "begin", "would" or "changed". A "begin" event only updates the live status line.
-        Use `fail` to report a failure. A brief report saves routine changes for its summary.
+        `kind` is "begin", "would", "changed" or "failed". A "begin" event only updates the live
+        status line. To report a failure, call `fail` instead, which also counts it. A brief report
+        saves routine changes for its summary.
         """
         with self._lock:
             if host in self._rows:
@@ -160,7 +161,7 @@ class Reporter:
             if kind == "begin":
                 return
 
-            if kind != "failed":
+            if kind in ("would", "changed"):
                 self.counts[host].changed += 1
 
             if self._is_brief and is_routine:
@@ -224,7 +225,7 @@ class Reporter:
         recap = Recap(hosts={host: counts.figures() for host, counts in self.counts.items()})
         if self.notes:
             recap["notes"] = self.notes
-        return Result(recap, (), reasons(self._errors()))
+        return Result(recap, failed=reasons(self._errors()))
 
     def _errors(self) -> dict[str, str]:
         """Return the first error of each host that has failed."""

@@ -19,7 +19,7 @@ from provision.host import server_commands
 from provision.host.facts import DiskFact, Facts
 from provision.host.layout import program_names
 from provision.host.operations import Action, Command, PreconditionError
-from provision.host.supervision import RELOAD, stop_to_restart
+from provision.host.supervision import RELOAD, preceded_by, stop_to_restart
 from provision.inventory.schema import Host, Inventory
 
 Reply = TypeVar("Reply")
@@ -43,7 +43,9 @@ def refusal(inventory: Inventory) -> str:
     return ""
 
 
-def command(reason: str, inventory: Inventory, host: Host, request: Request[Reply]) -> Command:
+def agent_command(
+    reason: str, inventory: Inventory, host: Host, request: Request[Reply]
+) -> Command:
     """Build a command that runs an agent request on the host.
 
     The command uses the controller's copy of the agent, because the host's copy may not be ready
@@ -68,13 +70,13 @@ def mount(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
     if facts.disk.has_image and not facts.disk.is_usable:
         # Programs that failed to start without the disk are backing off, so reload them.
         notify = (RELOAD,) if facts.programs else ()
-        mount_disk = command("mount the disk", inventory, host, ManageDisk(step="mount"))
+        mount_disk = agent_command("mount the disk", inventory, host, ManageDisk(step="mount"))
         yield replace(mount_disk, notify=notify)
 
     # If supervisord is down, power cuts are healed later along with other leftover faults.
     power_cuts = [fault["id"] for fault in facts.faults if fault["keeps_down"] == ALL_PROGRAMS]
-    if power_cuts and facts.programs is not None:
-        yield command("restore power", inventory, host, EndFaults(ids=power_cuts))
+    if power_cuts and facts.is_supervisord_running:
+        yield agent_command("restore power", inventory, host, EndFaults(ids=power_cuts))
 
 
 def move_data(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> Iterator[Action]:
@@ -85,17 +87,18 @@ def move_data(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -
 
     if size:
         make = ManageDisk(step="make", size=size)
-        yield command(f"create a {size // MIB:,} MiB disk", inventory, host, make)
+        yield agent_command(f"create a {size // MIB:,} MiB disk", inventory, host, make)
 
     folder = inventory.folder(host)
     may_have_programs = f"{folder}/run" in facts.paths
     if may_have_programs:
         python = server_commands.python(inventory)
         stop = stop_to_restart(python, folder, inventory.users, program_names(inventory, host))
-        yield replace(stop, command=f"{save_redis} </dev/null && {stop.command}")
+        yield preceded_by(save_redis, stop)
 
     place = "the host's disk" if size else "the machine's disk"
-    yield command(f"move data to {place}", inventory, host, ManageDisk(step="move", size=size))
+    move = ManageDisk(step="move", size=size)
+    yield agent_command(f"move data to {place}", inventory, host, move)
 
 
 def _is_in_place(disk: DiskFact, size: int) -> bool:

@@ -209,6 +209,10 @@ class Facts:
         """True if the host has a readable wc.json."""
         return bool(self.config.settings)
 
+    @property
+    def is_supervisord_running(self) -> bool:
+        return self.programs is not None
+
     def has_program(self, name: str) -> bool:
         """Return True if supervisord is running and has the program, in whatever state."""
         return self.programs is not None and name in self.programs
@@ -230,14 +234,15 @@ class Fact:
 
 
 def gather(connector: Connector, facts: Sequence[Fact], *, outside: bool = False) -> Facts:
-    """Gather facts from a host in one round trip.
+    """Gather facts from a host in one round trip. `outside` is passed on to the connector.
 
     Raises ConnectorError if the host is unreachable or does not respond in time.
     """
     commands = []
     for fact in facts:
-        commands.append(f"printf '\\n%s\\n' {shlex.quote(MARKER + fact.name)}")
-        commands.append(f"{{ {fact.command}\n}} 2>/dev/null </dev/null")
+        print_marker = f"printf '\\n%s\\n' {shlex.quote(MARKER + fact.name)}"
+        run_quietly = f"{{ {fact.command}\n}} 2>/dev/null </dev/null"
+        commands += [print_marker, run_quietly]
     commands.append("true")  # the script must succeed even if the last fact's command fails
 
     result = connector.run("\n".join(commands), outside=outside, timeout=GATHER_SECONDS)
@@ -277,16 +282,18 @@ def machine_facts(inventory: Inventory, host: Host | None = None) -> list[Fact]:
     """Return the facts about the software on a machine, and about `host`'s own Redis server."""
     python = server_commands.python(inventory)
     server = server_commands.server(inventory, host)
-    missing = system_programs.missing_script(needed_programs(inventory), python, server)
+    run_server = server_commands.run_server(inventory, host)
+    list_missing = system_programs.missing_script(needed_programs(inventory), python, server)
+
     # Single-user clusters do not have the privileges to install packages.
     find_apt = ":" if server_commands.is_single_user(inventory) else "command -v apt-get"
 
     return [
         Fact("may_install", find_apt, bool),
         Fact("package_manager", system_programs.MANAGER, str.strip),
-        Fact("missing", missing, lines),
+        Fact("missing", list_missing, lines),
         Fact("server", f"echo {server}", str.strip),
-        Fact("redis", f"{server_commands.run_server(inventory, host)} --version", version),
+        Fact("redis", f"{run_server} --version", version),
         Fact("server_problems", server_commands.problems_script(inventory), lines),
         Fact("systemd", "[ -d /run/systemd/system ] && echo yes", bool),
     ]
@@ -318,7 +325,7 @@ def _platform_facts(inventory: Inventory) -> list[Fact]:
         Fact("server_version", f"{server_commands.run_server(inventory)} --version", product),
         Fact("is_root", "id -u", lambda text: text.strip() == "0"),
         Fact("machine", "uname -m", str.strip),
-        Fact("memory", MEMORY, least),
+        Fact("memory", MEMORY, smallest_number),
     ]
 
 
@@ -327,15 +334,19 @@ def _installation_facts(inventory: Inventory, host: Host) -> list[Fact]:
     folder = inventory.folder(host)
     etc = f"{folder}/etc"
     tls = tls_files(folder)
+
+    # Each user has a line such as "user worker on ...".
+    list_redis_users = rf"sed -n 's/^user \([a-z]*\) on .*/\1/p' {etc}/users.acl"
+
     return [
         Fact("config", f"cat {etc}/wc.json", stored_config),
         Fact("ca_certificate", f"base64 {tls['ca']}", b64decode),
         Fact("host_certificate", f"base64 {tls['certificate']}", b64decode),
-        Fact("clock", "date +%s", least),
+        Fact("clock", "date +%s", smallest_number),
         Fact("append_only", f"sed -n 's/^appendonly //p' {etc}/redis.conf", str.strip),
         Fact("programs_conf", f"cat {etc}/programs.conf", str),
         Fact("has_raft_log", f"ls {folder}/redis/raftlog.db", bool),
-        Fact("redis_users", f"sed -n 's/^user \\([a-z]*\\) on .*/\\1/p' {etc}/users.acl", words),
+        Fact("redis_users", list_redis_users, words),
         Fact("disk", disk_script(folder), disk),
         Fact("pending", f"ls {folder}/run/pending", words),
         Fact("damaged", f"{is_damaged(folder)} && echo yes", bool),
@@ -406,15 +417,17 @@ def _library_command(inventory: Inventory, host: Host) -> str:
         return ":"
 
     full_check = server_commands.admin_command(inventory, host, "check")
-    if server_commands.is_raft(inventory):
+    if server_commands.is_raft(inventory):  # Raft has no quick check
         return full_check
 
     # The full check is slow to start, so it only runs if the quick one fails.
     folder = inventory.folder(host)
     redis_config = f"{folder}/etc/redis.conf"
+    socket = f"{folder}/redis/reader.sock"
+    password_file = secret_path(folder, "admin")
     quick_check = (
         f"{folder}/env/bin/python -P -m wc.backends.redis.quick_check"
-        f" {folder}/redis/reader.sock {secret_path(folder, 'admin')} {redis_config}"
+        f" {socket} {password_file} {redis_config}"
     )
     return f"{quick_check} || {full_check} --redis-config {redis_config}"
 
@@ -428,14 +441,18 @@ def disk_script(folder: str) -> str:
     - `linked`: all data has been moved to the image.
     - `incomplete`: one of the data directories cannot be reached.
     """
-    are_links = " && ".join(f"[ -L {folder}/{name} ]" for name in ON_DISK)
-    are_directories = " && ".join(f"[ -d {folder}/{name} ]" for name in ON_DISK)
+    data_paths = [f"{folder}/{name}" for name in ON_DISK]
+    all_are_links = " && ".join(f"[ -L {path} ]" for path in data_paths)
+    all_are_directories = " && ".join(f"[ -d {path} ]" for path in data_paths)
+    image = f"{folder}/disk.img"
+    mount_point = f"{folder}/disk"
+
     checks = [
-        f"{are_directories} || echo incomplete",
+        f"{all_are_directories} || echo incomplete",
         "[ -e /dev/loop-control ] && echo loop",
-        f"[ -e {folder}/disk.img ] && echo image && stat -c %s {folder}/disk.img",
-        f"[ -d {folder}/disk ] && mountpoint -q {folder}/disk && echo image mounted",
-        f"{are_links} && [ ! -e {folder}/disk.tmp ] && echo linked",
+        f"[ -e {image} ] && echo image && stat -c %s {image}",
+        f"[ -d {mount_point} ] && mountpoint -q {mount_point} && echo image mounted",
+        f"{all_are_links} && [ ! -e {folder}/disk.tmp ] && echo linked",
     ]
     return "; ".join(checks)
 
@@ -447,10 +464,10 @@ def is_damaged(folder: str) -> str:
     another one. Data written by an incompatible server is not considered corrupt.
     """
     last_outcome = f"tail -n 50 {folder}/log/redis.log | grep -e '{LOADED}' {DAMAGED} | tail -n 1"
-    return f"! {is_foreign(folder)} && {last_outcome} | grep -q {DAMAGED}"
+    return f"! {is_from_other_server(folder)} && {last_outcome} | grep -q {DAMAGED}"
 
 
-def is_foreign(folder: str) -> str:
+def is_from_other_server(folder: str) -> str:
     """Return a shell command that tests whether the data was saved by Valkey or a newer Redis.
 
     This checks the file header too, because Redis reports Valkey's files as corrupt.
@@ -470,14 +487,14 @@ def redis_failure(folder: str) -> str:
     If Redis cannot read its data, the command also suggests a fix.
     """
     if_damaged = "The saved Redis data is damaged. Run `fab provision` again to move it aside."
-    if_foreign = (
+    if_from_other_server = (
         "This Redis cannot read data saved by a different server version. Set [redis] server to"
         " that version, or destroy the cluster."
     )
     return (
         f"{{ tail -n 5 {folder}/log/redis.log >&2;"
         f" {is_damaged(folder)} && echo '{if_damaged}' >&2;"
-        f" {is_foreign(folder)} && echo '{if_foreign}' >&2;"
+        f" {is_from_other_server(folder)} && echo '{if_from_other_server}' >&2;"
         " exit 1; }"
     )
 
@@ -523,7 +540,7 @@ def lines(text: str) -> tuple[str, ...]:
     return tuple(text.splitlines())
 
 
-def least(text: str) -> int:
+def smallest_number(text: str) -> int:
     """Return the smallest integer that is alone on its line, or 0 if there is none."""
     return min((int(line) for line in text.splitlines() if line.isdigit()), default=0)
 
@@ -577,12 +594,12 @@ def _follow_links_to_disk(listed: dict[str, PathFact]) -> dict[str, PathFact]:
 
 
 def disk(text: str) -> DiskFact:
-    """Parse the output of `disk_script`."""
+    """Parse the output of `disk_script`. The only number in it is the size of the image."""
     keywords = words(text)
     return DiskFact(
         supports_loop_devices="loop" in keywords,
         has_image="image" in keywords,
-        image_size=least(text),
+        image_size=smallest_number(text),
         is_mounted="mounted" in keywords,
         holds_data="linked" in keywords,
         is_incomplete="incomplete" in keywords,

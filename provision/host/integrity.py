@@ -53,16 +53,18 @@ class Tree:
 
     def check_command(self) -> str:
         """Return a command that prints the directory's path if anything in it needs repair."""
-        if self.is_work_folder:
-            # Files that belong to root are allowed inside, but the directory must be the user's.
-            wrong_directory = f"find {self.path}/ -maxdepth 0 {self._has_other_owner}"
-            wrong_contents = f"{self._contents} {self._has_other_owner} ! -uid 0"
-            search = f"{wrong_directory}; {wrong_contents}"
-        else:
-            search = f"{self._contents} \\( {self._has_other_owner} -o {WRONG_MODE} \\)"
+        first_match = f"$({self._find_wrong_files()} -print -quit)"
+        return f'[ -z "{first_match}" ] || echo {self.path}'
 
-        finds_nothing = f'[ -z "$({search} -print -quit)" ]'
-        return f"{finds_nothing} || echo {self.path}"
+    def _find_wrong_files(self) -> str:
+        """Return `find` commands for whatever needs repair, to which actions can be appended."""
+        if not self.is_work_folder:
+            return rf"{self._contents} \( {self._has_other_owner} -o {WRONG_MODE} \)"
+
+        # Files that belong to root are allowed inside, but the directory must be the user's.
+        wrong_directory = f"find {self.path}/ -maxdepth 0 {self._has_other_owner}"
+        wrong_contents = f"{self._contents} {self._has_other_owner} ! -uid 0"
+        return f"{wrong_directory}; {wrong_contents}"
 
     def repair_command(self) -> str:
         """Return a command that repairs the contents, without following the user's symlinks."""
@@ -117,7 +119,10 @@ def wrong_trees_script(inventory: Inventory, host: Host) -> str:
 
 
 def environments_script(cluster_folder: str) -> str:
-    """Return a script that prints the name and state of each Python environment, one per line."""
+    """Return a script that prints the name and state of each Python environment, one per line.
+
+    An environment's .complete file lists its files. Older versions left that file empty.
+    """
     return f"""{IS_INTACT}
 for e in {cluster_folder}/env/*; do
     if [ ! -d $e ]; then continue

@@ -16,7 +16,7 @@ from provision.inventory.schema import Host, Inventory
 def for_programs(inventory: Inventory, host: Host) -> list[str]:
     """Return the command prefix that isolates a user program. The prefix requires root."""
     settings = _settings(inventory, host)
-    if not _mentions(inventory, host, "/dev/shm"):  # noqa: S108
+    if not _uses_real_folder(inventory, host, "/dev/shm"):  # noqa: S108
         settings.append("memory")
     settings.append("user")
 
@@ -43,14 +43,15 @@ def _settings(inventory: Inventory, host: Host) -> list[str]:
         settings += [f"host={peer.name}:{peer.address}" for peer in inventory.hosts]
 
     # Each host needs its own directory for PostgreSQL's sockets, or their names would clash.
-    if inventory.programs_of(host) and not _mentions(inventory, host, "/run/postgresql"):
+    if inventory.programs_of(host) and not _uses_real_folder(inventory, host, "/run/postgresql"):
         settings.append(f"sockets={inventory.folder(host)}/run/postgresql")
     return settings
 
 
-def _mentions(inventory: Inventory, host: Host, folder: str) -> bool:
-    """Return True if the path `folder` appears in the host's settings.
+def _uses_real_folder(inventory: Inventory, host: Host, folder: str) -> bool:
+    """Return True if the host may need the machine's own `folder`, so isolation must not hide it.
 
-    If it does, the host's programs may need that directory, so isolation must not hide it.
+    We assume so if the path appears anywhere in the host's settings.
     """
-    return folder in repr((host.data, inventory.cluster.python, inventory.programs_of(host)))
+    settings = (host.data, inventory.cluster.python, inventory.programs_of(host))
+    return folder in repr(settings)

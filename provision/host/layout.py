@@ -79,14 +79,17 @@ def word_count_programs(inventory: Inventory, host: Host) -> list[str]:
 
 
 def readiness_checks(inventory: Inventory, host: Host) -> dict[str, str]:
-    """Return the readiness checks for a host's user programs, in `AwaitReady` format."""
+    """Return the readiness checks for a host's user programs, in `AwaitReady` format.
+
+    That format includes the host's address, so "tcp:8080" becomes "tcp:198.18.0.1:8080".
+    """
     checks = {}
     for program in inventory.programs_of(host):
         kind, _, target = program.on(host.name).ready.partition(":")
         if kind in ("tcp", "http"):
             checks[program.name] = f"{kind}:{host.address}:{target}"
         else:
-            # There is either no check, or a "run" check whose script is already on the host.
+            # This is "" for no check, or "run", whose script is already on the host.
             checks[program.name] = kind
     return checks
 

@@ -64,10 +64,11 @@ def create(inventory: Inventory, hosts: Sequence[Host], *, check: bool = False) 
 
     if detached and not check:
         needed = [inventory.switch_namespace, *map(inventory.namespace, hosts)]
-        missing = [name for name in needed if not _usable(name)]
+        missing = [name for name in needed if not _is_mounted(name)]
         _add_namespaces(missing)
         _attach(inventory, detached, switch_interfaces)
-        _forget_mac_addresses(inventory, detached, new_namespaces=missing)
+        # A reattached host has a new MAC address, and its peers would keep using the old one.
+        _flush_neighbor_caches(inventory, detached, new_namespaces=missing)
 
     return {host.name for host in detached}
 
@@ -118,13 +119,13 @@ def _new_bridge_commands(inventory: Inventory, switch_interfaces: Collection[str
     return commands
 
 
-def _forget_mac_addresses(
+def _flush_neighbor_caches(
     inventory: Inventory, hosts: Sequence[Host], new_namespaces: Collection[str]
 ) -> None:
     """Make the peers of reattached hosts look up their MAC addresses, which have changed."""
     commands = [f"neigh flush to {host.address}" for host in hosts]
     for name in of_cluster(inventory.cluster.name):
-        if name not in new_namespaces and _usable(name):
+        if name not in new_namespaces and _is_mounted(name):
             _run_ip(commands, namespace=name)
 
 
@@ -228,7 +229,8 @@ def _bridge_address(inventory: Inventory) -> str:
 
 def _interfaces(namespace: str) -> dict[str, Interface]:
     """Return a namespace's interfaces by name, or {} if the namespace is missing or broken."""
-    if not _usable(namespace):  # lets `--check` work before `ip` is installed
+    # Check this without running `ip`, which may not be installed yet during a dry run.
+    if not _is_mounted(namespace):
         return {}
 
     result = subprocess.run(
@@ -268,7 +270,7 @@ def _is_attached(inventory: Inventory, host: Host, switch_interfaces: dict[str, 
     return _is_configured(host_interfaces, "eth0", _with_prefix(inventory, host.address))
 
 
-def _usable(name: str) -> bool:
+def _is_mounted(name: str) -> bool:
     """Return True if the namespace is mounted.
 
     Checking that its file exists is not enough, because an interrupted `ip netns add` leaves a

@@ -49,7 +49,7 @@ if [ ! -e $policy ] || grep -qs 'faultline' $policy; then
     trap 'rm -f $policy' EXIT
 fi
 apt update && apt install -y --no-install-recommends {names} || exit 1
-{after}
+{clean_up}
 """
 # The group may still exist if the user was removed manually. setsid lets useradd finish even if
 # the script is killed, which could otherwise leave a user without a group.
@@ -157,12 +157,12 @@ def packages(facts: Facts) -> Iterator[Action]:
         raise PreconditionError(system_programs.refusal(facts.package_manager, facts.missing))
 
     names = system_programs.packages(facts.package_manager, facts.missing)
-    after = ":"
+    clean_up = ":"  # does nothing
     if facts.systemd and "redis-server" in names:
         # Debian's own Redis service would take our port at the next boot.
-        after = "systemctl disable --quiet redis-server || :"
+        clean_up = "systemctl disable --quiet redis-server || :"
 
-    script = APT + APT_INSTALL.format(names=" ".join(names), after=after)
+    script = APT + APT_INSTALL.format(names=" ".join(names), clean_up=clean_up)
     yield Command(f"install {', '.join(names)}", locked(script), outside=True, timeout=APT_SECONDS)
 
 
@@ -266,15 +266,15 @@ def marked_folder(facts: Facts, path: str, content: str = "") -> Iterator[Action
             f" or cluster name. If it is this cluster's, run `chown root {path} && touch {marker}`."
         )
 
-    (directory_action,) = directory(facts, path, "root", "root", 0o755)
-    is_missing = path not in facts.paths
-    if is_missing and isinstance(directory_action, Command):
-        # Create the marker in the same command, so that the directory is never left without it.
-        write_marker = f"printf %s '{content}' >{marker} && chmod 644 {marker}"
-        yield replace(directory_action, command=f"{directory_action.command} && {write_marker}")
-    else:
-        yield directory_action
+    if path in facts.paths:
+        yield from directory(facts, path, "root", "root", 0o755)
         yield from file(facts, marker, content.encode())
+        return
+
+    # Create the marker in the same command, so that the directory is never left without it.
+    create = _directory_command(facts, path, "root", "root", 0o755)
+    write_marker = f"printf %s '{content}' >{marker} && chmod 644 {marker}"
+    yield Command(f"create {path}", f"{create} && {write_marker}", is_quick=True)
 
 
 def _base_mode(facts: Facts) -> int:
@@ -300,19 +300,25 @@ def directory(
     The programs in `notify` are restarted if they may have been unable to use it.
     """
     current = facts.paths.get(path)
-    if current and current.kind != "directory":
-        raise PreconditionError(f"{path} exists but is not a directory. {MOVE_IT}")
-    if current and current.has_permissions(owner, group, mode):
-        yield NoOp(f"{path} is up to date")
-        return
+    command = _directory_command(facts, path, owner, group, mode)
 
+    if current is None:
+        yield Command(f"create {path}", command, notify=notify, is_quick=True)
+    elif current.kind != "directory":
+        raise PreconditionError(f"{path} exists but is not a directory. {MOVE_IT}")
+    elif current.has_permissions(owner, group, mode):
+        yield NoOp(f"{path} is up to date")
+    else:
+        was_usable = current.allows(owner, group, mode)
+        restarts = () if was_usable else notify
+        yield Command(f"set the owner and mode of {path}", command, notify=restarts, is_quick=True)
+
+
+def _directory_command(facts: Facts, path: str, owner: str, group: str, mode: int) -> str:
+    """Return a command that creates a directory if necessary, and sets its owner and mode."""
     owner_options = f" -o {owner} -g {group}" if facts.is_root else ""
     # With fewer than five digits, the mode would not clear a directory's setgid bit.
-    command = f"install -d{owner_options} -m {mode:05o} {path}"
-
-    reason = f"set the owner and mode of {path}" if current else f"create {path}"
-    was_usable = current is not None and current.allows(owner, group, mode)
-    yield Command(reason, command, notify=() if was_usable else notify, is_quick=True)
+    return f"install -d{owner_options} -m {mode:05o} {path}"
 
 
 def file(
@@ -345,10 +351,16 @@ def file(
         yield WriteFile(reason, path, data, owner, group, mode, secret, notify)
     elif not current.has_permissions(owner, group, mode):
         command = _permissions_command(facts, path, owner, group, mode)
-        restarts = () if current.allows(owner, group, mode) else notify
+        was_usable = current.allows(owner, group, mode)
+        restarts = () if was_usable else notify
         yield Command(f"set the owner and mode of {path}", command, notify=restarts, is_quick=True)
     else:
         yield NoOp(f"{path} is up to date")
+
+
+def is_file_current(facts: Facts, path: str, content: bytes) -> bool:
+    """Return True if a file has `content`, and the default owner and mode."""
+    return all(isinstance(action, NoOp) for action in file(facts, path, content))
 
 
 def _permissions_command(facts: Facts, path: str, owner: str, group: str, mode: int) -> str:
@@ -381,34 +393,39 @@ def quarantine_data(path: str) -> Iterator[Action]:
 
 
 def environment(
-    facts: Facts, bundle: Bundle, folder: str, run: str, *, notify: tuple[str, ...] = ()
+    facts: Facts, bundle: Bundle, folder: str, upload_folder: str, *, notify: tuple[str, ...] = ()
 ) -> Iterator[Action]:
-    """Install a Python environment below `folder`, unless it is already there and intact.
-
-    The bundle is first uploaded to the `run` directory.
-    """
+    """Install a Python environment below `folder`, unless it is already there and intact."""
     name = bundle.name
     target = f"{folder}/{name}"
     if facts.environments.get(name) == INTACT:
         yield NoOp(f"{target} is installed")
         return
 
-    upload = f"{run}/{name}.pyz"
-    yield WriteFile(f"upload the Python environment {name}", upload, bundle.content)
+    installer = f"{upload_folder}/{name}.pyz"
+    yield WriteFile(f"upload the Python environment {name}", installer, bundle.content)
 
-    # Check again under the lock, because another local host or an interrupted run may have
-    # installed the environment in the meantime, and deleted the upload.
-    script = f"""{IS_INTACT}
-set -e
-if ! is_intact {target}; then
-    [ ! -e {target} ] || find {target} {shlex.join(UNLOCK_DIRECTORIES)}
-    rm -rf {target}
-    {shlex.quote(facts.python_path)} -I {upload} {target}
-fi
-rm -f {upload}
-"""
+    script = _install_environment_script(facts.python_path, installer, target)
     reason = f"reinstall {target}" if name in facts.environments else f"install {target}"
     yield Command(reason, locked(script, f"flock {folder}"), notify=notify)
+
+
+def _install_environment_script(python: str, installer: str, target: str) -> str:
+    """Return a script that runs an environment's installer if necessary, and then deletes it.
+
+    The script checks `target` again, because another local host or an interrupted run may have
+    installed the environment in the meantime, and deleted the installer.
+    """
+    make_deletable = f"find {target} {shlex.join(UNLOCK_DIRECTORIES)}"
+    return f"""{IS_INTACT}
+set -e
+if ! is_intact {target}; then
+    [ ! -e {target} ] || {make_deletable}
+    rm -rf {target}
+    {shlex.quote(python)} -I {installer} {target}
+fi
+rm -f {installer}
+"""
 
 
 def unused_environments(
@@ -429,7 +446,8 @@ def unused_environments(
         return
 
     environments = f"{cluster_folder}/env"
-    script = f"{unused_script(cluster_folder)} | sed 's#^#{environments}/#' | xargs -r rm -rf"
+    names_to_paths = f"sed 's#^#{environments}/#'"
+    script = f"{unused_script(cluster_folder)} | {names_to_paths} | xargs -r rm -rf"
     yield Command("remove unused environments", locked(script, f"flock {environments}"))
 
 

@@ -131,11 +131,10 @@ class Plan:
             self._start_step(host, stage.step)
 
         actions = list(stage.actions(facts))
-        passed_checks = [action for action in actions if isinstance(action, NoOp)]
-        self.reporter.counts[host.name].ok += len(passed_checks)
-
         changes = [action for action in actions if _is_change(action)]
         restarts = {program for change in changes for program in change.notify}
+
+        self._count_passed_checks(host, actions)
         self._record_pending_restarts(host, restarts)
         self._perform(host, actions)
 
@@ -143,7 +142,13 @@ class Plan:
             return facts
         if stage.gather_again and not self.options.check:
             return self.gather(host)
+
+        # Carry on with the old facts, and tell the later stages what needs a restart.
         return replace(facts, pending=facts.pending | restarts, stale=True)
+
+    def _count_passed_checks(self, host: Host, actions: Iterable[Action]) -> None:
+        passed_checks = [action for action in actions if isinstance(action, NoOp)]
+        self.reporter.counts[host.name].ok += len(passed_checks)
 
     def _start_step(self, host: Host, step: Step) -> None:
         self._steps[host.name] = step
@@ -160,18 +165,22 @@ class Plan:
 
     def _perform(self, host: Host, actions: Sequence[Action]) -> None:
         """Perform actions in as few round trips as possible, and report each one."""
-        connector = self.cluster.connector(host)
         # A diff must read each old file just before it is replaced, which rules out batches.
         size = 1 if self.options.diff else execution.BATCH_SIZE
 
-        for batch in execution.batches(actions, size):
-            if isinstance(batch, Step):
-                self._start_step(host, batch)
-                continue
+        for step_or_batch in execution.batches(actions, size):
+            if isinstance(step_or_batch, Step):
+                self._start_step(host, step_or_batch)
+            else:
+                self._perform_batch(host, step_or_batch)
 
-            diff = _difference(connector, batch[0]) if self.options.diff else ""
-            for action in self._execute(host, batch):
-                self._report(host, action, diff)
+    def _perform_batch(self, host: Host, batch: Sequence[Change]) -> None:
+        diff = ""
+        if self.options.diff:  # the batch has only one action then
+            diff = _difference(self.cluster.connector(host), batch[0])
+
+        for action in self._execute(host, batch):
+            self._report(host, action, diff)
 
     def _execute(self, host: Host, batch: Sequence[Change]) -> Iterable[Change]:
         if self.options.check:

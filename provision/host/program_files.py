@@ -80,14 +80,17 @@ class _Installation:
 
         #: The argument lists of "command", and of "init" and "ready" if the program has them.
         self._commands: dict[str, list[str]] = {}
-        for key, line in program.on(host.name).lines.items():
-            self._commands[key] = [self._fill(word) for word in split(line)]
+        command_lines = program.on(host.name).lines
+        for kind, line in command_lines.items():
+            self._commands[kind] = [self._fill(word) for word in split(line)]
 
-        #: The paths in the program's `files`, relative to its working directory.
-        self.listed_files = [
-            self._fill(path).removeprefix(f"{self.paths.work}/") for path in program.files
-        ]
         self._variables = {name: self._fill(value) for name, value in program.environment}
+
+    @property
+    def listed_files(self) -> list[str]:
+        """The paths in the program's `files`, relative to its working directory."""
+        paths = [self._fill(path) for path in self._program.files]
+        return [path.removeprefix(f"{self.paths.work}/") for path in paths]
 
     def _fill(self, text: str) -> str:
         """Replace placeholders such as {address} with their values on this host."""
@@ -114,8 +117,8 @@ class _Installation:
         yield from operations.environment(
             facts,
             self._bundle,
-            self._environments,
-            f"{self._folder}/run",
+            folder=self._environments,
+            upload_folder=f"{self._folder}/run",
             notify=(self._program.name,),
         )
 
@@ -144,19 +147,20 @@ class _Installation:
             self.arguments,
             self.listed_files,
             folder=self._inventory.path.parent,
-            data=self.paths.work,
+            work_folder=self.paths.work,
             extra=extra,
         )
 
     def _start_script(self) -> bytes:
         """Return a script that unpacks the files, runs `init` if needed, and starts the program."""
-        prepare_command = [f"{self._folder}/env/bin/python", "-I", "-m", prepare.__name__]
-        prepare_command += [self.paths.state, self.paths.archive]
-        prepare_command += self._commands.get("init", [])
+        python = f"{self._folder}/env/bin/python"
+        init_command = self._commands.get("init", [])
+        arguments = [self.paths.state, self.paths.archive, *init_command]
+        unpack_and_init = shlex.join([python, "-I", "-m", prepare.__name__, *arguments])
 
         lines = [
             *self._environment_lines(),
-            f"{shlex.join(prepare_command)} || exit 1",
+            f"{unpack_and_init} || exit 1",
             *_exec_lines(self._commands["command"]),
         ]
         return self._with_header("\n".join(lines))
@@ -209,33 +213,33 @@ def pack_files(
     words: Iterable[str],
     files: Iterable[str],
     folder: Path,
-    data: str,
+    work_folder: str,
     extra: Mapping[str, bytes] | None = None,
 ) -> bytes:
     """Build a reproducible tar archive of a program's files.
 
     The archive contains `files`, `extra`, and any files named in the command-line arguments
-    `words`. Paths are relative to `folder`. `data` is the program's working directory on the host.
+    `words`. Paths are relative to `folder`. On the host, the files end up in `work_folder`.
 
     Raises PreconditionError if a file is missing or outside `folder`, if a symlink forms a loop, or
     if the files exceed the size limit.
     """
-    named = _named_files(words, folder, data)
+    named = _named_files(words, folder, work_folder)
     try:
         return pack([*named, *files], folder, "inventory", extra)
     except ArchiveError as error:
         raise PreconditionError(f"[[programs]] {program}: {error}") from None
 
 
-def _named_files(words: Iterable[str], folder: Path, data: str) -> list[str]:
+def _named_files(words: Iterable[str], folder: Path, work_folder: str) -> list[str]:
     """Return the files in `folder` that are mentioned in command-line arguments.
 
-    An argument can also name a file by its path in `data`, the program's working directory.
+    An argument can also name a file by its path in `work_folder`, where the program runs.
     """
     files = []
     for word in words:
         for candidate in _possible_file_names(word):
-            path = candidate.removeprefix(f"{data}/")
+            path = candidate.removeprefix(f"{work_folder}/")
             if not os.path.isabs(path) and os.path.isfile(folder / path):
                 files.append(path)
     return files
@@ -244,21 +248,22 @@ def _named_files(words: Iterable[str], folder: Path, data: str) -> list[str]:
 def _possible_file_names(word: str) -> Iterator[str]:
     """Yield every part of a command-line argument that could be a file name.
 
-    This covers the argument itself, the words of a nested shell command, option values and list
-    items.
+    For example, "cat a.txt --config=b.ini,c.ini" yields a.txt, b.ini and c.ini, among others.
     """
     yield word
     _, _, option_value = word.partition("=")
     yield option_value
 
+    # The argument may be a whole shell command. If it is a single word, it may be a list.
     parts = _shell_words(word)
     if parts == [word]:
         parts = re.split("[=,:@]", word)
 
-    for part in dict.fromkeys(parts):
-        # Only look into shorter parts, so that the recursion ends.
-        if 0 < len(part) < len(word):
-            yield from _possible_file_names(WORK_FOLDER_PREFIX.sub("", part))
+    # Only look into shorter parts, so that the recursion ends.
+    shorter_parts = [part for part in parts if 0 < len(part) < len(word)]
+    for part in dict.fromkeys(shorter_parts):
+        relative_path = WORK_FOLDER_PREFIX.sub("", part)
+        yield from _possible_file_names(relative_path)
 
 
 def _shell_words(text: str) -> list[str]:

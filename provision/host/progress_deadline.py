@@ -53,12 +53,14 @@ class ProgressDeadline:
 
         pid = process["pid"]
         cpu_seconds = process["cpu_seconds"]
-        baselines = self._cpu_seconds[name]
-        baselines.setdefault(pid, cpu_seconds)
 
-        is_crash_loop = len(baselines) > MAX_PROCESSES
-        if is_crash_loop or cpu_seconds - baselines[pid] < PROGRESS_CPU_SECONDS:
+        # A process that we have not seen before is measured from now on.
+        baseline_by_pid = self._cpu_seconds[name]
+        baseline = baseline_by_pid.setdefault(pid, cpu_seconds)
+
+        is_crash_loop = len(baseline_by_pid) > MAX_PROCESSES
+        if is_crash_loop or cpu_seconds - baseline < PROGRESS_CPU_SECONDS:
             return False
 
-        baselines[pid] = cpu_seconds
+        baseline_by_pid[pid] = cpu_seconds
         return True

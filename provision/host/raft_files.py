@@ -35,17 +35,18 @@ def install(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
     uploads = {}
     for name in server_commands.copied_raft_files(inventory):
         content = raft.path(name).read_bytes()
-        (action,) = operations.file(facts, paths[name], content, mode=0o755)
-        if isinstance(action, WriteFile):
-            uploads[name] = f"{paths[name]}.new"
-            yield WriteFile(f"upload {name}", uploads[name], content, mode=action.mode)
-        else:
-            yield action
+        for action in operations.file(facts, paths[name], content, mode=0o755):
+            if isinstance(action, WriteFile):
+                # Put the new file next to the old one, until it has been tested.
+                uploads[name] = f"{paths[name]}.new"
+                yield WriteFile(f"upload {name}", uploads[name], content, mode=action.mode)
+            else:
+                yield action
 
     if uploads:
         script = _test_and_install_script(inventory, paths, uploads)
-        runs_raft = facts.config.replication == "raft"
-        notify = (REDIS,) if runs_raft else ()
+        runs_old_files = facts.config.replication == "raft"
+        notify = (REDIS,) if runs_old_files else ()
         yield Command("test and install Redis and RedisRaft", script, notify=notify)
 
 
@@ -56,9 +57,10 @@ def _test_and_install_script(
 
     Both arguments map file names to paths on the host.
     """
-    new_files = paths | uploads
-    nobody = server_commands.as_nobody(inventory)
-    trial = raft.trial(new_files[raft.SERVER], new_files[raft.MODULE], nobody)
+    # A file that has not changed has no upload, so it is tested where it is.
+    server = uploads.get(raft.SERVER, paths[raft.SERVER])
+    module = uploads.get(raft.MODULE, paths[raft.MODULE])
+    trial = raft.trial(server, module, server_commands.as_nobody(inventory))
 
     refuse = f"rm -f {' '.join(uploads.values())}; echo {shlex.quote(REMEDY)} >&2; exit 1"
     moves = " && ".join(f"mv -fT {upload} {paths[name]}" for name, upload in uploads.items())

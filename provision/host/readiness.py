@@ -32,9 +32,9 @@ ROUND_SECONDS = 1.0
 #: a grace period.
 EXITS_UNTIL_BROKEN = 3
 #: The grace period if nothing else is starting.
-ALONE_SECONDS = 8.0
+GRACE_SECONDS_ALONE = 8.0
 #: The grace period if only programs that are listed later in the inventory are starting.
-FIRST_SECONDS = 20.0
+GRACE_SECONDS_IF_FIRST = 20.0
 #: The limits for the excerpt from a log.
 LOG_LINES = 8
 LOG_BYTES = 1500
@@ -81,9 +81,9 @@ def wait(
     poller = _Poller(cluster, list(hosts), seconds, every=every, only=only, steady=steady)
     poller.poll_until_settled()
 
-    # After a short wait, a program that is merely slow has nothing useful in its log.
-    is_long_wait = seconds >= min(READY_SECONDS, ready_seconds)
-    reasons = poller.explain(show_all_logs=is_long_wait)
+    # A program that is still running may merely be slow, so only show its log after a full wait.
+    full_wait_seconds = min(READY_SECONDS, ready_seconds)
+    reasons = poller.explain(show_all_logs=seconds >= full_wait_seconds)
 
     advice = ""
     if timeout is None and poller.has_timed_out():
@@ -109,8 +109,8 @@ class _Poller:
         self._cluster = cluster
         self._inventory = cluster.inventory
         self._deadline = time.monotonic() + seconds
-        self._every = every
-        self._only = only
+        self._includes_word_count = every
+        self._selected_programs = only
         self._steady = steady
 
         #: The hosts that may still have programs that are not ready.
@@ -120,14 +120,15 @@ class _Poller:
         self.errors: dict[str, Exception] = {}
 
         programs = self._inventory.programs
+        names = [program.name for program in programs]
         unchecked = [program.name for program in programs if not self._is_checked(program, hosts)]
-        self._watch = Watch([program.name for program in programs], time.monotonic(), unchecked)
+        self._watch = Watch(names, now=time.monotonic(), ignored=unchecked)
 
     def _is_checked(self, program: UserProgram, hosts: list[Host]) -> bool:
         """Return False if the options leave out a program, or some of its hosts."""
-        if self._only and program.name not in self._only:
+        if self._selected_programs and program.name not in self._selected_programs:
             return False
-        if self._every:
+        if self._includes_word_count:
             return {host.name for host in hosts}.issuperset(program.hosts)
         return True
 
@@ -138,9 +139,13 @@ class _Poller:
         """Return once all programs are ready, one of them is broken, or the time is up."""
         while True:
             # There is no need to sleep, because each host waits for a while before it replies.
-            self._not_ready, errors = split_results(self._cluster.each(self._ask, self._waiting))
+            results = self._cluster.each(self._ask, self._waiting)
+            replies, errors = split_results(results)
+            self._not_ready = replies
             self.errors |= errors
-            self._waiting = [host for host in self._waiting if self._not_ready.get(host.name)]
+
+            # Stop asking the hosts that have failed, and those on which everything is ready.
+            self._waiting = [host for host in self._waiting if replies.get(host.name)]
 
             broken = self._watch.broken(self._not_ready, time.monotonic())
             if broken or not self._waiting or self.has_timed_out():
@@ -148,12 +153,7 @@ class _Poller:
 
     def _ask(self, host: Host) -> dict[str, NotReady]:
         """Return the programs of a host that are still not ready after one round."""
-        checks = readiness_checks(self._inventory, host)
-        if self._every:
-            # An empty check only requires the program to be running.
-            checks = dict.fromkeys(program_names(self._inventory, host), "") | checks
-        if self._only:
-            checks = {name: checks[name] for name in checks if short_name(name) in self._only}
+        checks = self._checks(host)
         if not checks:
             return {}
 
@@ -161,6 +161,18 @@ class _Poller:
         seconds = min(ROUND_SECONDS, seconds_left)
         request = AwaitReady(checks=checks, seconds=seconds, steady=self._steady)
         return self._cluster.call(host, request)
+
+    def _checks(self, host: Host) -> dict[str, str]:
+        """Return the readiness check of each program to wait for on a host."""
+        checks = readiness_checks(self._inventory, host)
+
+        if self._includes_word_count:
+            # An empty check only requires the program to be running.
+            checks = {name: checks.get(name, "") for name in program_names(self._inventory, host)}
+
+        if selected := self._selected_programs:
+            checks = {name: check for name, check in checks.items() if short_name(name) in selected}
+        return checks
 
     def explain(self, *, show_all_logs: bool) -> Reasons:
         """Return why each program is not ready, with an excerpt from its log if it has exited."""
@@ -247,7 +259,8 @@ class Watch:
         """Return True if we should give up on a program that has just exited."""
         exits = self.exit_count(instance)
 
-        # The first exit that we see may be old, and the user may have fixed its cause since then.
+        # Some failures never go away unless the user fixes them. Wait for a second exit even then,
+        # because the first one that we see may be from before such a fix.
         needs_user_fix = self._not_ready[instance]["is_final"]
         if needs_user_fix and exits > 1:
             return True
@@ -258,17 +271,24 @@ class Watch:
 
     def _grace_period(self, program: str) -> float:
         """Return how many seconds a crashing program may wait for the others to start."""
-        # A program that has exited more than once is crashing rather than starting.
-        starting = {other.program for other in self._not_ready if self.exit_count(other) <= 1}
-        starting |= self._ignored
+        starting = self._starting_programs()
         if not starting:
-            return ALONE_SECONDS
+            return GRACE_SECONDS_ALONE
 
-        # faultline's own programs have no position, and count as earlier than all of the user's.
-        earliest_position = min(self._positions.get(name, -1) for name in starting)
-        if earliest_position > self._positions[program]:
-            return FIRST_SECONDS
-        return math.inf
+        # The program may well need one that comes before it, so wait as long as that takes.
+        if any(self._is_earlier_or_same(other, program) for other in starting):
+            return math.inf
+        return GRACE_SECONDS_IF_FIRST
+
+    def _starting_programs(self) -> set[str]:
+        """Return the programs that may be starting. One that has exited twice is crashing."""
+        starting = {other.program for other in self._not_ready if self.exit_count(other) <= 1}
+        return starting | self._ignored
+
+    def _is_earlier_or_same(self, other: str, program: str) -> bool:
+        if other not in self._positions:  # faultline's own programs come before the user's
+            return True
+        return self._positions[other] <= self._positions[program]
 
 
 def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: UserProgram) -> str:
@@ -287,11 +307,12 @@ def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: U
 def _read_log_command(folder: str, program: str) -> str:
     """Return a command that prints the last lines that a program has logged since we started it."""
     log = f"{folder}/log/{program}.log"
-    # Start from the beginning if the log is shorter than the offset, because it has been rotated.
-    find_offset = (
-        f"offset=$(cat {log_offset_file(folder, program)})"
-        f' && [ "$offset" -le $(wc -c < {log}) ] || offset=0'
-    )
+
+    # Start from the beginning if the offset is unknown, or if the log has been rotated since.
+    read_offset = f"offset=$(cat {log_offset_file(folder, program)})"
+    is_within_log = f'[ "$offset" -le $(wc -c < {log}) ]'
+    find_offset = f"{read_offset} && {is_within_log} || offset=0"
+
     last_lines = f"tail -c +$((offset + 1)) {log} | tail -n {LOG_LINES}"
     remove_timestamps = f"LC_ALL=C sed -E 's/{STAMP}//'"
     return f"{find_offset}; {last_lines} | {remove_timestamps} | tail -c {LOG_BYTES}"

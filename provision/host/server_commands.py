@@ -88,7 +88,7 @@ def server(inventory: Inventory, host: Host | None = None) -> str:
         if host is None:
             return EMPTY_WORD
         copy = raft_paths(inventory, host)[raft.SERVER]
-        return f'"$(ls {copy})"'
+        return f'"$(ls {copy})"'  # `ls` prints the path only if the file exists
 
     if not inventory.has_word_count:
         return EMPTY_WORD
@@ -113,16 +113,20 @@ def python(inventory: Inventory) -> str:
 
     It expands to an empty string if no suitable interpreter is found.
     """
+    return system_programs.python_word(_preferred_pythons(inventory))
+
+
+def _preferred_pythons(inventory: Inventory) -> list[str]:
+    """Return shell expressions for the interpreters to try before the system's own."""
     if path := inventory.cluster.python:
         # Root runs this interpreter, so skip it if other users can modify it.
-        is_unsafe = f'[ -n "$({_unsafe_paths_script(inventory, path)})" ]'
-        preferred = [f"$({is_unsafe} || echo {path})"]
-    elif capabilities(inventory).is_local:
+        path_if_safe = f"$({_is_unsafe(inventory, path)} || echo {path})"
+        return [path_if_safe]
+
+    if capabilities(inventory).is_local:
         controller_pythons = system_programs.own_python(is_single_user(inventory))
-        preferred = [shlex.quote(python) for python in controller_pythons]
-    else:
-        preferred = []
-    return system_programs.python_word(preferred)
+        return [shlex.quote(python) for python in controller_pythons]
+    return []
 
 
 def exposed_script(folder: str, one_user: bool = False) -> str:
@@ -152,6 +156,11 @@ def exposed_script(folder: str, one_user: bool = False) -> str:
 def _unsafe_paths_script(inventory: Inventory, path: str) -> str:
     """Return a script that prints the components of `path` that non-root users can modify."""
     return ":" if is_single_user(inventory) else exposed_script(path)
+
+
+def _is_unsafe(inventory: Inventory, path: str) -> str:
+    """Return a shell test for whether non-root users can modify `path` or one of its parents."""
+    return f'[ -n "$({_unsafe_paths_script(inventory, path)})" ]'
 
 
 def is_single_user(inventory: Inventory) -> bool:
@@ -224,12 +233,14 @@ def _file_problem_script(inventory: Inventory, file: ConfiguredFile) -> str:
     if_unsafe = shlex.quote(f"{setting}: This path is unsafe, because non-root users can modify ")
 
     is_accessible = f"{as_nobody(inventory)} test {file.test} {file.path}"
+    check_access = f"{is_accessible} || echo {if_inaccessible}"
+
+    # Each unsafe path, $p, completes a message of its own.
     unsafe_paths = _unsafe_paths_script(inventory, file.path)
-    return (
-        f"if [ ! -f {file.path} ]; then echo {if_missing}; else"
-        f" {is_accessible} || echo {if_inaccessible};"
-        f" for p in $({unsafe_paths}); do echo {if_unsafe}$p.; done; fi"
-    )
+    check_safety = f"for p in $({unsafe_paths}); do echo {if_unsafe}$p.; done"
+
+    is_missing = f"[ ! -f {file.path} ]"
+    return f"if {is_missing}; then echo {if_missing}; else {check_access}; {check_safety}; fi"
 
 
 def _python_problem_script(inventory: Inventory) -> str:
@@ -240,9 +251,10 @@ def _python_problem_script(inventory: Inventory) -> str:
     )
 
     # A missing or unsafe file gets a message of its own.
-    has_other_problem = f'[ ! -f {path} ] || [ -n "$({_unsafe_paths_script(inventory, path)})" ]'
-    is_accepted = f"[ {python(inventory)} = {path} ]"
-    return f"{has_other_problem} || {is_accepted} || echo {problem}"
+    is_missing_or_unsafe = f"[ ! -f {path} ] || {_is_unsafe(inventory, path)}"
+    # The search for an interpreter tries this one first, and only rejects the wrong kind.
+    is_chosen = f"[ {python(inventory)} = {path} ]"
+    return f"{is_missing_or_unsafe} || {is_chosen} || echo {problem}"
 
 
 def _raft_tls_problem_script(module: str) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from provision.connect.rosters import Roster
-from provision.host import layout, steps
+from provision.host import link_changes, steps
 from provision.host.facts import Facts
 from provision.host.operations import Action
 from provision.host.plan import Stage
@@ -63,10 +63,12 @@ class Site:
         if self.inventory.cluster.counting:
             yield WordCountRole(self.context)
         yield self.redis
-        if self.identity:
-            yield TlsRole(self.context, self.identity)
+
         if not self.inventory.redis.tls:
             yield PlaintextRole(self.context)
+        elif self.identity:
+            yield TlsRole(self.context, self.identity)
+
         yield self.user_programs
         yield self.supervisord
 
@@ -83,21 +85,27 @@ class Site:
 
     @property
     def stages(self) -> tuple[Stage, ...]:
+        """The playbook, from top to bottom. `step` is the heading under which a stage starts."""
         return (
+            # Prepare the machine.
             Stage(self.base.install_packages, step=steps.SYSTEM_PACKAGES, gather_again=True),
             Stage(self.base.mount_disk, gather_again=True),
+            # Stop the programs if something that they need was deleted while they were running.
             Stage(self.base.stop_if_redis_directory_is_gone, gather_again=True),
             Stage(self.redis.stop_if_user_is_gone, gather_again=True),
-            Stage(self.users_and_directories, step=steps.PORTS_AND_USERS),
+            # Install and configure the software.
+            Stage(self.create_users_and_directories, step=steps.PORTS_AND_USERS),
             Stage(self.redis.install_server, step=steps.REDIS_RAFT, gather_again=True),
-            Stage(self.files, step=steps.PYTHON_ENVIRONMENT),
+            Stage(self.install_files, step=steps.PYTHON_ENVIRONMENT),
+            # Put the existing data in order.
             Stage(self.base.repair_owners, step=steps.DATA_FILES, gather_again=True),
             Stage(self.base.move_data, step=steps.DISK, gather_again=True),
-            Stage(self.programs, step=steps.SUPERVISORD),
-            Stage(self.redis_functions, step=steps.REDIS_FUNCTIONS),
+            # Start everything.
+            Stage(self.start_programs, step=steps.SUPERVISORD),
+            Stage(self.finish_starting_redis, step=steps.REDIS_FUNCTIONS),
         )
 
-    def users_and_directories(self, facts: Facts) -> Iterator[Action]:
+    def create_users_and_directories(self, facts: Facts) -> Iterator[Action]:
         """Check the Redis version and ports, then create users and directories."""
         for role in self.roles:
             yield from role.check_requirements(facts)
@@ -110,7 +118,7 @@ class Site:
         for role in self.roles:
             yield from role.create_directories(facts)
 
-    def files(self, facts: Facts) -> Iterator[Action]:
+    def install_files(self, facts: Facts) -> Iterator[Action]:
         """Install the Python environment, the secrets and the configuration."""
         yield from self.base.install_environment(facts)
 
@@ -119,18 +127,19 @@ class Site:
 
         yield steps.CONFIGURATION
         yield from self.user_programs.install(facts)
-        yield from self._configuration(facts)
+        yield from self._write_configuration(facts)
 
-    def _configuration(self, facts: Facts) -> Iterator[Action]:
+    def _write_configuration(self, facts: Facts) -> Iterator[Action]:
         """Write the configuration files of the word count, Redis and supervisord."""
         values = self.template_values(facts, self.base.environment_path(facts))
 
-        # Configuring Redis may convert its data. That finds the server through wc.json, so the file
-        # must already list this host, but must still describe any server that is running here.
+        # Configuring Redis may convert its data, which involves looking the server up in wc.json.
         if facts.config.has_redis_on(self.host.name):
+            # Only the old file describes the server that may be running now, so replace it last.
             yield from self.redis.configure(facts, values)
             yield from self.base.write_wc_json(facts)
         else:
+            # The old file has no server for this host, so replace it first.
             yield from self.base.write_wc_json(facts)
             yield from self.redis.configure(facts, values)
 
@@ -139,7 +148,7 @@ class Site:
         for role in self.roles:
             yield from role.prepare_to_start(facts, values)
 
-    def programs(self, facts: Facts) -> Iterator[Action]:
+    def start_programs(self, facts: Facts) -> Iterator[Action]:
         """Start or restart the programs, then remove whatever they no longer use."""
         if self.redis.has_damaged_data(facts):
             yield from self.redis.set_data_aside(facts)
@@ -152,7 +161,7 @@ class Site:
         packages = self.user_programs.packages(facts)
         yield from self.base.remove_unused_environments(facts, keep=packages.values())
 
-    def redis_functions(self, facts: Facts) -> Iterator[Action]:
+    def finish_starting_redis(self, facts: Facts) -> Iterator[Action]:
         """Undo runtime changes to Redis's settings, and load the current function library."""
         has_restarted = self.supervisord.may_have_restarted_redis(facts)
         yield from self.redis.finish_starting(facts, has_restarted=has_restarted)
@@ -169,24 +178,4 @@ class Site:
 
     def changes_links(self, facts: Facts) -> bool:
         """Return True if the ports, the passwords or the certificate authority will change."""
-        return (
-            self._changes_ports(facts) or self._changes_passwords(facts) or self._changes_tls(facts)
-        )
-
-    def _changes_ports(self, facts: Facts) -> bool:
-        redis = self.inventory.redis
-        if any(server.port != redis.port for server in facts.config.servers):
-            return True
-        return any(sentinel.port != redis.sentinel_port for sentinel in facts.config.sentinels)
-
-    def _changes_passwords(self, facts: Facts) -> bool:
-        for user, password in self.secrets.items():
-            installed = facts.paths.get(layout.secret_path(self.context.folder, user))
-            if installed is None or installed.sha256 != password.sha256:
-                return True
-        return False
-
-    def _changes_tls(self, facts: Facts) -> bool:
-        if facts.config.has_tls != self.inventory.redis.tls:
-            return True
-        return self.identity is not None and self.identity.ca_certificate != facts.ca_certificate
+        return link_changes.changes_links(facts, self.context, self.identity)

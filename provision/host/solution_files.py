@@ -118,8 +118,8 @@ def _redis_script(inventory: Inventory, host: Host, server: str) -> str:
         addresses += " 127.0.0.1"
 
     if _is_replicated(inventory):
-        # No design could survive a lost queue, so Redis logs every write. With fsync, it would
-        # sometimes reply before it has written to its log.
+        # No solution could survive a lost queue, so Redis logs every write. Turn periodic fsync
+        # off, because with it Redis sometimes replies before it has written to its log.
         saving = "--appendonly yes --appendfsync no"
     else:
         # Make automatic saves very rare, because taking checkpoints is the task of lab 4.

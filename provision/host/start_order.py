@@ -28,16 +28,17 @@ from provision.inventory.schema import Host, Inventory
 #: A program has stalled if it is still not ready this long after it exited or opened a port.
 STALLED_SECONDS = 5.0
 #: The longest that one program can hold up the next, as a share of `ready_seconds`.
-PATIENCE = 1 / 3
+MAX_WAIT_SHARE = 1 / 3
 
 
 def deferrals(inventory: Inventory, names: Collection[str]) -> dict[str, float]:
     """Return the longest time, in seconds, that each of the named programs may have to wait."""
     seconds: dict[str, float] = {}
-    for earlier_programs, program in enumerate(inventory.programs):
-        has_to_wait = earlier_programs > 0 and not program.of_solution
+    for position, program in enumerate(inventory.programs):
+        has_to_wait = position > 0 and not program.of_solution
         if has_to_wait and program.name in names:
-            seconds[program.name] = earlier_programs * inventory.cluster.ready_seconds
+            # Allow for each of the programs before this one.
+            seconds[program.name] = position * inventory.cluster.ready_seconds
     return seconds
 
 
@@ -68,12 +69,11 @@ def _last_needed_positions(inventory: Inventory) -> dict[str, int]:
         words = _words_in(program)
         referenced = {position_of_word[word] for word in words if word in position_of_word}
 
-        needed = {position} | referenced
-        for other_position in referenced:
-            if other_position < position:
-                earlier_program = inventory.programs[other_position]
-                needed.add(last_needed[earlier_program.name])
-        last_needed[program.name] = max(needed)
+        # Whatever an earlier program needs, a program that refers to it needs too.
+        earlier_programs = [inventory.programs[other] for other in referenced if other < position]
+        indirect = {last_needed[earlier.name] for earlier in earlier_programs}
+
+        last_needed[program.name] = max({position} | referenced | indirect)
     return last_needed
 
 
@@ -107,12 +107,12 @@ def release(
     not waited for.
     """
     startup = _Startup(cluster, starting, warn)
-    deferred = deferrals(cluster.inventory, startup.unconfirmed)
+    deferred = deferrals(cluster.inventory, startup.not_yet_awaited)
 
     for name, earlier_programs in prerequisites(cluster.inventory).items():
         if name not in deferred:
             continue
-        if startup.hosts_of(name):
+        if startup.hosts_of(name):  # if all its hosts have failed, there is no point in waiting
             startup.await_programs(earlier_programs)
         startup.release(name)
     return startup.errors
@@ -128,7 +128,7 @@ class _Startup:
         self._starting = starting
         self._warn = warn
         #: The programs that are being started, and that we have not waited for yet.
-        self.unconfirmed = {name for names in starting.values() for name in names}
+        self.not_yet_awaited = {name for names in starting.values() for name in names}
         #: The error of each host that has failed. Such hosts are left out from then on.
         self.errors: dict[str, Exception] = {}
 
@@ -147,20 +147,21 @@ class _Startup:
     def await_programs(self, names: Iterable[str]) -> None:
         """Wait for each program in turn. If one does not become ready, never wait again."""
         for name in names:
-            if name not in self.unconfirmed:
+            if name not in self.not_yet_awaited:
                 continue
 
             if self._await_program(name):
-                self.unconfirmed.remove(name)
+                self.not_yet_awaited.remove(name)
             else:
                 self._warn(
                     f"{name} is not ready. Starting the later programs, in case it needs them."
                 )
-                self.unconfirmed.clear()
+                self.not_yet_awaited.clear()
 
     def _await_program(self, name: str) -> bool:
         """Wait for a program on all its hosts. Return False if it stalls or takes too long."""
-        deadline = time.monotonic() + PATIENCE * self._cluster.inventory.cluster.ready_seconds
+        ready_seconds = self._cluster.inventory.cluster.ready_seconds
+        deadline = time.monotonic() + ready_seconds * MAX_WAIT_SHARE
         probe = _ReadinessProbe(self._cluster, name)
         waiting = self.hosts_of(name)
 
@@ -172,8 +173,8 @@ class _Startup:
             if not waiting:
                 return True
 
-            # One stalled host is not enough. A standby may exit only because its primary is
-            # still starting.
+            # Give up sooner once the program has stalled on all the remaining hosts. One is not
+            # enough, because a standby may exit just because its primary is still starting.
             if probe.stalled_hosts.issuperset(waiting):
                 deadline = min(deadline, time.monotonic() + STALLED_SECONDS)
             if time.monotonic() >= deadline:

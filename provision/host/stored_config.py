@@ -20,6 +20,10 @@ class ServerAddress:
     address: str
     port: int
 
+    @classmethod
+    def decode(cls, server: Mapping[str, Any]) -> ServerAddress:
+        return cls(server.get("host", ""), server.get("address", ""), server.get("port", 0))
+
 
 @dataclass(frozen=True)
 class StoredConfig:
@@ -39,29 +43,17 @@ class StoredConfig:
 
     @classmethod
     def decode(cls, settings: Mapping[str, Any]) -> StoredConfig:
-        def addresses(key: str) -> tuple[ServerAddress, ...]:
-            servers = settings.get(key)
-            if not isinstance(servers, list):
-                return ()
-            return tuple(
-                ServerAddress(
-                    host=server.get("host", ""),
-                    address=server.get("address", ""),
-                    port=server.get("port", 0),
-                )
-                for server in servers
-                if isinstance(server, dict)
-            )
-
+        always_running = settings.get("workers_per_host")
+        at_most = settings.get("workers_most")
         return cls(
             format=settings.get("format", FORMAT),
             version=settings.get("version"),
             replication=settings.get("replication", "crdt"),
-            servers=addresses("servers"),
-            replicas=addresses("replicas"),
-            sentinels=addresses("sentinels"),
+            servers=_decode_addresses(settings.get("servers")),
+            replicas=_decode_addresses(settings.get("replicas")),
+            sentinels=_decode_addresses(settings.get("sentinels")),
             has_tls="tls" in settings,
-            can_scale=settings.get("workers_most") != settings.get("workers_per_host"),
+            can_scale=at_most != always_running,
             settings=settings,
         )
 
@@ -77,3 +69,10 @@ class StoredConfig:
         """Return the keys whose values differ between the two files."""
         keys = self.settings.keys() | other.settings.keys()
         return {key for key in keys if self.settings.get(key) != other.settings.get(key)}
+
+
+def _decode_addresses(servers: Any) -> tuple[ServerAddress, ...]:
+    """Decode a list of servers, and ignore whatever does not have the expected shape."""
+    if not isinstance(servers, list):
+        return ()
+    return tuple(ServerAddress.decode(server) for server in servers if isinstance(server, dict))

@@ -38,6 +38,7 @@ RESTART_ORDER = (SENTINEL, REDIS, DRIVER, REPAIR, WORKERS)
 #: The states of a program that is down. After a long crash loop, BACKOFF can last for hours.
 STOPPED = {"STOPPED", "EXITED", "FATAL", "BACKOFF"}
 START_SECONDS = 60  # Python takes seconds to start on an emulated machine
+UPDATE_ATTEMPTS = 8
 #: A shell command that has no effect.
 DO_NOTHING = ":"
 #: A Python program that connects to a Unix socket.
@@ -66,6 +67,12 @@ def stop_to_restart(
     stop = terminate(python, folder, users, now=now)
     groups = tuple(program_groups(programs))
     return replace(stop, reason=f"{stop.reason}, to restart {', '.join(groups)}", restarts=groups)
+
+
+def preceded_by(preparation: str, command: Command) -> Command:
+    """Return `command` with a shell command in front of it, which has to succeed first."""
+    # Keep the preparation from consuming the input that is meant for the command.
+    return replace(command, command=f"{preparation} </dev/null && {command.command}")
 
 
 def kill(folder: str, *names: str) -> Command:
@@ -106,8 +113,9 @@ def supervised(
     supervisord = _Supervisord(folder, programs, unit, save_redis, user_programs)
 
     if facts.programs is None:
-        # A killed supervisord leaves its programs running, and Redis holds its port.
-        if f"{folder}/run" in facts.paths or facts.has_lost_supervisord:
+        # supervisord is down. If it was killed, its programs still run, and Redis holds its port.
+        has_run_before = f"{folder}/run" in facts.paths or facts.has_lost_supervisord
+        if has_run_before:
             yield terminate(shlex.quote(facts.python_path), folder, users)
         yield supervisord.start()
     elif RELOAD in facts.pending:
@@ -129,15 +137,18 @@ def _update_programs(
         yield NoOp("supervisord and its programs are running")
         return
 
+    has_new_config = UPDATE in facts.pending
     outdated_groups = facts.pending.intersection(supervisord.groups)
-    restarted_by_update: set[str] = set()
-    if UPDATE in facts.pending and only_resizes(updated):
-        yield supervisord.resize(updated or ())
-    elif UPDATE in facts.pending or missing:
-        restarted_by_update = _restarted_by_update(facts, outdated_groups, updated)
-        yield supervisord.update(updated, states, must_restart=restarted_by_update)
 
-    for group in _in_restart_order(outdated_groups - restarted_by_update):
+    # Apply programs.conf, which may restart some of the outdated groups already.
+    already_restarted: set[str] = set()
+    if has_new_config and updated and only_resizes(updated):
+        yield supervisord.resize(updated)
+    elif has_new_config or missing:
+        already_restarted = _restarted_by_update(facts, outdated_groups, updated)
+        yield supervisord.update(updated, existing=states, must_restart=already_restarted)
+
+    for group in _in_restart_order(outdated_groups - already_restarted):
         yield supervisord.restart(group)
 
     for name in stopped:
@@ -146,20 +157,23 @@ def _update_programs(
 
 
 def _restarted_by_update(
-    facts: Facts, outdated_groups: Iterable[str], updated: Collection[str] | None
+    facts: Facts, outdated_groups: Collection[str], updated: Collection[str] | None
 ) -> set[str]:
     """Return the word count's outdated groups that applying programs.conf will restart anyway.
 
-    Restarting them separately as well would cause a second outage.
+    Restarting them separately as well would cause a second outage. `updated` has the sections of
+    the file that have changed, or is None if that is unknown.
     """
     if updated is None:
         return set()
 
-    groups = {group for group in outdated_groups if group in updated and group in RESTART_ORDER}
-    has_added_workers = any(worker_groups.is_added(name) for name in sections(facts.programs_conf))
-    if has_added_workers:
-        groups.discard(WORKERS)  # the update may skip some of their sections
-    return groups
+    built_in = [group for group in RESTART_ORDER if group in outdated_groups]
+    restarted = {group for group in built_in if group in updated}
+
+    # Workers that were added later have sections of their own, which may not have changed.
+    if any(worker_groups.is_added(section) for section in sections(facts.programs_conf)):
+        restarted.discard(WORKERS)
+    return restarted
 
 
 def _in_restart_order(groups: Collection[str]) -> list[str]:
@@ -233,13 +247,18 @@ class _Supervisord:
         has the programs that supervisord has now. The groups in `must_restart` are restarted even
         if supervisord sees no change.
         """
-        changed = tuple(group for group in self.groups if updated is None or group in updated)
+        if updated is None:
+            changed = self.groups
+        else:
+            changed = tuple(group for group in self.groups if group in updated)
+
+        # A group that is new merely starts, so the message does not call that a restart.
         existing_groups = program_groups(existing)
-        interrupted = [group for group in changed if group in existing_groups]
+        restarted = [group for group in changed if group in existing_groups]
+        reason = _with_restarts("update programs", restarted)
 
         script = self._update_script(must_restart=sorted(must_restart))
-        command = f"{self.save_redis} && {{ {script}; }}"
-        return Command(_with_restarts("update programs", interrupted), command, restarts=changed)
+        return Command(reason, f"{self.save_redis} && {{ {script}; }}", restarts=changed)
 
     def _update_script(self, must_restart: Sequence[str] = (), only: Collection[str] = ()) -> str:
         """Return a script that applies programs.conf, and restarts the groups in `must_restart`.
@@ -247,21 +266,19 @@ class _Supervisord:
         If `only` names any groups, all other groups are left alone.
         """
         control = supervisorctl(self.folder)
+
+        # `update` fails while programs are stopping, for example on the scaler's request.
         update = shlex.join(["update", *only])
+        commands = [_with_retries(f"{control} {update}")]
 
-        # Retry, because `update` fails while programs are stopping, as extra workers may be.
-        lines = [
-            f"n=0; until output=$({control} {update}); do n=$((n + 1))",
-            '[ $n -lt 8 ] || { echo "$output" >&2; exit 1; }; sleep 1; done',
-        ]
-
-        # supervisord skips a group if the file was only restored to what it had already read.
+        # `update` prints a line for each group that it restarts. It skips a group whose settings
+        # it already has, as happens when a damaged programs.conf is restored.
         for group in must_restart:
-            was_updated = f"echo \"$output\" | grep -q '^{group}: '"
-            lines.append(f"{was_updated} || {control} restart '{group}:*'")
+            was_restarted = f"echo \"$output\" | grep -q '^{group}: '"
+            commands.append(f"{was_restarted} || {control} restart '{group}:*'")
 
-        lines += [self._clear_pending(name) for name in (*must_restart, UPDATE)]
-        return "; ".join(lines)
+        commands += [self._clear_pending(name) for name in (*must_restart, UPDATE)]
+        return "; ".join(commands)
 
     def restart(self, group: str) -> Command:
         """Return a command that restarts the programs in `group`."""
@@ -289,16 +306,16 @@ class _Supervisord:
         after: str = DO_NOTHING,
     ) -> Command:
         """Build a command that starts or restarts programs, and prints a log excerpt on failure."""
-        first_program = short_name(request.names[0])
-        # A user program can also be named redis, but it is never awaited.
-        if first_program == REDIS and request.awaited:
-            fail = redis_failure(self.folder)
-        else:
-            fail = fail_with_log(self.folder, first_program)
-
         command = f"{before} && {agent.shell_command(self.folder, request)} && {after}"
+        fail = self._failure_command(request.names[0])
         restarts = tuple(program_groups(request.names))
         return Command(reason, f"{{ {command}; }} || {fail}", restarts=restarts)
+
+    def _failure_command(self, program: str) -> str:
+        """Return a shell command that shows why a program failed, and exits with an error."""
+        if program == REDIS and program not in self.user_programs:
+            return redis_failure(self.folder)
+        return fail_with_log(self.folder, short_name(program))
 
     def _programs_in(self, group: str) -> list[str]:
         return [name for name in self.programs if _group(name) == group]
@@ -377,6 +394,15 @@ def only_resizes(updated: Collection[str] | None) -> bool:
     if not updated:
         return False
     return all(worker_groups.is_added(name) for name in updated)
+
+
+def _with_retries(command: str) -> str:
+    """Return a shell loop that tries a command until it succeeds, and leaves $output set."""
+    give_up = '{ echo "$output" >&2; exit 1; }'
+    return (
+        f"n=0; until output=$({command}); do"
+        f" n=$((n + 1)); [ $n -lt {UPDATE_ATTEMPTS} ] || {give_up}; sleep 1; done"
+    )
 
 
 def _with_restarts(reason: str, names: Collection[str]) -> str:

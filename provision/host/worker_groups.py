@@ -52,8 +52,11 @@ def plan(existing: Sections, count: int) -> list[WorkerGroup]:
     """Return the groups for `count` workers, keeping as many existing groups as possible."""
     groups = []
     next_worker = 0
-    while size := _size(existing.get(_name(next_worker), ())):
-        if next_worker + size >= count:
+    while True:
+        # Keep the existing group that starts at this worker, if more workers will follow it.
+        settings = existing.get(_name(next_worker), ())
+        size = _size(settings)
+        if size == 0 or next_worker + size >= count:
             break
         groups.append(WorkerGroup(first=next_worker, size=size))
         next_worker += size

@@ -237,7 +237,7 @@ def test_provision_updates_wc_json_before_converting_redis_data(tmp_path):
         config=StoredConfig.decode({"replicas": [{"host": "h1"}]}),
     )
 
-    steps = [getattr(action, "reason", "") for action in site.files(facts)]
+    steps = [getattr(action, "reason", "") for action in site.install_files(facts)]
 
     conversion = steps.index("convert Redis data for durability = checkpoint")
     assert any("etc/wc.json" in step for step in steps[:conversion])

@@ -9,7 +9,14 @@ from provision.connect.contract import run_as
 from provision.connect.factory import capabilities
 from provision.connect.placement import LOOPBACK
 from provision.connect.rosters import ROSTER, Roster
-from provision.host import config_files, disk_image, integrity, operations, preconditions
+from provision.host import (
+    config_files,
+    disk_image,
+    integrity,
+    operations,
+    preconditions,
+    supervision,
+)
 from provision.host.facts import Facts, stored_config
 from provision.host.operations import Action, Command, NoOp, PreconditionError, WriteFile
 from provision.host.python_bundles import bundle_for
@@ -69,6 +76,8 @@ class BaseRole(HostRole):
     def create_directories(self, facts: Facts) -> Iterator[Action]:
         """Create the directories of the cluster and the host, which all belong to root."""
         context = self.context
+
+        # The marker file of the cluster's directory records whether its hosts are plain processes.
         kind = "" if capabilities(self.inventory).has_firewall else LOOPBACK
         yield from operations.cluster_folder(facts, self.host.data, context.cluster_folder, kind)
         yield from operations.marked_folder(facts, self.folder)
@@ -89,15 +98,18 @@ class BaseRole(HostRole):
         """Install the Python environment, and point the host's `env` link to it."""
         environment = self.environment_path(facts)
         link = f"{self.folder}/env"
+
+        # Programs that already use this environment must restart if it has to be reinstalled.
         is_linked = link in facts.paths and facts.paths[link].target == environment
         is_in_use = is_linked or environment in facts.programs_conf
+        notify = (RELOAD,) if is_in_use else ()
 
         yield from operations.environment(
             facts,
             bundle_for(facts),
-            self.context.environments_folder,
-            f"{self.folder}/run",
-            notify=(RELOAD,) if is_in_use else (),
+            folder=self.context.environments_folder,
+            upload_folder=f"{self.folder}/run",
+            notify=notify,
         )
         yield from operations.link(facts, link, environment)
 
@@ -122,19 +134,17 @@ class BaseRole(HostRole):
     def write_roster(
         self, facts: Facts, roster: Roster, old_roster: Roster | None
     ) -> Iterator[Action]:
-        """Write the roster. Provisioning the same cluster from somewhere else is not a change."""
+        """Write the roster. If only the project that it names is new, that is not a change."""
         path = f"{self.folder}/etc/{ROSTER}"
-        (action,) = operations.file(facts, path, roster.encode())
-
         old_project = old_roster.project if old_roster else None
-        roster_with_old_project = replace(roster, project=old_project)
-        (action_with_old_project,) = operations.file(facts, path, roster_with_old_project.encode())
-        is_otherwise_current = isinstance(action_with_old_project, NoOp)
+        with_old_project = replace(roster, project=old_project).encode()
+        is_otherwise_current = operations.is_file_current(facts, path, with_old_project)
 
-        if isinstance(action, WriteFile) and is_otherwise_current:
-            yield replace(action, is_bookkeeping=True)
-        else:
-            yield action
+        for action in operations.file(facts, path, roster.encode()):
+            if isinstance(action, WriteFile) and is_otherwise_current:
+                yield replace(action, is_bookkeeping=True)
+            else:
+                yield action
 
     def repair_owners(self, facts: Facts) -> Iterator[Action]:
         """Repair the owners and modes of the files that programs have written.
@@ -147,11 +157,11 @@ class BaseRole(HostRole):
             yield NoOp("the programs' files have the right owners and modes")
             return
 
-        # Repair the files once before stopping the programs, so that they can save their data.
         repair = "; ".join(tree.repair_command() for tree in wrong_trees)
-        stop = self.context.stop_everything(facts)
-        repair_and_stop = f"{{ {repair}; {self._save_redis}; }} </dev/null && {stop.command}"
-        yield replace(stop, command=repair_and_stop)
+
+        # Repair the files once before stopping the programs, so that they can save their data.
+        repair_and_save = f"{{ {repair}; {self._save_redis}; }}"
+        yield supervision.preceded_by(repair_and_save, self.context.stop_everything(facts))
 
         # Repair them again, in case the programs wrote more files in the meantime.
         paths = ", ".join(tree.path for tree in wrong_trees)

@@ -161,7 +161,8 @@ class RedisRole(AnyRedisRole):
         """
         durability = self.inventory.redis.durability
         append_only = "yes" if durability == "aof" else "no"
-        changes_format = bool(facts.append_only) and facts.append_only != append_only
+        was_configured = bool(facts.append_only)
+        changes_format = was_configured and facts.append_only != append_only
         if not changes_format or facts.damaged:  # damaged data is moved aside instead
             yield NO_CONVERSION
             return

@@ -62,7 +62,7 @@ class SentinelRole(RedisRole):
             yield from operations.file(facts, self._new_cluster_marker, b"")
 
     def load_library(self) -> Command:
+        """Load the library, and remove the marker of a new cluster even if that fails."""
         load = super().load_library()
-        return replace(
-            load, command=f"trap 'rm -f {self._new_cluster_marker}' EXIT; {load.command}"
-        )
+        remove_marker = f"trap 'rm -f {self._new_cluster_marker}' EXIT"
+        return replace(load, command=f"{remove_marker}; {load.command}")

@@ -65,9 +65,8 @@ class SupervisordRole(HostRole):
         yield from operations.file(facts, layout.unit_path(cluster), content, notify=(RELOAD,))
 
         # If supervisord is down, the command that starts it also enables the unit.
-        is_running = facts.programs is not None
         is_enabled = layout.unit_link(cluster) in facts.paths
-        if is_running and not is_enabled:
+        if facts.is_supervisord_running and not is_enabled:
             yield Command(f"enable {unit}", f"systemctl enable --quiet {unit}")
 
     def systemd_unit(self, facts: Facts) -> str | None:
@@ -78,30 +77,32 @@ class SupervisordRole(HostRole):
 
     def start_programs(self, facts: Facts) -> Iterator[Action]:
         """Start supervisord and any stopped programs, and restart those that need it."""
-        user_programs = self.context.user_program_names
-        actions = list(
-            supervision.supervised(
-                replace(facts, pending=_pending_restarts(facts)),
-                folder=self.folder,
-                users=self.inventory.users,
-                programs=self.context.program_names,
-                unit=self.systemd_unit(facts),
-                save_redis=self._save_redis,
-                user_programs=user_programs,
-                updated=self._updated_sections,
-            )
-        )
+        actions = list(self._starts_and_restarts(facts))
 
         # Before anything starts, tell the user's programs to wait for their turn.
-        deferrals = start_order.deferrals(self.inventory, user_programs)
+        deferrals = start_order.deferrals(self.inventory, self.context.user_program_names)
         starts_anything = any(isinstance(action, Command) for action in actions)
         if deferrals and starts_anything:
             yield supervision.defer(self.folder, deferrals)
+
         yield from actions
+
+    def _starts_and_restarts(self, facts: Facts) -> Iterator[Action]:
+        facts = replace(facts, pending=_pending_restarts(facts))
+        return supervision.supervised(
+            facts,
+            folder=self.folder,
+            users=self.inventory.users,
+            programs=self.context.program_names,
+            unit=self.systemd_unit(facts),
+            save_redis=self._save_redis,
+            user_programs=self.context.user_program_names,
+            updated=self._updated_sections,
+        )
 
     def may_have_restarted_redis(self, facts: Facts) -> bool:
         """Return False if `start_programs` is sure to have left a running Redis alone."""
-        if facts.programs is None:  # supervisord was down
+        if not facts.is_supervisord_running:
             return True
 
         pending = _pending_restarts(facts)

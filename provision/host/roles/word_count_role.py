@@ -28,19 +28,28 @@ class WordCountRole(HostRole):
     def create_directories(self, facts: Facts) -> Iterator[Action]:
         """Create the directories for secrets, Redis's data, jobs and crash points."""
         directory = partial(operations.directory, facts)
-        redis_user = self.inventory.redis_user
-        worker_user = self.inventory.worker_user
+        redis = self.inventory.redis_user
+        worker = self.inventory.worker_user
         group = self.context.worker_group(facts)
 
-        yield from directory(f"{self.folder}/etc/secrets", "root", "root", 0o711)
+        yield from directory(f"{self.folder}/etc/secrets", owner="root", group="root", mode=0o711)
 
         # The driver needs to see checkpoint sizes, but only Redis may read the files.
-        notify = reload_if_running(facts, REDIS)
-        yield from directory(f"{self.folder}/redis", redis_user, group, 0o710, notify=notify)
-
-        notify = reload_if_running(facts, WORKERS)
-        yield from directory(f"{self.folder}/jobs", worker_user, group, 0o755, notify=notify)
-        yield from directory(f"{self.folder}/crash", worker_user, group, 0o755)
+        yield from directory(
+            f"{self.folder}/redis",
+            owner=redis,
+            group=group,
+            mode=0o710,
+            notify=reload_if_running(facts, REDIS),
+        )
+        yield from directory(
+            f"{self.folder}/jobs",
+            owner=worker,
+            group=group,
+            mode=0o755,
+            notify=reload_if_running(facts, WORKERS),
+        )
+        yield from directory(f"{self.folder}/crash", owner=worker, group=group, mode=0o755)
 
     def install_secrets(self, facts: Facts) -> Iterator[Action]:
         yield steps.SECRETS

@@ -73,15 +73,20 @@ class Authority:
     def identity(self, host: Host) -> Identity:
         """Return the keys and certificates that a host should have, reusing the valid ones."""
         certificate = read(self.survey.facts[host].host_certificate, issuer=self.certificate)
-        key = self._reusable_key(host, certificate) if certificate else None
+        if certificate is None:
+            return self._issue(host, Key.of(new_key()))
+
+        key = self._reusable_key(host, certificate)
         if key is None:
-            key = Key.of(new_key())
-            certificate = None
+            return self._issue(host, Key.of(new_key()))
+        if self._needs_renewal(certificate, HOST_LIFETIME):
+            return self._issue(host, key)
+        return Identity(self.key, self.certificate, key, certificate.pem)
 
-        if certificate is None or self._needs_renewal(certificate, HOST_LIFETIME):
-            expires = self.now + HOST_LIFETIME
-            certificate = for_host(host.name, host.address, key.read(), self.key.read(), expires)
-
+    def _issue(self, host: Host, key: Key) -> Identity:
+        """Return an identity with a new certificate for the host's `key`."""
+        expires = self.now + HOST_LIFETIME
+        certificate = for_host(host.name, host.address, key.read(), self.key.read(), expires)
         return Identity(self.key, self.certificate, key, certificate.pem)
 
     def _reusable_key(self, host: Host, certificate: Certificate) -> Key | None:
@@ -100,19 +105,20 @@ class Authority:
 
     def _choose_key(self) -> Key:
         """Return the usable CA key that the most hosts hold or trust, or else a new key."""
-        holders = self.survey.votes(CA_KEY)
-        trusters = Counter(certificate.key_hash for certificate in self.installed.values())
+        # Count the hosts that have each key, and those whose CA certificate belongs to it.
+        held = self.survey.votes(CA_KEY)
+        trusted = Counter(certificate.key_hash for certificate in self.installed.values())
+        popularity = trusted + held
 
-        for digest, _ in (trusters + holders).most_common():
-            if digest not in holders:
-                # Do not settle for a less popular key while this one may still turn up.
+        for digest, _ in popularity.most_common():
+            if digest in held:
+                key = self.survey.stored(CA_KEY, digest)
+                # A key that matches a certificate is intact, so there is no need to fetch it.
+                if digest in trusted or is_key(key.read()):
+                    return key
+            else:
+                # Do not settle for a less popular key if an unreachable host may have this one.
                 self.survey.require_all_hosts("certificate authority")
-                continue
-
-            # A key that matches a certificate is intact, so there is no need to fetch it.
-            key = self.survey.stored(CA_KEY, digest)
-            if digest in trusters or is_key(key.read()):
-                return key
 
         self.survey.require_all_hosts("certificate authority")
         return Key.of(new_key())

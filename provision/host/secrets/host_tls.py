@@ -99,8 +99,8 @@ def _require_together(
         return
 
     names = ", ".join(survey.unreachable)
-    is_first_attempt = affected == _provisioned_hosts(survey)
-    if is_first_attempt:
+    already_switched = [host for host in _provisioned_hosts(survey) if host not in affected]
+    if not already_switched:
         raise PreconditionError(f"Cannot reach {names} to {change} on all hosts. {BRING_BACK}")
 
     # An earlier run has already switched some hosts, so it is better to continue.

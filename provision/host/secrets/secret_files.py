@@ -91,7 +91,6 @@ class Survey:
 
     def stored(self, name: str, digest: str) -> Key:
         """Return an existing secret. It is fetched only once, even if several threads read it."""
-
         fetch_once = cache(partial(self._fetch, name, digest))
 
         def read() -> bytes:
@@ -126,21 +125,24 @@ def choose_passwords(survey: Survey) -> dict[str, Key]:
 
     Raises PreconditionError if a missing password may be on an unreachable host.
     """
-    passwords = {}
+    stored = {}
     for user in USERS:
         if votes := survey.votes(user):
             digest, _ = votes.most_common(1)[0]
-            passwords[user] = survey.stored(user, digest)
+            stored[user] = survey.stored(user, digest)
 
     # A user that is new in this version of faultline cannot have a password anywhere yet.
     users_by_host = [facts.redis_users for facts in survey.facts.values()]
     existing_users = old_installations.existing_redis_users(USERS, users_by_host)
-    lost = [user for user in existing_users if user not in passwords]
+    lost = [user for user in existing_users if user not in stored]
     if lost:
         survey.require_all_hosts(f"Redis passwords for {', '.join(lost)}")
 
-    new_passwords = {user: Key.of(secrets.token_urlsafe(RANDOM_BYTES).encode()) for user in USERS}
-    return new_passwords | passwords
+    return {user: stored[user] if user in stored else _new_password() for user in USERS}
+
+
+def _new_password() -> Key:
+    return Key.of(secrets.token_urlsafe(RANDOM_BYTES).encode())
 
 
 def install_passwords(

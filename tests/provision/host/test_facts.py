@@ -39,7 +39,7 @@ def test_unix_users_and_the_redis_function_library_status_are_parsed() -> None:
 
 
 def test_the_reported_memory_is_capped_by_cgroup_limits() -> None:
-    assert facts.least("8000000000\nmax\n4000000000\n") == 4_000_000_000
-    assert facts.least("") == 0
+    assert facts.smallest_number("8000000000\nmax\n4000000000\n") == 4_000_000_000
+    assert facts.smallest_number("") == 0
     here = subprocess.run(["sh", "-c", MEMORY], capture_output=True, text=True, check=False)
-    assert 0 < facts.least(here.stdout) <= psutil.virtual_memory().total
+    assert 0 < facts.smallest_number(here.stdout) <= psutil.virtual_memory().total

@@ -193,7 +193,7 @@ def test_shell_syntax_in_a_command_is_refused(scratch):
 
 
 def test_the_suggested_pip_setting_installs_a_missing_package(scratch, tmp_path, monkeypatch):
-    monkeypatch.setattr(readiness, "ALONE_SECONDS", 0)
+    monkeypatch.setattr(readiness, "GRACE_SECONDS_ALONE", 0)
     index(tmp_path, monkeypatch, {"colours": []})
     scratch.path.with_name("colourful.py").write_text(f"import colours\n{SERVER}")
     program = NODE | {"command": "python3 colourful.py {host} {address}"}

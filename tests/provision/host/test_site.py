@@ -213,7 +213,8 @@ def test_redis_is_stopped_before_its_damaged_data_is_moved(tmp_path: Path, state
         damaged=True,
         programs=programs | {"redis": state},
     )
-    stop, move, start = (one.reason for one in site.programs(facts) if isinstance(one, Command))
+    actions = site.start_programs(facts)
+    stop, move, start = (one.reason for one in actions if isinstance(one, Command))
     assert (stop, start) == ("stop redis", "start redis")
     assert f"damaged {site.context.folder}/redis/dump.rdb" in move
 

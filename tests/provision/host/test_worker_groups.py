@@ -29,10 +29,12 @@ class PlannedHost:
         self.inventory_file.write_text(INVENTORY.format(connection="netns") + workers)
         inventory = load(self.inventory_file)
         site = Site(inventory, inventory.hosts[0], PASSWORDS)
-        writes = (action for action in site.files(self.facts) if isinstance(action, WriteFile))
+        writes = (
+            action for action in site.install_files(self.facts) if isinstance(action, WriteFile)
+        )
         files = {Path(write.path).name: write for write in writes}
         pending = frozenset((*files["wc.json"].notify, *files["programs.conf"].notify))
-        actions = list(site.programs(replace(self.facts, pending=pending)))
+        actions = list(site.start_programs(replace(self.facts, pending=pending)))
         self.facts = replace(
             self.facts,
             config=stored_config(files["wc.json"].content.decode()),
