@@ -47,13 +47,9 @@ class Convergence:
         every replica, and other hosts' splits if the local replica is out of date.
         """
         responses = self._job.statuses()
+        self._repair_returning_replicas(local, responses, away)
+
         statuses = {name: status for name, status in responses.items() if name not in away}
-
-        # A replica that responds while it is "away" has been rejecting writes. Repairing it shows
-        # whether it accepts them again.
-        if any(responses[name].digest != local.digest for name in away & responses.keys()):
-            self.repair(self._job.origins)
-
         if not self._reconcile_own_splits(statuses, outbox):
             return False
         if self._is_stale(local, statuses):
@@ -64,8 +60,19 @@ class Convergence:
         all_settled = all(_is_settled(status, revision) for status in statuses.values())
         # This covers the local replica too, which may have gained splits since `local` was read.
         all_match = {status.digest for status in statuses.values()} == {local.digest}
-        all_responded = self._job.replicas.by_name.keys() - away <= statuses.keys()
-        return all_settled and all_match and all_responded
+        silent_replicas = self._job.replicas.by_name.keys() - responses.keys() - away
+        return all_settled and all_match and not silent_replicas
+
+    def _repair_returning_replicas(
+        self, local: JobStatus, responses: dict[str, JobStatus], away: set[str]
+    ) -> None:
+        """Run a repair if a replica in ``away`` has responded, and differs from the local one.
+
+        Such a replica has been rejecting writes. Repairing it shows whether it accepts them again.
+        """
+        digests = [status.digest for name, status in responses.items() if name in away]
+        if any(digest != local.digest for digest in digests):
+            self.repair(self._job.origins)
 
     def _reconcile_own_splits(self, statuses: dict[str, JobStatus], outbox: Outbox) -> bool:
         """Return True if every replica has all of this host's splits. Otherwise, repair them."""
@@ -178,11 +185,11 @@ def _applied_at_end(folder: JobFolder, origin: str, manifest: Manifest) -> bytes
     The bitmap is empty if this host has no recorded outcome for the current manifest revision.
     """
     outcome = folder.earlier_outcome(manifest.revision)
-    if outcome is None or "dead" not in outcome:
+    if outcome is None or "dead" not in outcome:  # a restored job has only a placeholder
         return b""
 
     failed = []
-    for dot in outcome["dead"]:
+    for dot in outcome["dead"]:  # such as "h1/42"
         dot_origin, _, seq = dot.rpartition("/")
         if dot_origin == origin:
             failed.append(int(seq))

@@ -201,6 +201,7 @@ class Driver:
     def _start(self, folder: JobFolder, spec: JobSpec) -> None:
         """Run a job in a new thread."""
         self._require_replicas(spec)
+        # The code for streams is only imported when it is needed.
         run_class: type[JobRun] = plugins.load("stream run") if spec.stream else JobRun
         run = run_class(JobContext(spec, folder, self.replicas, self.config))
 

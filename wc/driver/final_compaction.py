@@ -36,18 +36,22 @@ def compact_finished_job(job: JobContext, digest: str, waited_seconds: float) ->
         log.info("%s: not compacting, because that would not save memory", job.name)
         return True
 
-    last_splits = {
-        origin: bitmap.prefix(job.store.dot_sets(origin).applied) for origin in job.origins
-    }
-    splits = _compact(job, waited_seconds)
-    if splits is None:
+    goals = {origin: bitmap.prefix(job.store.dot_sets(origin).applied) for origin in job.origins}
+    compacted_splits = _compact(job, waited_seconds)
+    if compacted_splits is None:  # this host has to wait
         return False
-    if splits:
+    if compacted_splits > 0:
         kernel.release_memory()
-        log.info("%s: compacted %s", job.name, plural(splits, "split"))
+        log.info("%s: compacted %s", job.name, plural(compacted_splits, "split"))
+    return _is_compacted_through(job, goals)
 
-    # A replica may have lost some splits, or another driver may be late.
-    return all(job.store.dot_sets(origin).through >= last for origin, last in last_splits.items())
+
+def _is_compacted_through(job: JobContext, goals: dict[str, int]) -> bool:
+    """Return True if each origin's splits are compacted up to its split number in ``goals``.
+
+    They may not be if a replica has lost some splits, or if another driver is late.
+    """
+    return all(job.store.dot_sets(origin).through >= goal for origin, goal in goals.items())
 
 
 def is_smaller_uncompacted(spec: JobSpec, replicas: ReplicaSet) -> bool:
@@ -64,10 +68,12 @@ def is_smaller_uncompacted(spec: JobSpec, replicas: ReplicaSet) -> bool:
 
     # Each replica estimates the sizes differently. Ask them all, so that the drivers agree.
     answers = replicas.ask_all(lambda replica: replica.job(spec.name).delta_bytes(spec.origins))
-    sizes: list[int] = []
-    for sizes_by_origin in answers.values():
-        sizes += sizes_by_origin.values()
-    return bool(sizes) and bases_would_be_larger(extent.distinct, max(sizes))
+    estimates: list[int] = []
+    for bytes_by_origin in answers.values():
+        estimates += bytes_by_origin.values()
+    if not estimates:
+        return False
+    return bases_would_be_larger(extent.distinct, delta_bytes=max(estimates))
 
 
 def _compact(job: JobContext, waited_seconds: float) -> int | None:
@@ -78,8 +84,9 @@ def _compact(job: JobContext, waited_seconds: float) -> int | None:
         return compact(job.counter, job.host, job.origins, fills_gaps=bool(job.spec.stream))
 
     shared = SharedCompaction(job.counter, job.host, job.origins)
-    shared.keep()
-    # The wait is limited, because the other host may be unable to compact.
+    shared.keep()  # archive the previous host's deltas, so that it can compact them
+
+    # Wait for our turn, but not forever, because the other host may be unable to compact.
     if waited_seconds <= TURN_SECONDS and _is_another_hosts_turn(job):
         return None
     return shared.fold()

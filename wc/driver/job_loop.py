@@ -32,7 +32,7 @@ from wc.backends.redis.replica import Replica
 from wc.counts.delta import DeltaError
 from wc.crdt.compaction import Disputed
 from wc.crdt.damaged_counts import remove_damaged
-from wc.crdt.status import JobStatus
+from wc.crdt.status import JobStatus, OriginSummary
 from wc.driver.convergence import STALE_SECONDS, Convergence, LostSplitCounter
 from wc.driver.job_context import JobContext
 from wc.driver.mid_job_compaction import MidJobCompaction
@@ -47,7 +47,7 @@ from wc.host import pacing
 from wc.jobs import repair_logs
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
-from wc.protocol.replies import Completion, Outcome, SplitError
+from wc.protocol.replies import Completion, FirstCompletion, Outcome, SplitError
 from wc.replication import record_notes
 from wc.transfer.saved_result import SavedResult, is_saved
 
@@ -75,7 +75,7 @@ class JobRun:
         self._started = time.time()
         self._interval = PollInterval(time.monotonic())
 
-        self._adoption = Adoption(job, self._outbox)
+        self._adoption = Adoption(job, self._create_outbox)
         self._compaction = self.compaction_class(job)
         self._report = ProgressReport(job)
         self._convergence = Convergence(job, self._interval)
@@ -86,8 +86,9 @@ class JobRun:
         self._queue_stall = StallTimer(stale_seconds)
         self._retract_stall = StallTimer(stale_seconds)
         self._registered_on: set[str] = set()  # the replicas that know about the job
-        self._round_at = 0.0  # monotonic time of the next round
-        self._agreed: object = None  # local status and unreachable hosts at the last convergence
+        self._round_at = 0.0  # when to check all replicas next, in monotonic seconds
+        # The local status and the unreachable hosts when the replicas last agreed.
+        self._agreed: tuple[list[OriginSummary], set[str]] | None = None
         self._work_seconds = 0.0  # time spent compacting and summing in this iteration
 
         self.outbox: Outbox
@@ -168,8 +169,10 @@ class JobRun:
                 asked_at = time.monotonic()
                 if self.job.store.status(self.job.origins).settled:
                     return True
+
                 reply_seconds = time.monotonic() - asked_at
-                pause = max(pause, pacing.pause(reply_seconds, len(self.job.origins)))
+                backoff = pacing.pause(reply_seconds, processes=len(self.job.origins))
+                pause = max(pause, backoff)
         return False
 
     def _turn(self) -> bool:
@@ -179,7 +182,7 @@ class JobRun:
         status = self._status_after_restoring()
         local_splits = status.origins[self.job.host]
         if local_splits.copied_revision > self.outbox.manifest.revision:
-            self._restore_manifest()
+            self._restore_manifest()  # the next iteration starts over with the newer manifest
             return False
 
         # Look for lost splits first, because workers may recount them as soon as they are sent.
@@ -188,7 +191,7 @@ class JobRun:
         self._losses.update(local_splits, away)
 
         # Keep the workers busy, and process what they have counted.
-        is_round = self._start_round_if_due()
+        is_round = self._start_round_if_due()  # a round checks all replicas unconditionally
         all_sent = self._send_all(status, away, is_round)
         self._retract_for_others(status)
         sum_seconds = self._compact_and_sum(status)
@@ -235,7 +238,7 @@ class JobRun:
         # cut could then roll back split numbers that the replicas have already seen.
         atomic_file.sync(self.job.folder.path)
 
-        self.outbox = self._outbox(self.job.host, manifest)
+        self.outbox = self._create_outbox(self.job.host, manifest)
         self._report.begin(self.outbox)
         self._losses = LostSplitCounter(self.job, manifest)
         self._replaced = ReplacedFiles(self.job, manifest)
@@ -252,7 +255,7 @@ class JobRun:
             self.job.folder.write_restored(copy.revision)
             self.job.folder.replace_manifest(manifest_file.unpack(copy.packed))
 
-    def _outbox(self, origin: str, manifest: Manifest) -> Outbox:
+    def _create_outbox(self, origin: str, manifest: Manifest) -> Outbox:
         return Outbox(self.job, origin, manifest)
 
     def _status(self) -> JobStatus:
@@ -277,10 +280,11 @@ class JobRun:
             if self._needs_registration(replica):
                 replica.registry.open(self.job.spec)
 
-        responses = self.job.replicas.ask_all(register_on)
-        if newly_registered := responses.keys() - self._registered_on:
-            self._registered_on |= newly_registered
-            self.outbox.share()
+        responding = self.job.replicas.ask_all(register_on).keys()
+        newcomers = responding - self._registered_on
+        if newcomers:
+            self._registered_on |= newcomers
+            self.outbox.share()  # send them the manifest
 
     def _needs_registration(self, replica: Replica) -> bool:
         if replica.name not in self._registered_on:
@@ -321,25 +325,27 @@ class JobRun:
             outbox.seal()
         return True
 
-    def _settle(self, outbox: Outbox, local: JobStatus, stalled: bool) -> bool:
+    def _settle(self, outbox: Outbox, status: JobStatus, is_stalled: bool) -> bool:
         """Requeue lost splits, and return True if all of the outbox's splits are finished.
 
-        The result is based on ``local``, the local replica's status. ``stalled`` means that no
-        split has finished recently.
+        ``status`` comes from the local replica. ``is_stalled`` means that no split has finished
+        recently.
         """
-        status = local.origins[outbox.origin]
-        if status.retracted < len(outbox.manifest.retracted()):
+        origin = status.origins[outbox.origin]
+        has_pending_retractions = origin.retracted < len(outbox.manifest.retracted())
+        if has_pending_retractions:
             outbox.retract()
             return False
-        if status.settled:
+        if origin.settled:
             return True
 
-        all_sent = outbox.enqueue(status.high)
+        all_sent = outbox.enqueue(origin.high)
         if all_sent and outbox.backlog() == 0:
-            # The queue is empty, yet some dots are not settled.
+            # The queue is empty, so the unfinished splits were lost. Copy them from another
+            # replica if possible, and count the rest again.
             self._convergence.repair([outbox.origin])
             outbox.requeue()
-        elif stalled:
+        elif is_stalled:
             # No worker is claiming the queued splits. Either the workers on other hosts consider
             # the job finished, or the queue has lost its consumer group.
             self._convergence.repair([outbox.origin])
@@ -365,34 +371,41 @@ class JobRun:
             return
 
         with suppress(ManifestError):  # the copy is damaged; the origin has the original
-            self._outbox(origin, manifest_file.unpack(copy.packed)).retract()
+            self._create_outbox(origin, manifest_file.unpack(copy.packed)).retract()
 
     def _compact_and_sum(self, status: JobStatus) -> float:
         """Process the splits counted so far. Return how many seconds the summing took."""
-        work_started = time.monotonic()
+        started = time.monotonic()
+        self._compact(status)
+        compacted_at = time.monotonic()
+        self._update_sum(status)
+        ended = time.monotonic()
+
+        self._work_seconds = ended - started
+        return ended - compacted_at
+
+    def _compact(self, status: JobStatus) -> None:
         try:
             self._compaction.run_if_due(status, self.publisher.leadership.is_growing)
         except Disputed:
             # Replicas disagree about a split. Settle that now, because a stream may never end.
             self._convergence.repair_own_splits()
 
-        sum_started = time.monotonic()
+    def _update_sum(self, status: JobStatus) -> None:
+        """Let the leader add up the counts as they arrive, so that little is left at the end."""
         if self._compaction.has_bases_ahead:
             self.publisher.release()  # the next compaction would make the running sum useless
         elif self.publisher.leadership.is_leader():
-            self.publisher.update_sum()  # incrementally, so that little is left at the end
-            self._compaction.note_vocabulary(status, len(self.publisher.view.tally))
-
-        self._work_seconds = time.monotonic() - work_started
-        return time.monotonic() - sum_started
+            self.publisher.update_sum()
+            self._compaction.note_vocabulary(status, words=len(self.publisher.view.tally))
 
     # Finishing the job.
 
     def _is_work_done(self, status: JobStatus, away: set[str]) -> bool:
         """Requeue what is lost or out of date. Return True if this driver has nothing to send."""
-        stalled = self._queue_stall.expired(status.digest, time.monotonic())
+        is_stalled = self._queue_stall.expired(status.digest, time.monotonic())
         # Every outbox needs its turn, so do not stop at the first one that is unfinished.
-        settled = [self._settle(outbox, status, stalled) for outbox in self._all_outboxes()]
+        settled = [self._settle(outbox, status, is_stalled) for outbox in self._all_outboxes()]
 
         if not self._may_finish(status, away) or not all(settled):
             return False
@@ -447,16 +460,17 @@ class JobRun:
         latencies = sorted(job.store.latencies())
         extent = job.store.extent()
 
-        # A republished job finishes more than once. Its duration is based on the first time.
         completion = self._completion(away)
+        # A republished job finishes more than once. Its duration is based on the first time.
         earlier = job.folder.earlier_outcome(manifest.revision)
+        first_completion: FirstCompletion = earlier["first"] if earlier else {**completion}
 
         outcome: Outcome = {
             "origin": size["origin"],
             "splits": size["splits"],
             "bytes": size["bytes"],
             **completion,
-            "first": earlier["first"] if earlier else {**completion},
+            "first": first_completion,
             # mypy cannot rule out that an unpacked item has undeclared keys.
             **record_notes.total(job.spec, job.store, job.replicas),  # type: ignore[typeddict-item]
             "job": job.name,
@@ -474,7 +488,8 @@ class JobRun:
             "latency_median": latencies[len(latencies) // 2] if latencies else None,
             "latency_max": latencies[-1] if latencies else None,
         }
-        self._report.write()
+
+        self._report.write()  # bring the progress figures up to date one last time
         return outcome
 
     def _completion(self, away: set[str]) -> Completion:
@@ -501,6 +516,7 @@ class JobRun:
         if not job.spec.has_deltas and (extent := job.store.extent()):
             # The workers added their counts straight to the published totals, so save those.
             size = WORD_BYTES * extent.words
+            # `status` may have been read before they were marked as published.
             status = replace(status, published=status.digest)
 
         if size <= SMALL_BYTES:

@@ -89,12 +89,17 @@ class MidJobCompaction:
             raise
         except BaseChanged:
             pause = RETRY_SECONDS
-        except (OSError, sqlite3.Error, BaseTooLarge) as error:
-            log.error("%s: compaction failed: %s", self._job.name, error)
-            # Bases only grow, so there is no point in retrying after BaseTooLarge.
-            pause = math.inf if isinstance(error, BaseTooLarge) else RETRY_SECONDS
-            self.has_bases_ahead = False
+        except BaseTooLarge as error:
+            self._note_failure(error)
+            pause = math.inf  # bases only grow, so there is no point in retrying
+        except (OSError, sqlite3.Error) as error:
+            self._note_failure(error)
+            pause = RETRY_SECONDS
         self._step_at = time.monotonic() + pause
+
+    def _note_failure(self, error: Exception) -> None:
+        log.error("%s: compaction failed: %s", self._job.name, error)
+        self.has_bases_ahead = False
 
     def _step(self, status: JobStatus, is_growing: Callable[[], bool]) -> float:
         """Compact the splits that are due, and return the seconds until the next step."""
@@ -172,12 +177,18 @@ class MidJobCompaction:
         most_remaining = max(map(_remaining, status.origins.values()))
         limits = {}
         for name, origin in status.origins.items():
-            base_bytes = self._job.store.base_bytes(name) if origin.through else 0
-            backlog_bytes = max(max_bytes - base_bytes, self.base_fraction * base_bytes)
-            limit = math.ceil(backlog_bytes / self._mean_delta_bytes)
+            has_base = origin.through > 0
+            base_bytes = self._job.store.base_bytes(name) if has_base else 0
+            limit = self._limit(base_bytes, max_bytes)
             if _reaches_limit_in_time(origin, limit, most_remaining):
                 limits[name] = limit
         return limits
+
+    def _limit(self, base_bytes: int, max_bytes: float) -> int:
+        """Return how many deltas may accumulate next to a base before they are compacted."""
+        room = max_bytes - base_bytes
+        worth_rewriting_for = self.base_fraction * base_bytes
+        return math.ceil(max(room, worth_rewriting_for) / self._mean_delta_bytes)
 
     def _measure_deltas(self, status: JobStatus) -> None:
         if deltas := sum(map(_uncompacted, status.origins.values())):
@@ -186,22 +197,26 @@ class MidJobCompaction:
 
     def _threshold(self, status: JobStatus, is_growing: Callable[[], bool]) -> float | None:
         """Return the size in bytes at which an origin is compacted, or None if none should be."""
-        available_bytes = self._redis_bytes / (MEMORY_PARTS * len(status.origins))
-        if available_bytes <= self._max_bytes:  # Redis is short of memory
-            return available_bytes
-        if self.has_bases_ahead or not self._awaits_first_base(status):
-            return self._max_bytes
+        memory_per_origin = self._redis_bytes / (MEMORY_PARTS * len(status.origins))
+        if memory_per_origin <= self._max_bytes:  # Redis is short of memory
+            return memory_per_origin
+        if self._awaits_first_base(status) and not self.has_bases_ahead:
+            return self._first_threshold(status, is_growing)
+        return self._max_bytes
 
-        # Put off the first compaction while new words keep arriving, as it would save no memory.
+    def _first_threshold(self, status: JobStatus, is_growing: Callable[[], bool]) -> float | None:
+        """Return the threshold for a job's first compaction, or None if it is too early."""
         backlog_bytes = self._largest_backlog(status)
         if backlog_bytes < self._max_bytes:
             return None
+
+        # While new words keep arriving, compaction would save no memory.
         if self._fits_uncompacted(status) and is_growing():
             self._has_waited = True
             return None
 
-        # Catching up after a wait pays off only if much of the job remains. `_limits` checks that
-        # relative to the threshold, so use the whole backlog.
+        # Catching up after such a wait pays off only if much of the job remains. `_limits` checks
+        # that relative to the threshold, so use the whole backlog.
         return backlog_bytes if self._has_waited else self._max_bytes
 
 

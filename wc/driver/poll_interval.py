@@ -14,7 +14,7 @@ GROWTH = 1.5
 #: The maximum interval when a worker or another driver is about to finish.
 SHORT_POLL_SECONDS = 0.1
 #: If updating the running sum takes this many seconds, it is falling behind the workers.
-SLOW_FOLD = 0.05
+SLOW_SUM_SECONDS = 0.05
 #: A job is near its end if it is expected to finish within this many seconds.
 NEAR_END_SECONDS = 0.4
 
@@ -40,27 +40,25 @@ class PollInterval:
 
         ``sum_seconds`` is how long the last update of the running sum took.
         """
-        if sum_seconds >= SLOW_FOLD:
+        if sum_seconds >= SLOW_SUM_SECONDS:
             self.seconds = SHORTEST
         else:
             self.seconds = min(LONGEST, GROWTH * self.seconds)
 
         elapsed = now - self._started
-        total = sum(origin.total or 0 for origin in status.origins.values())
-        if 0 < status.applied < total:
-            remaining = elapsed * (total - status.applied) / status.applied
+        remaining = _remaining_seconds(status, elapsed)
+        if remaining is None:
+            remaining = elapsed  # a job that has only just started may be a tiny one
+        else:
             # Aim to finish the next poll halfway through the remaining time.
             halfway = (remaining - sum_seconds) / 2
             self.seconds = max(SHORTEST, min(self.seconds, halfway))
-        else:
-            # There is nothing to extrapolate from, but a job that has just started may be tiny.
-            remaining = elapsed
         self.is_near_end = not status.settled and remaining < NEAR_END_SECONDS
 
         self.has_just_settled = status.settled and not self._was_settled
         self._was_settled = status.settled
         if self.has_just_settled:
-            self.seconds = SHORTEST  # the other replicas will have all dots in a moment
+            self.seconds = SHORTEST  # the other replicas will have all splits in a moment
 
     def lengthen(self) -> None:
         """Back off to the maximum interval, for example after a failed poll."""
@@ -71,6 +69,14 @@ class PollInterval:
     def shorten(self) -> None:
         """Shorten the poll interval. Call this when the job's state is about to change."""
         self.seconds = min(SHORT_POLL_SECONDS, self.seconds)
+
+
+def _remaining_seconds(status: JobStatus, elapsed: float) -> float | None:
+    """Extrapolate how much longer the counting will take, or return None if we cannot tell."""
+    total = sum(origin.total or 0 for origin in status.origins.values())
+    if not 0 < status.applied < total:
+        return None
+    return elapsed * (total - status.applied) / status.applied
 
 
 class StallTimer:

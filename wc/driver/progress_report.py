@@ -97,12 +97,13 @@ class ProgressReport:
         outbox_figures = self._outbox.figures()
         committed = self.progress.inputs
         enqueued = self._outbox.manifest.inputs_until(self._high)
-        figures: Sample = {
-            "injected": enqueued,
-            "in_flight": max(0, enqueued - committed),
-            **outbox_figures,  # a stream's outbox has better values for the two keys above
-            "committed": committed,
-            "bytes": self.progress.counted,
-        }
-        figures["injected"] = max(figures["injected"], committed)  # a new injector starts at 0
+
+        # These are estimates. A stream's outbox has better values, which replace them.
+        figures: Sample = {"injected": enqueued, "in_flight": max(0, enqueued - committed)}
+        figures |= outbox_figures
+
+        # A restarted injector begins at 0, but whatever is committed must have been injected.
+        figures["injected"] = max(figures["injected"], committed)
+        figures["committed"] = committed
+        figures["bytes"] = self.progress.counted
         return figures

@@ -61,7 +61,7 @@ class Publisher:
         self._report = report
         self.leadership = SumLeadership(job)
         self.view = View(job.origins)
-        self._recounted = 0  # how many splits had been removed for a recount when the sum began
+        self._recounted = 0  # the last value that we saw of `JobStatus.recounted`
         self.is_publishing = False
         #: When the totals became available, as a Unix timestamp.
         self.counted_at = time.time()
@@ -108,7 +108,7 @@ class Publisher:
         return True
 
     def _write(self, total: Sum, digest: str) -> None:
-        """Write the sorted set, and remove any copy of the sum that was shared with others."""
+        """Write the totals to the sorted set that users read."""
         job = self._job
         begun = time.monotonic()
         self.is_publishing = True
@@ -117,7 +117,7 @@ class Publisher:
             extent = job.store.publish(job.host, total.tally, digest, limit, total.distinct)
         finally:
             self.is_publishing = False
-        job.own.sum_offer(job.name).withdraw()
+        job.own.sum_offer(job.name).withdraw()  # in case we shared the sum with other drivers
 
         seconds = time.monotonic() - begun
         log.info("%s: published %s in %.1f s", job.name, plural(extent.words, "word"), seconds)
@@ -154,13 +154,20 @@ class Publisher:
         self.counted_at = time.time()
         tally = self.view.tally
 
-        # If more splits have arrived since `status` was read, the sum does not match its digest.
-        is_current = self._job.store.status(self._job.origins).digest == status.digest
-        # During compaction, a job can look small here and still look large on another replica.
-        if is_current and (status.has_bases or self.leadership.is_large()):
-            with self.leadership.summing():
-                return self.leadership.offer(status.digest, tally, self._job.spec.publish)
-        return Sum(tally, len(tally))
+        if not self._is_worth_offering(status):
+            return Sum(tally, len(tally))
+        with self.leadership.summing():
+            return self.leadership.offer(status.digest, tally, self._job.spec.publish)
+
+    def _is_worth_offering(self, status: JobStatus) -> bool:
+        """Return True if the running sum matches ``status``, and others may be waiting for it."""
+        current = self._job.store.status(self._job.origins)
+        if current.digest != status.digest:  # more splits have arrived in the meantime
+            return False
+
+        # Drivers only wait for a large job. During compaction, however, a job can look small here
+        # and still look large on another replica.
+        return status.has_bases or self.leadership.is_large()
 
 
 class SumLeadership:
@@ -220,10 +227,10 @@ class SumLeadership:
         except Unavailable:
             return False
 
-    def offer(self, state: str, tally: Tally, limit: int = 0) -> Sum:
+    def offer(self, digest: str, tally: Tally, limit: int = 0) -> Sum:
         """Return the totals to publish. The leader also shares them with the other drivers.
 
-        ``state`` is the digest of the splits that were added up. ``limit`` is the number of words
+        ``digest`` identifies the splits that were added up. ``limit`` is the number of words
         to publish, or 0 for all. If the limit is small, the leader shares only the top words, so
         there is less to sort.
         """
@@ -236,16 +243,16 @@ class SumLeadership:
         if 0 < limit <= FEW_WORDS:
             tally = tally.first(limit)
         try:
-            job.own.sum_offer(job.name).write(state, tally.pack(), distinct)
+            job.own.sum_offer(job.name).write(digest, tally.pack(), distinct)
         except Rejected as error:  # probably out of memory, so the others sum locally
             log.warning("%s: cannot share the totals with other drivers: %s", job.name, error)
         return Sum(tally, distinct)
 
-    def take(self, state: str) -> Sum | None:
-        """Return the leader's totals if their digest matches ``state``, or None otherwise."""
+    def take(self, digest: str) -> Sum | None:
+        """Return the leader's totals if they cover the splits in ``digest``, or else None."""
         leader = self._leader()
         try:
-            offered = leader.sum_offer(self._job.name).read(state)
+            offered = leader.sum_offer(self._job.name).read(digest)
             if offered is None:
                 return None
             packed, distinct = offered
@@ -256,11 +263,11 @@ class SumLeadership:
             log.error("%s: the totals from %s are corrupt: %s", self._job.name, leader.name, error)
             return None
 
-    def wait_for_sum(self, state: str) -> Sum | None:
+    def wait_for_sum(self, digest: str) -> Sum | None:
         """Like ``take``, but keep trying briefly, because the user is waiting for the result."""
-        return wait_until(lambda: self.take(state), WAIT_SECONDS, host_speed.scaled(SHORTEST))
+        return wait_until(lambda: self.take(digest), WAIT_SECONDS, host_speed.scaled(SHORTEST))
 
-    def is_late(self, state: str) -> bool:
+    def is_late(self, digest: str) -> bool:
         """Return True if the driver should stop waiting for the leader's sum."""
         try:
             leader = self._leader()
@@ -271,7 +278,8 @@ class SumLeadership:
 
         if not is_working:
             return True
-        return self._leader_stall.expired((state, beats), time.monotonic())
+        progress = (digest, beats)  # a new split or a heartbeat restarts the timer
+        return self._leader_stall.expired(progress, time.monotonic())
 
     def _leader(self) -> Replica:
         for origin in self._ranked:

@@ -69,7 +69,7 @@ class Recorder(threading.Thread):
             sample: Sample = {"at": time.time(), "host": self._job.host, **self._figures()}
             sample |= self._measure_processes()
             try:
-                sample |= self._ask_redis()
+                sample |= self._measure_redis()
             except Unavailable:
                 sample["redis"] = None
             sample["replica"] = self._replica
@@ -91,7 +91,7 @@ class Recorder(threading.Thread):
             },
         }
 
-    def _ask_redis(self) -> Sample:
+    def _measure_redis(self) -> Sample:
         """Return the measurements of the local Redis, and remember the state of its replica."""
         job = self._job
         server = job.own.server()
@@ -99,6 +99,7 @@ class Recorder(threading.Thread):
         status = job.store.status(job.origins)
 
         applied = {name: origin.applied for name, origin in status.origins.items()}
+        # Samples repeat this for as long as Redis is down.
         self._replica = {"digest": status.digest, "applied": applied}
         return {
             "redis": {"id": server.run_id[:ID_LENGTH], "memory": server.used_memory},

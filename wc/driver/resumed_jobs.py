@@ -22,15 +22,13 @@ class ResumedJobs:
 
     def __init__(self) -> None:
         self._deadlines: dict[str, float] = {}  # when each running job's turn ends
-        self._turns = Counter[str]()
+        self._turns = Counter[str]()  # how many turns each job has had
         #: True if any job is waiting for a slot.
         self.has_backlog = False
 
     def admit(self, waiting: Collection[str], running: Container[str]) -> list[str]:
         """Return the jobs in ``waiting`` that should start now."""
-        # Forget the turns that have ended, and the jobs that have finished.
-        self._deadlines = {job: end for job, end in self._deadlines.items() if job in running}
-        self._turns = Counter({job: self._turns[job] for job in [*waiting, *self._deadlines]})
+        self._forget_ended(waiting, running)
 
         # Jobs that have had fewer turns go first. Breaking ties by name makes all the hosts work on
         # the same jobs.
@@ -42,6 +40,13 @@ class ResumedJobs:
             self._deadlines[job] = time.monotonic() + TURN_SECONDS * self._turns[job]
         self.has_backlog = len(admitted) < len(queue)
         return admitted
+
+    def _forget_ended(self, waiting: Collection[str], running: Container[str]) -> None:
+        """Forget the turns that have ended, and the jobs that have finished."""
+        self._deadlines = {job: end for job, end in self._deadlines.items() if job in running}
+        for job in list(self._turns):
+            if job not in waiting and job not in self._deadlines:
+                del self._turns[job]
 
     def must_yield(self, job: str) -> bool:
         """Return True if a job's turn is over, and another job needs its slot."""

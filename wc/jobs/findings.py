@@ -74,12 +74,14 @@ class Findings(msgspec.Struct):
 
     def about(self, paths: set[str]) -> Findings:
         """Return the findings that concern the given files."""
-        paths = {path.removeprefix(FILE) for path in paths}  # These URLs are checked by path.
+        # Findings refer to a local file by its path, even if it was given as a file:// URL.
+        paths = {path.removeprefix(FILE) for path in paths}
+
         skipped = {path: rows for path, rows in self.skipped.items() if path in paths}
         unclear = {path: lines for path, lines in self.unclear.items() if path in paths}
         repeated = {path: name for path, name in self.repeated_columns.items() if path in paths}
         return Findings(
-            skipped,
+            skipped=skipped,
             table=self.table if self.table in paths else "",
             unclear=unclear,
             unchecked=self.unchecked & paths,
@@ -130,8 +132,9 @@ class Findings(msgspec.Struct):
         self.json = self.json or other.json
         self.other_table = self.other_table or other.other_table
 
-        listing_times = [listed for listed in (self.listed, other.listed) if listed]
-        self.listed = min(listing_times, default=other.listed)
+        # Keep the time at which the first host started listing. It is 0 if it is unknown.
+        known_times = [time for time in (self.listed, other.listed) if time]
+        self.listed = min(known_times, default=other.listed)
 
     def _merge_field_search(self, other: Findings) -> None:
         """Add the result of a host's search for the chosen field in JSON Lines files."""

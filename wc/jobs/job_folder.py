@@ -150,7 +150,8 @@ class JobFolder:
         """Store the job durably, and start it if ``activate`` is true.
 
         ``peers`` contains the other hosts' file lists as JSON. It is a fallback in case this host
-        does not receive their manifests.
+        does not receive their manifests. ``listed`` is the Unix time at which planning started to
+        list the files.
 
         If a job is prepared more than once, even by different controllers, the last call wins.
         Raises SpecError if the job has already started or its name belongs to a deleted job.
@@ -312,6 +313,7 @@ class JobFolder:
         if stored["revision"] != revision:
             return None
 
+        # Older versions did not record the job's first completion separately.
         stored.setdefault("first", old_formats.only_completion(stored))
         earlier: EarlierOutcome = stored
         return earlier

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field, fields
 from functools import lru_cache
 from typing import Any
@@ -172,19 +174,28 @@ class JobSpec:
 
     @classmethod
     def _decode(cls, text: str | bytes) -> JobSpec:
-        try:
+        with _as_spec_error():
             values = json.loads(text)  # msgspec's parser rejects the lone surrogates in file names
-            unknown = values.keys() - {field.name for field in fields(cls)}
-            unknown |= values.get("extra_options", {}).keys() - JOB_OPTIONS.extra.keys()
-            if not unknown:
-                return msgspec.convert(values, cls)
-        except (ValueError, AttributeError, msgspec.ValidationError) as error:
-            # msgspec wraps the errors from __post_init__, which are already worded for the user.
-            if isinstance(error.__cause__, SpecError):
-                raise error.__cause__ from None
-            raise SpecError(f"Invalid job specification: {error}") from None
+            unknown_fields = values.keys() - {field.name for field in fields(cls)}
+            unknown_options = values.get("extra_options", {}).keys() - JOB_OPTIONS.extra.keys()
 
-        raise SpecError(
-            f"job {values.get('name')}: The job uses options from a newer version of "
-            f"faultline ({', '.join(sorted(unknown))}). Run `fab provision` with that version."
-        )
+        if unknown := unknown_fields | unknown_options:
+            raise SpecError(
+                f"job {values.get('name')}: The job uses options from a newer version of "
+                f"faultline ({', '.join(sorted(unknown))}). Run `fab provision` with that version."
+            )
+
+        with _as_spec_error():
+            return msgspec.convert(values, cls)
+
+
+@contextmanager
+def _as_spec_error() -> Iterator[None]:
+    """Turn the errors that a malformed specification causes into SpecError."""
+    try:
+        yield
+    except (ValueError, AttributeError, msgspec.ValidationError) as error:
+        # msgspec wraps the errors from __post_init__, which are already worded for the user.
+        if isinstance(error.__cause__, SpecError):
+            raise error.__cause__ from None
+        raise SpecError(f"Invalid job specification: {error}") from None

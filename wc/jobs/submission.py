@@ -49,13 +49,14 @@ class ParsedRequest(NamedTuple):
 
 def read(request: str) -> ParsedRequest:
     """Parse a request to prepare a job. Raises ValueError or SpecError if it is invalid."""
-    # Parse one member at a time, so that we can stop at "peers", which is the last one.
+    # Parse the JSON object one member at a time, in order to leave out the last one, "peers". It
+    # can list millions of files, which would take seconds to parse.
     members: Any = {}
     peers = "{}"
     position = 0
     while key := KEY.match(request, position):
         if key["name"] == "peers":
-            peers = request[key.end() : request.rindex("}")]
+            peers = request[key.end() : request.rindex("}")]  # up to the request's closing brace
             break
         value, position = json.JSONDecoder().raw_decode(request, key.end())
         members[key["name"]] = value

@@ -50,7 +50,7 @@ class Arrivals:
     def __init__(self, folder: str, since: float, job: Path, reading: Reading) -> None:
         self._folder = folder
         self._since = since
-        self._job = job
+        self._job_path = job
         # Invalid bytes are left for the workers to report.
         self._reading = reading._replace(errors="replace")
         self._left_out = LeftOut(job)
@@ -81,14 +81,14 @@ class Arrivals:
             )
 
     def _replay_logs(self, manifest: StreamManifest) -> None:
-        for due, *split_fields in json_lines.read(self._job / NAME):
+        for due, *split_fields in json_lines.read(self._job_path / NAME):
             manifest.append(FileSplit(*split_fields), due)
-        for (seq,) in json_lines.read(self._job / RENAMED):
+        for (seq,) in json_lines.read(self._job_path / RENAMED):
             manifest.retract_renamed(seq)
 
         # The previous driver may have died before syncing the log. An empty append syncs it.
         if manifest.total:
-            json_lines.append(self._job / NAME, [])
+            json_lines.append(self._job_path / NAME, [])
 
     def _keep_watching(self, manifest: StreamManifest) -> None:
         """Check now and then that the directory is being watched, and catch up on missed files."""
@@ -100,7 +100,7 @@ class Arrivals:
             self._ensure_observer()
             if self.pending.has_lost_events:
                 self.pending.has_lost_events = False
-                self._add_earlier(manifest)
+                self._add_missed(manifest)
             self.trouble = ""
         except InputError as error:
             self.trouble = str(error)
@@ -118,14 +118,14 @@ class Arrivals:
         self.end()
         self._observer = watch(self._folder, self.pending)
         self._watched = identity
-        self.pending.has_lost_events = True
+        self.pending.has_lost_events = True  # files may have arrived while we were not watching
 
     def _is_observer_alive(self) -> bool:
         if self._observer is None:
             return False
         return any(emitter.is_alive() for emitter in self._observer.emitters)
 
-    def _add_earlier(self, manifest: StreamManifest) -> None:
+    def _add_missed(self, manifest: StreamManifest) -> None:
         """Scan for files that arrived while the directory was not being watched."""
         with os.scandir(self._folder) as entries:
             for entry in entries:
@@ -137,7 +137,7 @@ class Arrivals:
                 is_new = not manifest.latest(entry.path)
                 if is_new or _has_changed(entry.path, manifest):
                     self.pending.add_unobserved(entry.path)
-                else:
+                else:  # it is already in the stream, but it may still be renamed
                     self.pending.remember(entry.path)
 
     def _add_changed(self, manifest: StreamManifest) -> None:
@@ -162,17 +162,18 @@ class Arrivals:
         if not self._is_log_intact:
             return False
         self._keep_watching(manifest)
-        return self._take(manifest)
+        return self._take_complete(manifest)
 
-    def _take(self, manifest: StreamManifest) -> bool:
-        began = time.time()
+    def _take_complete(self, manifest: StreamManifest) -> bool:
+        """Move the complete files from ``pending`` to the manifest. Return True if any were new."""
+        checked_at = time.time()
         old_paths = self.pending.pop_complete()
         try:
             has_arrived = self._record(manifest, old_paths)
         except OSError:
             self.pending.put_back(old_paths)
             raise
-        self.complete_until = began
+        self.complete_until = checked_at
         return has_arrived
 
     def _record(self, manifest: StreamManifest, old_paths: dict[str, str]) -> bool:
@@ -193,7 +194,7 @@ class Arrivals:
         self._retract_old_names(manifest, files, old_paths)
 
         due = time.time() - manifest.schedule.begins
-        json_lines.append(self._job / NAME, [[due, *vars(file).values()] for file in files])
+        json_lines.append(self._job_path / NAME, [_log_row(file, due) for file in files])
         for file in files:
             manifest.append(file, due)
         return True
@@ -201,17 +202,16 @@ class Arrivals:
     def _retract_old_names(
         self, manifest: StreamManifest, files: list[FileSplit], old_paths: dict[str, str]
     ) -> None:
-        """Retract the splits that hold the same files under their old names, or uncompressed."""
+        """Retract the splits that counted these files before they were renamed or compressed."""
         seqs = []
         for file in files:
-            seq = manifest.latest(old_paths[file.path])
-            if not seq:
-                seq = _uncompressed(file, manifest)
-            if seq:
-                seqs.append(seq)
+            if renamed_seq := manifest.latest(old_paths[file.path]):
+                seqs.append(renamed_seq)
+            elif compressed_seq := _split_before_compression(file, manifest):
+                seqs.append(compressed_seq)
 
         if seqs:
-            json_lines.append(self._job / RENAMED, [[seq] for seq in seqs])
+            json_lines.append(self._job_path / RENAMED, [[seq] for seq in seqs])
         for seq in seqs:
             manifest.retract_renamed(seq)
 
@@ -228,7 +228,7 @@ class Arrivals:
         for _ in attempts(QUIET_SECONDS + LINK_SECONDS, POLL_SECONDS):
             if not self.pending.ready:
                 break
-            self._take(manifest)
+            self._take_complete(manifest)
         self._note_left_behind()
 
     def _note_left_behind(self) -> None:
@@ -238,7 +238,7 @@ class Arrivals:
             self._left_out.note(
                 path,
                 f"{printable(path)} was still being written when the stream ended. Once it is "
-                f"complete, run `fab start-job --update --name {self._job.name}`.",
+                f"complete, run `fab start-job --update --name {self._job_path.name}`.",
             )
         if self.trouble:
             self._left_out.note(self._folder, f"{self.trouble} Some files may have been missed.")
@@ -254,10 +254,21 @@ class Arrivals:
             self._left_out.note(path, str(error))
             return None
 
-        self._left_out.note(path, "")  # an earlier version may have been skipped
-        if file is None:
+        self._left_out.note(path, reason="")  # clear any note about an earlier version
+        if file is None:  # it is a directory
             return None
-        return FileSplit(path, 0, file.size, file.size, file.mtime_ns, file.compression)
+        return FileSplit(
+            path,
+            offset=0,
+            length=file.size,
+            size=file.size,
+            mtime_ns=file.mtime_ns,
+            compression=file.compression,
+        )
+
+
+def _log_row(file: FileSplit, due: float) -> list[str | float]:
+    return [due, file.path, file.offset, file.length, file.size, file.mtime_ns, file.compression]
 
 
 def _has_changed(path: str, manifest: StreamManifest) -> bool:
@@ -274,7 +285,7 @@ def _has_changed(path: str, manifest: StreamManifest) -> bool:
     return (recorded.size, recorded.mtime_ns) != (info.st_size, info.st_mtime_ns)
 
 
-def _uncompressed(file: FileSplit, manifest: StreamManifest) -> int:
+def _split_before_compression(file: FileSplit, manifest: StreamManifest) -> int:
     """If ``file`` is the compressed version of an earlier input, return that input's split number.
 
     Returns 0 if there is no such input or the original file still exists. Files are matched by name

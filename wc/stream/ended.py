@@ -94,7 +94,7 @@ def _entry(split: Split, retracted: bool) -> Entry:
             split.size,
             split.mtime_ns,
             split.compression,
-            whole=True,
+            whole=True,  # dividing it would change the numbers of the later splits
             retracted=retracted,
         )
 

@@ -42,7 +42,7 @@ ERROR_SECONDS = 1.0
 LOSS_SECONDS = 1.0
 #: The fraction of Redis's memory that may be in use once all in-flight splits are counted, assuming
 #: that counts are no larger than their text. The rest is reserved for compaction.
-FULL = 0.8
+USABLE_MEMORY = 0.8
 #: How often to measure Redis's memory use.
 MEMORY_SECONDS = 1.0
 #: How often to measure it while sending is blocked.
@@ -98,25 +98,26 @@ class Injector(threading.Thread):
 
         # Never drop adopted splits, because that would drop them for every driver.
         self._sheds = stream.policy == "shed" and origin == job.host
-        self._grows = bool(stream.watch) and not manifest.revision
+        self._grows = bool(stream.watch) and not manifest.is_truncated
         #: Maximum number of this origin's inputs in flight.
-        self.max_inputs = max(1, stream.most_inputs // manifest.of)
-        self._max_bytes = max(1, stream.most_bytes // manifest.of)
+        self.max_inputs = max(1, stream.most_inputs // manifest.host_count)
+        self._max_bytes = max(1, stream.most_bytes // manifest.host_count)
 
         self._bytes_that_fit = 0.0  # how much of the manifest every Redis server has room for
         self._measured_at = 0.0  # the monotonic time of that measurement
         self._memory_reason = ""  # a message about the fullest server
 
-        self._last_queued = 0  # the last split that was actually added to the queue
         self._settled_before = b""  # the splits that were already settled when sending started
         #: Why sending is blocked, or "" if it is not.
         self.blocked_reason = ""
         #: Total time spent blocked, in seconds.
         self.waited = 0.0
-        #: The last split that was sent, or skipped because it was already settled.
-        self.high = 0
-        #: The last split that was sent, skipped or dropped.
-        self.done = 0
+
+        # Three positions in the manifest. They differ only if splits are skipped or dropped.
+        self._last_queued = 0  # the last split that was added to the queue
+        self.high = 0  # the last one that was queued, or skipped because it was already settled
+        self.done = 0  # the last one that was queued, skipped or dropped
+
         #: The length of the queue.
         self.backlog = 0
         #: Number of dropped inputs.
@@ -178,16 +179,17 @@ class Injector(threading.Thread):
     def _inject(self) -> None:
         """Send splits on schedule, until there are no more or the injector is stopped."""
         self._load_position()
-        while self.done < self._manifest.total or self._has_arrived():
+        while self.done < self._manifest.total or self._wait_for_arrival():
+            if self._stop_event.is_set():
+                return
+
             seq = self.done + 1
             seconds_until_due = self._manifest.due_at(seq) - time.time()
             if seconds_until_due > 0:
                 self._idle(seconds_until_due)
-            elif not self._stop_event.is_set():
+            else:
                 self._handle_due_splits(seq)
 
-            if self._stop_event.is_set():
-                return
         self.finished = not self._stop_event.is_set()
 
     def _load_position(self) -> None:
@@ -222,6 +224,7 @@ class Injector(threading.Thread):
             self._wait(ROOM_SECONDS, self._why_no_room())
 
     def _send(self, splits: list[DueSplit]) -> None:
+        """Enqueue the splits that still need counting, and move on to the end of the batch."""
         self.blocked_reason = ""
         if unsettled := self._unsettled(splits):
             self._require_queued()
@@ -236,7 +239,7 @@ class Injector(threading.Thread):
         """Leave out the splits that were counted or dropped before sending started."""
         return [split for split in splits if not bitmap.contains(self._settled_before, split.seq)]
 
-    def _has_arrived(self) -> bool:
+    def _wait_for_arrival(self) -> bool:
         """Wait for the next file in the watched directory. Return False if the stream has ended.
 
         Hosts that are not watching the directory just wait for the stream to end.
@@ -279,7 +282,8 @@ class Injector(threading.Thread):
         batch: list[DueSplit] = []
         for seq, split in self._manifest.splits(first, first + CALL_SPLITS - 1):
             seconds_late = now - self._manifest.due_at(seq)
-            if batch and seconds_late < 0:
+            is_due = seconds_late >= 0
+            if batch and not is_due:
                 break
 
             inputs = self._manifest.inputs_in(seq)
@@ -324,7 +328,6 @@ class Injector(threading.Thread):
         Each host gets an equal share of the free memory on the fullest server.
         """
         processed_bytes = self._manifest.bytes_until(self._last_processed())
-        host_count = self._manifest.of
         self._bytes_that_fit = inf
         self._measured_at = time.monotonic()
 
@@ -332,8 +335,8 @@ class Injector(threading.Thread):
         for name, server in servers.items():
             if not server.maxmemory:  # unlimited
                 continue
-            free_bytes = FULL * server.maxmemory - server.used_memory
-            bytes_that_fit = processed_bytes + free_bytes / host_count
+            free_bytes = USABLE_MEMORY * server.maxmemory - server.used_memory
+            bytes_that_fit = processed_bytes + free_bytes / self._manifest.host_count
             if bytes_that_fit < self._bytes_that_fit:
                 self._bytes_that_fit = bytes_that_fit
                 self._memory_reason = (

@@ -36,9 +36,9 @@ class StreamClaimOrder(ClaimOrder):
         """Yield requests for new splits and expired leases on each replica, and for stragglers."""
         self._search_at = time.monotonic() + host_speed.scaled(SEARCH_SECONDS)
         for position, (replica, origins) in enumerate(homes):
-            is_first_remote = position == 1
-            if is_first_remote:
-                # Find any cut links first. A claim that hangs on one would delay local files.
+            if position == 1:
+                # We are about to leave the local replica, so find out which others are reachable.
+                # A claim that hangs on a cut link would delay the local files.
                 self._replicas.ping()
             yield replica, self._new(origins)
 

@@ -34,14 +34,14 @@ class StreamOutbox(Outbox):
         super().__init__(job, origin, manifest)
         is_local = origin == job.host
         #: True if new files can still be added to the manifest.
-        self._grows = bool(stream.watch) and not self.manifest.revision
+        self._grows = bool(stream.watch) and not self.manifest.is_truncated
 
-        # Only the job's first host watches the directory.
         self._arrivals: Arrivals | None = None
         self._windows: Windows | None = None
-        if self._grows and is_local and origin == job.origins[0]:
+        self._windows_closed_at = 0.0
+        is_watcher = is_local and origin == job.origins[0]  # only the first host watches
+        if self._grows and is_watcher:
             self._start_watching(stream)
-        self._closed_at = 0.0
         self.injector = Injector(job, origin, self.manifest, stream, self._arrivals)
 
         config = job.config
@@ -105,8 +105,8 @@ class StreamOutbox(Outbox):
         if self._arrivals is None or self._windows is None:
             return
 
-        if time.monotonic() - self._closed_at > WINDOW_SECONDS:
-            self._closed_at = time.monotonic()
+        if time.monotonic() - self._windows_closed_at > WINDOW_SECONDS:
+            self._windows_closed_at = time.monotonic()
             status = self._job.store.status(self._job.origins)
             self._windows.close_until(status, self._arrivals.complete_until)
 
@@ -128,13 +128,14 @@ class StreamOutbox(Outbox):
         Returns None if other hosts may still be sending. The caller must first close any outboxes
         that it runs on behalf of other hosts.
         """
-        if self.manifest.revision:  # already truncated
+        if self.manifest.is_truncated:
             return self.manifest
 
         self.injector.end()
         if self._arrivals:
             self._arrivals.take_last(self.manifest)
-        if self._grows:  # keep every file that arrived, since no other driver can be ahead
+        if self._grows:
+            # No other driver can be further along in a watched directory, so keep every file.
             return self.manifest.truncated(self.manifest.total)
         return self._truncate_once_all_have_stopped()
 

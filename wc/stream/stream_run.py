@@ -50,36 +50,32 @@ class StreamRun(JobRun):
     def __init__(self, job: JobContext) -> None:
         super().__init__(job)
         self._windows = open_windows(job)
+        self._waits_for_senders = False  # the stream is ending, but other hosts are still sending
 
-    def _outbox(self, origin: str, manifest: Manifest) -> Outbox:
+    def _create_outbox(self, origin: str, manifest: Manifest) -> Outbox:
         if self.job.spec.stream and isinstance(manifest, StreamManifest):
             return StreamOutbox(self.job, origin, manifest, self.job.spec.stream)
-        return super()._outbox(origin, manifest)  # it was revised after it ended (ended.py)
+        return super()._create_outbox(origin, manifest)  # it was revised after it ended (ended.py)
 
     def _turn(self) -> bool:
-        self._waits_for_senders = self._end_stream()
+        self._waits_for_senders = False
+        if isinstance(self.outbox, StreamOutbox):
+            self._end_if_due(self.outbox)
         return super()._turn()
 
-    def _end_stream(self) -> bool:
-        """Finalize the stream if it is due to end.
-
-        Returns True if the caller must wait because other hosts are still sending splits.
-        """
-        if not isinstance(self.outbox, StreamOutbox):
-            return False
-
-        is_due = self.outbox.has_ended or self.job.folder.is_ending()
-        is_final = self.outbox.manifest.revision > 0
-        if is_due or is_final:
+    def _end_if_due(self, outbox: StreamOutbox) -> None:
+        """Store the stream's final manifest if its time is up, or the user has ended it."""
+        is_due = outbox.has_ended or self.job.folder.is_ending()
+        if is_due or outbox.manifest.is_truncated:
             self._adoption.stop_stream()
         if not is_due:
-            return False
+            return
 
-        final_manifest = self.outbox.finish()
+        final_manifest = outbox.finish()
         if final_manifest is None:
-            return True
-        self.job.folder.replace_manifest(final_manifest)
-        return False
+            self._waits_for_senders = True
+        else:
+            self.job.folder.replace_manifest(final_manifest)
 
     def _may_finish(self, status: JobStatus, away: set[str]) -> bool:
         """Close the time windows that have ended. The leader cannot finish until all are closed."""

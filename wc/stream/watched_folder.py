@@ -112,7 +112,9 @@ class PendingFiles(events.FileSystemEventHandler):
         self.ready: dict[str, float] = {}
         #: The files that are still open for writing.
         self.unfinished: set[str] = set()
+        #: True if the directory must be scanned, because some events were missed.
         self.has_lost_events = False
+
         self._renamed: dict[str, str] = {}  # the previous path of each renamed file
         self._unobserved: set[str] = set()  # ready files that were found by scanning
         self._links: set[str] = set()  # ready files that appear to be links

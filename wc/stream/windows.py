@@ -72,7 +72,7 @@ class Windows:
 
         self._origins = set(origins)
         self._manifests = dict(manifests)
-        self._duration = _duration(self._manifests, {})  # of the whole stream, in seconds
+        self._duration = _duration(self._manifests, totals={})  # of the whole stream, in seconds
 
         self._first_open = 0
         self._closed: set[int] = set()  # the closed windows that come after the first open one
@@ -88,9 +88,9 @@ class Windows:
         """
         if not self._load_manifests():
             return False
-        if not self._close(status, elapsed=time.time() - self._begins):
+        if not self._close_ended(status, elapsed=time.time() - self._begins):
             return False
-        if not self._share(away):
+        if not self._copy_to_all_replicas(away):
             return False
         if self._is_rechecking:
             return True
@@ -109,7 +109,7 @@ class Windows:
         """
         elapsed = until - self._begins
         self._duration = elapsed + self._window_seconds  # keep the current window open
-        self._close(status, elapsed)
+        self._close_ended(status, elapsed)
 
     def _load_manifests(self) -> bool:
         """Load other hosts' manifests from the replica. Return False if any is still missing."""
@@ -123,29 +123,34 @@ class Windows:
             manifest = manifest_file.unpack(copy.packed)
             assert isinstance(manifest, StreamManifest)  # noqa: S101
             self._manifests[origin] = manifest
-            self._duration = _duration(self._manifests, {})
+            self._duration = _duration(self._manifests, totals={})
         return True
 
-    def _close(self, status: JobStatus, elapsed: float) -> bool:
+    def _close_ended(self, status: JobStatus, elapsed: float) -> bool:
         """Close the windows that are finished ``elapsed`` seconds into the stream.
 
         Returns True if all of the stream's windows are now closed.
         """
-        for name, origin in status.origins.items():
-            if origin.total is not None:
-                self._totals[name] = origin.total
-        if self._totals.keys() == status.origins.keys():
-            # Every host has finished sending, perhaps early, so the last window has ended.
+        self._note_totals(status)
+        all_have_finished = self._totals.keys() == status.origins.keys()
+        if all_have_finished:  # the stream is over, even if it was planned to run for longer
             self._duration = _duration(self._manifests, self._totals)
             elapsed = self._duration
 
-        candidates = range(self._first_open, self._count_ended(elapsed))
-        self._close_each([number for number in candidates if number not in self._closed], elapsed)
+        ended = range(self._first_open, self._count_ended(elapsed))
+        still_open = [number for number in ended if number not in self._closed]
+        self._close_each(still_open, elapsed)
 
         while self._first_open in self._closed:
             self._closed.remove(self._first_open)
             self._first_open += 1
         return self._first_open >= self._count_all()
+
+    def _note_totals(self, status: JobStatus) -> None:
+        """Remember the number of splits of each host that has finished sending."""
+        for name, origin in status.origins.items():
+            if origin.total is not None:
+                self._totals[name] = origin.total
 
     def _count_all(self) -> int:
         return math.ceil(self._duration / self._window_seconds)
@@ -173,17 +178,25 @@ class Windows:
     def _close_one(self, number: int, elapsed: float) -> bool:
         """Close a time window if it has no outstanding splits. Return True if it was closed."""
         splits = self._look_up_splits(number)
-        failed = self._store.dead() if splits.uncounted else {}
-        outstanding = sum(inputs for dot, inputs in splits.uncounted.items() if dot not in failed)
-        if outstanding:
-            if elapsed >= self._end(number) + LATE_SECONDS:
-                self._late.setdefault(number, outstanding)
+        outstanding_inputs = self._count_outstanding(splits)
+        if outstanding_inputs:
+            is_late = elapsed >= self._end(number) + LATE_SECONDS
+            if is_late and number not in self._late:
+                self._late[number] = outstanding_inputs
             return False
 
+        # Any splits that are still uncounted have failed.
         missing = splits.dropped + sum(splits.uncounted.values())
         if splits.counted or missing:
             self._write(number, splits.counted, missing)
         return True
+
+    def _count_outstanding(self, splits: WindowSplits) -> int:
+        """Return the number of inputs that have not been counted yet, but have not failed."""
+        if not splits.uncounted:
+            return 0
+        failed = self._store.dead()
+        return sum(inputs for dot, inputs in splits.uncounted.items() if dot not in failed)
 
     def _look_up_splits(self, number: int) -> WindowSplits:
         """Ask the local replica what has become of the splits that were due in a window."""
@@ -215,7 +228,7 @@ class Windows:
             last = min(last, self._totals[origin])
         return list(range(before + 1, last + 1))
 
-    def _share(self, away: Set[str]) -> bool:
+    def _copy_to_all_replicas(self, away: Set[str]) -> bool:
         """Copy the results for each time window to the replicas that are missing them.
 
         Returns True if every replica is now up to date, apart from those listed in ``away``.
@@ -296,16 +309,15 @@ def open_windows(job: JobContext) -> Windows | None:
     if stream is None or not stream.window:
         return None
 
-    manifests = {origin: job.folder.planned_manifest(origin) for origin in job.origins}
-    manifests[job.host] = job.folder.manifest()
-    if not isinstance(manifests[job.host], StreamManifest):
+    local_manifest = job.folder.manifest()
+    if not isinstance(local_manifest, StreamManifest):
         return None
 
-    if stream.watch:  # the first host's files are not known until the stream ends
-        del manifests[job.origins[0]]
-    available = {
-        origin: manifest
-        for origin, manifest in manifests.items()
-        if isinstance(manifest, StreamManifest)
-    }
-    return Windows(job, stream, job.origins, available)
+    # If the first host watches a directory, its files are not known until the stream ends.
+    planned_origins = job.origins[1:] if stream.watch else job.origins
+    manifests = {}
+    for origin in planned_origins:
+        manifest = local_manifest if origin == job.host else job.folder.planned_manifest(origin)
+        if isinstance(manifest, StreamManifest):
+            manifests[origin] = manifest
+    return Windows(job, stream, job.origins, manifests)

@@ -63,10 +63,8 @@ class ClaimOrder:
         host = self._config.host
         replicas = self._replicas.by_name
         readable_origins = self._spec.origins if self._spec.shared else (host,)
-
-        # Each host continues with the next host in the ring, which spreads the load.
-        names = replicas.keys() & set(self._spec.origins) & set(readable_origins)
-        ring = sorted(names, key=lambda name: (name < host, name))
+        candidates = set(readable_origins).intersection(self._spec.origins)
+        ring = _ring_from(host, candidates & replicas.keys())
         away = [name for name in ring if not replicas[name].available()]
 
         homes: Homes = []
@@ -97,3 +95,11 @@ class ClaimOrder:
         if self._spec.speculate:
             for replica, origins in homes:
                 yield replica, self._speculative(origins)
+
+
+def _ring_from(host: str, names: set[str]) -> list[str]:
+    """Sort host names so that they begin at ``host`` and wrap around, such as h2, h3, h1.
+
+    Each host then helps a different one first, which spreads the load.
+    """
+    return sorted(names, key=lambda name: (name < host, name))

@@ -129,13 +129,15 @@ class Committer:
             acknowledged.update(self.replicas.ask_all(write, pending[:1]))
             self.crash.at("between-commits")
 
-        if quorum == 1:
+        if quorum == 1:  # any reply completes the quorum, so `home` does not have to wait
             acknowledged.update(self.replicas.ask_all(write, pending))
             return
 
         other_replicas = [replica for replica in pending if replica.name != home]
         acknowledged.update(self.replicas.ask_all(write, other_replicas))
-        if len(acknowledged) >= quorum - 1:
+
+        replies_needed = quorum - len(acknowledged)
+        if replies_needed <= 1:
             home_replica = [replica for replica in pending if replica.name == home]
             acknowledged.update(self.replicas.ask_all(write, home_replica))
 

@@ -68,7 +68,8 @@ def count_split(
         is_final = isinstance(error, FINAL)
         if not is_final:
             log.exception("%s: %s", spec.name, claim.split.describe())
-        # For example, a mount may be missing only on this host.
+
+        # Another host may succeed with a shared file, for example if a mount is missing only here.
         is_host_specific = spec.shared and isinstance(error, OSError | TaskFailed)
         details = _describe(error, spec, claim.split, worker, pieces)
         return Failure(details, is_final, is_host_specific)

@@ -39,8 +39,9 @@ class LeaseKeeper:
         self._replicas = replicas
         self._consumer = consumer
         self._interval = lease_seconds / BEATS_PER_LEASE
-        self._claims: dict[str, tuple[str, Claim]] = {}
-        self._lost: set[str] = set()
+        self._claims: dict[str, tuple[str, Claim]] = {}  # (job, claim) for each lease, by `_key`
+        self._lost: set[str] = set()  # the keys of the leases that Redis refused to renew
+
         self._lock = threading.Lock()
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._beat, name="lease", daemon=True)

@@ -72,13 +72,16 @@ class Stepper:
         jobs = self.config.jobs
         self._leases = LeaseKeeper(self.replicas, self.name, self.config.lease_seconds)
         self._worker = _short_name(self.name)
-        note = WaitNote(jobs, self._worker)
-        self._committer = Committer(self.replicas, note, self.crash, self.stopping)
+        self._work = WorkLog(jobs, self._worker)
+        self._orders: dict[tuple[str, float], ClaimOrder] = {}  # by job name and creation time
+
+        # The driver is told when Redis rejects our claims, and when a commit lacks its quorum.
+        self._claim_note = WaitNote(jobs, self._worker)
+        commit_note = WaitNote(jobs, self._worker)
+
+        self._committer = Committer(self.replicas, commit_note, self.crash, self.stopping)
         self._variants = {name: variant(self.crash) for name, variant in VARIANTS.items()}
         self._background = BackgroundCall("commit")
-        self._orders: dict[tuple[str, float], ClaimOrder] = {}  # by job name and creation time
-        self._refused = WaitNote(jobs, self._worker)
-        self._work = WorkLog(jobs, self._worker)
 
     def step(self, spec: JobSpec) -> bool:
         """Claim and count a batch of splits, and start committing it in the background.
@@ -93,14 +96,15 @@ class Stepper:
         leased = [claim for claim in claims if not claim.is_speculative]
         self._leases.hold(spec.name, leased)
 
-        copies, skipped_seqs = self._look_up(spec, claims)
+        copies, skipped_seqs = self._look_up_on_replicas(spec, claims)
         skipped = [claim for claim in claims if claim.seq in skipped_seqs]
         needed = [claim for claim in claims if claim.seq not in skipped_seqs]
-        self._drop(spec, skipped)
+        self._dequeue(spec, skipped)
 
         batch = self._count(spec, needed, copies)
         self._background.run(partial(self._commit_and_release, spec, batch, leased))
-        # If this worker cannot read any files, False makes it pause so that other workers can try.
+
+        # If every split failed, report no progress. The worker then pauses, and others can try.
         return bool(batch or skipped)
 
     def wait(self) -> None:
@@ -132,7 +136,7 @@ class Stepper:
                     refusal = str(error)  # other hosts' workers report their own replicas
 
         # Tell the driver if the local Redis is rejecting our claims, or has stopped doing so.
-        self._refused.write(spec.name, refusal)
+        self._claim_note.write(spec.name, refusal)
         return []
 
     def _order(self, spec: JobSpec) -> ClaimOrder:
@@ -144,7 +148,9 @@ class Stepper:
 
     # Look up.
 
-    def _look_up(self, spec: JobSpec, claims: list[Claim]) -> tuple[dict[int, bytes], set[int]]:
+    def _look_up_on_replicas(
+        self, spec: JobSpec, claims: list[Claim]
+    ) -> tuple[dict[int, bytes], set[int]]:
         """Find out which of the claimed splits do not have to be counted.
 
         When Redis loses recent writes, its queue hands out splits that were already counted, and
@@ -164,16 +170,13 @@ class Stepper:
         applied: set[int] = set()
         retracted: set[int] = set()
         for replica_name, states in answers.items():
-            copyable = []
-            for seq, (is_applied, is_retracted) in zip(seqs, states, strict=True):
-                if is_retracted:
-                    retracted.add(seq)
-                if is_applied and seq not in copies:
-                    copyable.append(seq)
+            applied_here, retracted_here = _applied_and_retracted(seqs, states)
+            applied.update(applied_here)
+            retracted.update(retracted_here)
 
-            applied.update(copyable)
-            if copyable and not spec.manual_repair:
-                copies |= self._fetch_deltas(replica_name, spec.name, origin, copyable)
+            wanted = [seq for seq in applied_here if seq not in copies]
+            if wanted and not spec.manual_repair:
+                copies |= self._fetch_deltas(replica_name, spec.name, origin, wanted)
 
         applied_without_copy = applied - copies.keys()
         return copies, retracted | applied_without_copy
@@ -188,7 +191,7 @@ class Stepper:
             return {}
         return {seq: delta for seq, delta in zip(seqs, deltas, strict=True) if delta is not None}
 
-    def _drop(self, spec: JobSpec, claims: list[Claim]) -> None:
+    def _dequeue(self, spec: JobSpec, claims: list[Claim]) -> None:
         if claims:
             try:
                 self._queue(spec, claims[0]).drop(claims[0].origin, claims)
@@ -213,9 +216,7 @@ class Stepper:
 
     def _count_or_copy(self, spec: JobSpec, claim: Claim, copy: bytes | None) -> Counted | None:
         """Count a split, unless we have a copy of its counts. Return None if that fails."""
-        if claim.deliveries != 1:
-            reason = "counting a speculative copy" if claim.is_speculative else "taken over"
-            log.info("%s: %s: %s", spec.name, claim.split.describe(), reason)
+        _log_second_attempt(spec.name, claim)
 
         cpu_before = time.thread_time()
         notes = RecordNotes()
@@ -229,11 +230,12 @@ class Stepper:
             self._fail(spec, claim, delta)
             return None
 
-        # A job that counts one field needs the notes of every split. Others only keep warnings.
         is_copy = copy is not None
-        keeps_notes = bool(notes.quotes) or (spec.by_field and not is_copy)
+        has_record_counts = spec.by_field and not is_copy
+        has_quote_warnings = bool(notes.quotes)
+        kept_notes = notes if has_record_counts or has_quote_warnings else None
         cpu_seconds = time.thread_time() - cpu_before
-        return Counted(claim, delta, cpu_seconds, is_copy, notes if keeps_notes else None)
+        return Counted(claim, delta, cpu_seconds, is_copy, kept_notes)
 
     def _log_work(self, spec: JobSpec, batch: list[Counted], seconds: float) -> None:
         """Add a batch that took ``seconds`` to the work log. Copied splits do not count as work."""
@@ -342,6 +344,8 @@ class Stepper:
         claim = batch[0].claim  # the whole batch comes from one queue
         if wasted_seconds:
             self._note_waste(spec, claim, wasted_seconds)
+
+        # A copied split counts both as a loss and as a repair of the queue's replica.
         folder = self.config.jobs / spec.name
         repair_logs.note_losses(folder, self._worker, copied=copied)
         repair_logs.note_copied(folder, self._worker, {claim.home: copied})
@@ -352,6 +356,28 @@ class Stepper:
 
     def _queue(self, spec: JobSpec, claim: Claim) -> WorkQueue:
         return self.replicas.by_name[claim.home].queue(spec.name)
+
+
+def _log_second_attempt(job: str, claim: Claim) -> None:
+    """Log a claim if another worker has had the split before."""
+    is_first_attempt = claim.deliveries == 1
+    if not is_first_attempt:
+        reason = "counting a speculative copy" if claim.is_speculative else "taken over"
+        log.info("%s: %s: %s", job, claim.split.describe(), reason)
+
+
+def _applied_and_retracted(
+    seqs: list[int], states: Iterable[tuple[bool, bool]]
+) -> tuple[list[int], list[int]]:
+    """Sort splits by a replica's reply to `ResultStore.settled`. A split can be in both lists."""
+    applied = []
+    retracted = []
+    for seq, (is_applied, is_retracted) in zip(seqs, states, strict=True):
+        if is_applied:
+            applied.append(seq)
+        if is_retracted:
+            retracted.append(seq)
+    return applied, retracted
 
 
 def _short_name(name: str) -> str:

@@ -71,8 +71,10 @@ class Worker:
                 self._has_memory_to_release = True
                 continue
 
-            pause = self._poll_pause(time.monotonic() - begun) if jobs else IDLE_SECONDS
-            self._stepper.wait()
+            # There was nothing to do.
+            poll_seconds = time.monotonic() - begun
+            pause = self._poll_pause(poll_seconds) if jobs else IDLE_SECONDS
+            self._stepper.wait()  # for the last batch to be committed
             if job is not None and all(self._is_settled(spec) for spec in jobs):
                 break
             self._rest(jobs, pause)
@@ -92,15 +94,15 @@ class Worker:
 
     def _rest(self, jobs: list[JobSpec], seconds: float) -> None:
         """Free unused memory, and wait up to ``seconds`` for more work."""
-        if any(spec.stream for spec in jobs):  # streams wake workers too often for any tidying up
-            self._wait_for_wakeup(seconds)
-            return
-
-        if self._has_memory_to_release:
+        # Streams wake the workers too often to free memory or reread the jobs every time.
+        has_streams = any(spec.stream for spec in jobs)
+        if self._has_memory_to_release and not has_streams:
             self._has_memory_to_release = False
             kernel.release_memory()
+
         self._wait_for_wakeup(seconds)
-        self._jobs_expire_at = 0.0  # we may have been woken for a new job
+        if not has_streams:
+            self._jobs_expire_at = 0.0  # we may have been woken for a new job
 
     def _poll_pause(self, poll_seconds: float) -> float:
         """Return how long to wait after a poll that took ``poll_seconds`` and found no splits."""

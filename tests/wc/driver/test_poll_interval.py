@@ -1,7 +1,7 @@
 """The driver's adaptive poll interval and its stall timer."""
 
 from wc.crdt.status import NO_DIGEST, JobStatus, OriginStatus
-from wc.driver.poll_interval import LONGEST, SHORTEST, SLOW_FOLD, PollInterval, StallTimer
+from wc.driver.poll_interval import LONGEST, SHORTEST, SLOW_SUM_SECONDS, PollInterval, StallTimer
 
 
 def status(applied: int, total: int | None) -> JobStatus:
@@ -22,7 +22,7 @@ def test_the_interval_grows_while_there_is_no_progress() -> None:
 
 def test_the_interval_is_shortest_if_the_last_update_of_the_sum_was_slow() -> None:
     interval = PollInterval(0.0)
-    interval.update(status(1, 1000), SLOW_FOLD, 10.0)
+    interval.update(status(1, 1000), SLOW_SUM_SECONDS, 10.0)
     assert interval.seconds == SHORTEST
 
 

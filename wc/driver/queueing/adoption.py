@@ -33,9 +33,9 @@ NO_REVISION = -1
 class Adoption:
     """Manages an outbox for each host whose splits this driver has taken over."""
 
-    def __init__(self, job: JobContext, outbox: Callable[[str, Manifest], Outbox]) -> None:
+    def __init__(self, job: JobContext, create_outbox: Callable[[str, Manifest], Outbox]) -> None:
         self._job = job
-        self._outbox = outbox
+        self._create_outbox = create_outbox
         self._without_manifest: set[str] = set()
         self._is_stopped = False
         self.outboxes: dict[str, Outbox] = {}
@@ -95,17 +95,17 @@ class Adoption:
     def _adopt(self, origin: str) -> bool:
         """Ensure that an origin has an up-to-date outbox. Return False if we lack its manifest."""
         try:
-            manifest = self._manifest_after(origin, self._revision_to_exceed(origin))
+            new_manifest = self._new_manifest(origin)
         except ManifestError as error:
             log.error("%s: %s: %s", self._job.name, origin, error)
             return False
 
-        if manifest is not None:
-            self._open_outbox(origin, manifest)
+        if new_manifest is not None:
+            self._open_outbox(origin, new_manifest)
         if origin in self.outboxes:
             return True
 
-        if origin not in self._without_manifest:
+        if origin not in self._without_manifest:  # warn only once
             self._without_manifest.add(origin)
             log.warning(
                 "%s: cannot adopt %s's splits without a copy of its manifest",
@@ -118,27 +118,25 @@ class Adoption:
         """Start sending the splits in ``manifest``, instead of those in any earlier revision."""
         if origin in self.outboxes:
             self.outboxes[origin].close()
-        outbox = self._outbox(origin, manifest)
+        outbox = self._create_outbox(origin, manifest)
         self.outboxes[origin] = outbox
         outbox.share()
 
         repair_logs.note_adopted(self._job.folder.path, origin)
         log.warning("%s: %s is unreachable, adopting its splits", self._job.name, origin)
 
-    def _revision_to_exceed(self, origin: str) -> int:
-        """Return the latest revision of an origin's manifest that needs no new outbox."""
+    def _new_manifest(self, origin: str) -> Manifest | None:
+        """Return an origin's manifest, unless we have none or it needs no new outbox."""
         if origin in self.outboxes:
-            return self.outboxes[origin].manifest.revision
-        if self._is_stopped:
-            return 0  # wait for the stream's final manifest, which has a later revision
-        return NO_REVISION
+            handled_revision = self.outboxes[origin].manifest.revision
+        elif self._is_stopped:
+            handled_revision = 0  # wait for the stream's final manifest, which has a later revision
+        else:
+            handled_revision = NO_REVISION
 
-    def _manifest_after(self, origin: str, revision: int) -> Manifest | None:
-        """Return an origin's manifest if we have one that is newer than ``revision``."""
         copy = self._job.store.manifest_copy(origin)
-        if copy is not None:
-            return manifest_file.unpack(copy.packed) if copy.revision > revision else None
-
-        if revision == NO_REVISION:
+        if copy is not None and copy.revision > handled_revision:
+            return manifest_file.unpack(copy.packed)
+        if copy is None and handled_revision == NO_REVISION:
             return self._job.folder.planned_manifest(origin)
         return None

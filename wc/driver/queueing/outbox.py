@@ -57,15 +57,18 @@ class Outbox:
         )
 
     def enqueue(self, high: int) -> bool:
-        """Fill the queue with the splits after seq ``high``. Return True if none are left."""
+        """Add splits to the queue until it is full. Return True if all have been enqueued.
+
+        ``high`` is the number of the last split that was enqueued earlier.
+        """
         if high >= self.manifest.total:
             return True
         queued = self.backlog()
-        if queued > BACKLOG_FILES:
+        if queued > BACKLOG_FILES:  # full, even if each split has only one file
             return False
 
         for batch in _batches(self._unsettled_after(high)):
-            # The queue only knows how many splits it has, so assume that they are like these.
+            # The queue does not know how many files it holds, so estimate that from this batch.
             files_per_split = max(split.file_count for _, split in batch)
             if queued * files_per_split > BACKLOG_FILES:
                 return False

@@ -21,7 +21,7 @@ from faultline_common.wording import plural, sentence
 from wc.crdt.batching import LARGEST_VALUE
 from wc.jobs.manifests.manifest import Entry, InputFile, Manifest, ManifestError, is_retracted
 from wc.jobs.manifests.schedule import Schedule
-from wc.jobs.manifests.splits import FileSplit
+from wc.jobs.manifests.splits import Compression, FileSplit
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.old_formats import upgrade_manifest_header
 
@@ -59,7 +59,7 @@ def _stream_lines(manifest: StreamManifest) -> list[str]:
         "revision": manifest.revision,
         "stream": {
             "schedule": msgspec.to_builtins(manifest.schedule),
-            "origin": [manifest.index, manifest.of],
+            "origin": [manifest.index, manifest.host_count],
             "arrivals": manifest.arrivals,
             "renamed": manifest.renamed,
         },
@@ -88,10 +88,14 @@ def _entry(row: list[Any]) -> Entry:
     if is_single_file:
         return InputFile(*row)
 
-    files, *rest = row
-    retracted = rest == [True]
+    files, *marks = row  # a retracted entry ends with `true`
+    retracted = marks == [True]
+    # Only plain files share a split.
+    compression: Compression = "none"
+    whole = False
     return tuple(
-        InputFile(path, size, mtime_ns, "none", False, retracted) for path, size, mtime_ns in files
+        InputFile(path, size, mtime_ns, compression, whole, retracted)
+        for path, size, mtime_ns in files
     )
 
 

@@ -86,16 +86,15 @@ class Schedule(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
                 next_arrival += rng.expovariate(1.0)
             yield due
 
-    def due(self, index: int, of: int) -> Iterator[tuple[int, int]]:
+    def due(self, index: int, host_count: int) -> Iterator[tuple[int, int]]:
         """Yield (tick, number of inputs due) for one host, skipping ticks with no inputs.
 
-        Batches are assigned to hosts round-robin. ``index`` is the host's position, and ``of`` is
-        the number of hosts.
+        Batches are assigned to hosts round-robin, and ``index`` is the host's position. For
+        example, the second of three hosts gets batches 1, 4, 7 and so on.
         """
-        # This host gets the batches numbered index, index + of, index + 2 * of, and so on.
         next_batch = index
         for tick, total_batches in enumerate(self.batches()):
             if next_batch < total_batches:
-                due_batches = len(range(next_batch, total_batches, of))
+                due_batches = len(range(next_batch, total_batches, host_count))
                 yield tick, due_batches * self.batch
-                next_batch += due_batches * of
+                next_batch += due_batches * host_count

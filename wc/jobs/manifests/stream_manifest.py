@@ -27,7 +27,7 @@ ENDLESS = 1 << 62
 class StreamManifest(Manifest):
     """One host's manifest for a stream.
 
-    ``index`` is the host's position in the list of hosts, and ``of`` is the length of that list.
+    ``index`` is the host's position among the stream's ``host_count`` hosts.
     ``total`` limits the number of splits if the stream was stopped early. In a looping stream, an
     input's words are counted every time it is sent.
     """
@@ -37,15 +37,16 @@ class StreamManifest(Manifest):
         schedule: Schedule,
         inputs: Sequence[FileSplit],
         index: int,
-        of: int,
+        host_count: int,
         revision: int = 0,
         total: int | None = None,
     ) -> None:
-        super().__init__(1, (), revision)
+        # A stream builds its splits from ``inputs``, so the base class starts out empty.
+        super().__init__(split_bytes=1, entries=(), revision=revision)
         self.schedule = schedule
         self.inputs = list(inputs)
         self.index = index
-        self.of = of
+        self.host_count = host_count
 
         #: When watching a directory, each input's arrival time (in seconds from the start of the
         #: schedule) and the latest split for each path.
@@ -57,24 +58,24 @@ class StreamManifest(Manifest):
         #: Each split's due time, in seconds from the start of the schedule.
         self.due = array("d")
         # Cumulative input and byte counts. Element n covers the first n splits.
-        self._inputs = array("Q", [0])
-        self._bytes = array("Q", [0])
+        self._inputs_until = array("Q", [0])
+        self._bytes_until = array("Q", [0])
 
         self._plan()
         self.total = len(self.due) if total is None else min(total, len(self.due))
-        self.total_bytes = self._bytes[self.total]
+        self.total_bytes = self._bytes_until[self.total]
 
     def _plan(self) -> None:
         """Create the splits of every tick, until the schedule or the inputs run out."""
         is_endless = self.schedule.loop and bool(self.inputs)
-        available = ENDLESS if is_endless else len(self.inputs)
+        input_count = ENDLESS if is_endless else len(self.inputs)
 
-        start = 0
-        for tick, due_inputs in self.schedule.due(self.index, self.of):
-            if start >= available:
+        start = 0  # the position of the next input to send
+        for tick, due_inputs in self.schedule.due(self.index, self.host_count):
+            if start >= input_count:
                 return
-            end = min(start + due_inputs, available)
-            self._add(self._inputs_between(start, end), tick * TICK)
+            end = min(start + due_inputs, input_count)
+            self._add(self._inputs_between(start, end), due=tick * TICK)
             start = end
 
     def _inputs_between(self, start: int, end: int) -> list[FileSplit]:
@@ -83,40 +84,39 @@ class StreamManifest(Manifest):
 
     def _add(self, inputs: Iterable[FileSplit], due: float) -> None:
         """Append splits for a group of inputs that are due at the same time."""
-        # What the last split contains, as long as more files can join it.
-        shared_files = 0
-        shared_bytes = 0
+        split_files = 0  # the files in the last split, or 0 if no others may join them
+        split_bytes = 0
         for file in inputs:
-            can_share = file.compression == "none" and file.length >= file.size
-            has_room = (
-                0 < shared_files < SHARED_FILES and shared_bytes + file.length <= SHARED_BYTES
-            )
-            if can_share and has_room:  # add it to the last split
-                self._inputs[-1] += 1
-                self._bytes[-1] += file.length
-                shared_files += 1
-                shared_bytes += file.length
+            is_whole_plain_file = file.compression == "none" and file.length >= file.size
+            has_room = 0 < split_files < SHARED_FILES and split_bytes + file.length <= SHARED_BYTES
+            if is_whole_plain_file and has_room:  # add it to the last split
+                self._inputs_until[-1] += 1
+                self._bytes_until[-1] += file.length
+                split_files += 1
+                split_bytes += file.length
             else:  # start a new split
                 self.due.append(due)
-                self._inputs.append(self._inputs[-1] + 1)
-                self._bytes.append(self._bytes[-1] + file.length)
-                shared_files = 1 if can_share else 0
-                shared_bytes = file.length
+                self._inputs_until.append(self._inputs_until[-1] + 1)
+                self._bytes_until.append(self._bytes_until[-1] + file.length)
+                split_files = 1 if is_whole_plain_file else 0
+                split_bytes = file.length
 
     def append(self, file: FileSplit, due: float) -> None:
         """Add a split for a newly arrived file, and retract any previous version of the file.
 
         ``due`` is the arrival time, in seconds from the start of the schedule.
         """
-        if (earlier := self._latest.get(file.path)) is not None:
-            insort(self._retracted, earlier)
+        if file.path in self._latest:
+            insort(self._retracted, self._latest[file.path])
 
         self.inputs.append(file)
         self.arrivals.append(due)
         self._add([file], due)
-        self.total = len(self.due)
-        self._latest[file.path] = self.total
-        self.total_bytes = self._bytes[self.total]
+
+        seq = len(self.due)  # the number of the new split, which is the last one
+        self.total = seq
+        self._latest[file.path] = seq
+        self.total_bytes = self._bytes_until[seq]
 
     def latest(self, path: str) -> int:
         """Return the split number for the latest version of a file, or 0 if there is none."""
@@ -140,12 +140,17 @@ class StreamManifest(Manifest):
         revised = copy(self)
         revised.revision = self.revision + 1
         revised.total = total
-        revised.total_bytes = self._bytes[total]
+        revised.total_bytes = self._bytes_until[total]
         return revised
 
     @property
+    def is_truncated(self) -> bool:
+        """True if the stream was ended, and this is the final revision that ``truncated`` made."""
+        return self.revision > 0
+
+    @property
     def files(self) -> int:
-        return self._inputs[self.total]
+        return self._inputs_until[self.total]
 
     @property
     def unsent(self) -> int:
@@ -153,11 +158,11 @@ class StreamManifest(Manifest):
         return 0 if self.schedule.loop else max(0, len(self.inputs) - self.files)
 
     def inputs_until(self, seq: int) -> int:
-        return self._inputs[seq]
+        return self._inputs_until[seq]
 
     def bytes_until(self, seq: int) -> int:
         """Return the combined size of the first ``seq`` splits, in bytes."""
-        return self._bytes[seq]
+        return self._bytes_until[seq]
 
     def due_before(self, seconds: float) -> int:
         """Return how many splits are due within ``seconds`` of the start of the stream."""
@@ -172,7 +177,7 @@ class StreamManifest(Manifest):
         return self.schedule.begins + self.due[seq - 1]
 
     def _split(self, seq: int) -> Split:
-        inputs = self._inputs_between(self._inputs[seq - 1], self._inputs[seq])
+        inputs = self._inputs_between(self._inputs_until[seq - 1], self._inputs_until[seq])
         if len(inputs) == 1:
             return inputs[0]
         files = (SharedFile(file.path, file.size, file.mtime_ns) for file in inputs)
@@ -183,6 +188,6 @@ class StreamManifest(Manifest):
         times_by_index: Counter[int] = Counter()
         for seq in range(1, self.total + 1):
             if not bitmap.contains(without, seq):
-                positions = range(self._inputs[seq - 1], self._inputs[seq])
+                positions = range(self._inputs_until[seq - 1], self._inputs_until[seq])
                 times_by_index.update(position % len(self.inputs) for position in positions)
         return Counter({self.inputs[index]: times for index, times in times_by_index.items()})

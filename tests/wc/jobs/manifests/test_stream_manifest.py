@@ -64,7 +64,7 @@ def test_a_stream_manifest_survives_serialization(total: int | None) -> None:
     manifest = StreamManifest(schedule, files(3), 1, 3, 2, total)
     again = manifest_file.unpack(manifest_file.pack(manifest))
     assert isinstance(again, StreamManifest)
-    assert (again.total, again.revision, again.index, again.of) == (manifest.total, 2, 1, 3)
+    assert (again.total, again.revision, again.index, again.host_count) == (manifest.total, 2, 1, 3)
     assert paths(again) == paths(manifest)
 
 
