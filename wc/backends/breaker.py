@@ -83,12 +83,13 @@ class Breaker:
         """Probe the replica at growing intervals, and close the breaker once a probe succeeds."""
         pause = SHORTEST_PAUSE
         while not self._ended.wait(pause):
-            began = time.time()
+            probed_at = time.time()
             error = self._probe()
             if not error:
                 self._error = ""
                 return
 
-            self._attempted_at = began
+            # This failure replaces the earlier one, even if there was a heal in between.
+            self._attempted_at = probed_at
             self._error = error
             pause = min(self._longest_pause, pause * 2)

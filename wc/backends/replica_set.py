@@ -121,18 +121,17 @@ class ReplicaSet:
         """
         replicas = self.available() if among is None else list(among)
         if len(replicas) == 1:
-            return _attempt(replicas[0], work)
+            return _result_by_name(replicas[0], work)
 
-        calls = {self._pool.submit(_attempt, replica, work): replica for replica in replicas}
+        calls = {self._pool.submit(_result_by_name, replica, work): replica for replica in replicas}
         late_calls = _wait_with_grace(calls, self._grace_seconds(replicas))
-        for call, replica in calls.items():
-            if call in late_calls:
-                replica.mark_slow()
+        for call in late_calls:
+            calls[call].mark_slow()
 
+        finished_calls = [call for call in calls if call not in late_calls]
         results: dict[str, T] = {}
-        for call in calls:
-            if call not in late_calls:
-                results |= call.result()
+        for call in finished_calls:
+            results |= call.result()  # this is empty if the replica was unavailable
         return results
 
     def _grace_seconds(self, replicas: Iterable[Replica]) -> float:
@@ -177,12 +176,12 @@ def _wait_with_grace(calls: Iterable[Future[T]], grace: float) -> set[Future[T]]
     return set()
 
 
-def _has_responded(attempt: Future[T]) -> bool:
-    """Return True unless a finished `_attempt` found its replica unavailable."""
-    return bool(attempt.exception() or attempt.result())
+def _has_responded(call: Future[T]) -> bool:
+    """Return True unless a finished call of `_result_by_name` found its replica unavailable."""
+    return bool(call.exception() or call.result())
 
 
-def _attempt(replica: Replica, work: Callable[[Replica], T]) -> dict[str, T]:
+def _result_by_name(replica: Replica, work: Callable[[Replica], T]) -> dict[str, T]:
     """Return the result of ``work`` under the replica's name, or {} if it is unavailable."""
     try:
         return {replica.name: work(replica)}

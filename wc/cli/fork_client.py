@@ -53,21 +53,22 @@ def begin(
 ) -> socket.socket | None:
     """Start `python -m wc WORDS` in the fork server, with ``files`` as stdin, stdout and stderr.
 
-    Return a socket, or None if the server does not respond or does not match ``identity``. The
-    socket receives the exit code as a single byte, or EOF if the command is killed. Closing the
-    socket kills the command.
+    Return a socket that receives the exit code as a single byte, or EOF if the command is killed.
+    Closing the socket kills the command. Return None if the command was not started, for example
+    because the server does not respond or does not match ``identity``.
 
-    To save a fork, pass the socket of a command that has just finished as ``used``. The result is
-    then also None if that command's process has exited.
+    To save a fork, pass the socket of a command that has just finished as ``used``. That command's
+    process then runs this one too, unless it has already exited.
     """
-    if "--config" not in words[:-1]:  # the option must be followed by its value
+    config_path = _config_option(words)
+    if config_path is None:
         return None
-    config_path = words[words.index("--config") + 1]
     command_line = "\0".join(words).encode(errors="surrogateescape")
+    is_too_long = len(command_line) >= LONGEST
 
     server = used or socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     server_identity = _greet(server, socket_path(config_path), is_connected=used is not None)
-    if server_identity != identity or len(command_line) >= LONGEST:
+    if server_identity != identity or is_too_long:
         server.close()
         return None
 
@@ -78,12 +79,19 @@ def begin(
     return server
 
 
+def _config_option(words: list[str]) -> str | None:
+    """Return the argument that follows --config, or None if there is none."""
+    if "--config" not in words[:-1]:
+        return None
+    return words[words.index("--config") + 1]
+
+
 def _greet(server: socket.socket, path: str, *, is_connected: bool) -> bytes | None:
     """Ask the server to take a command. Return its identity, or None if it does not respond."""
     try:
         server.settimeout(host_speed.timeout(GREETING_SECONDS))
         if is_connected:
-            server.send(b".", socket.MSG_NOSIGNAL)  # ask the previous command's process for more
+            server.send(b".", socket.MSG_NOSIGNAL)  # any byte makes the process start over
         else:
             server.connect(path)
         return server.recv(LONGEST)

@@ -12,6 +12,7 @@ import gc
 import os
 import signal
 import socket
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -43,13 +44,20 @@ def serve(path: str) -> None:
         listener.listen(BACKLOG)
         print(f"{path}: ready", flush=True)
 
-        def accept() -> socket.socket:
-            client, _ = listener.accept()
-            return client
+        forks.serve(
+            listener,
+            _clients(listener),
+            run=_run,
+            greeting=fork_client.own_identity(),
+            stop=signal.SIGKILL,
+            linger_seconds=LINGER_SECONDS,
+        )
 
-        clients = iter(accept, None)
-        identity = fork_client.own_identity()
-        forks.serve(listener, clients, _run, identity, signal.SIGKILL, LINGER_SECONDS)
+
+def _clients(listener: socket.socket) -> Iterator[socket.socket]:
+    while True:
+        client, _ = listener.accept()
+        yield client
 
 
 def _preload() -> None:
@@ -57,15 +65,16 @@ def _preload() -> None:
 
     This does not read the host's configuration, which can change while the server is running.
     """
+    # Requests and replication modes import their code lazily, so import it all now.
     for path in Path(requests.__file__).parent.glob("*.py"):
         _import_dependencies(path)
     for mode in ("wait", "raft"):
         plugins.load(mode)
 
-    "".encode("idna")  # the first connection to Redis would load this codec
-    # The parser is cached, and argparse compiles its regular expressions on first use.
-    main.parser().parse_args(["top", "--config", "wc.json", "--repair"])
-    msgspec.json.Decoder(Config)  # msgspec keeps its analysis of each type
+    # The remaining calls only serve to fill caches.
+    "".encode("idna")  # loads a codec that the first connection to Redis needs
+    main.parser().parse_args(["top", "--config", "wc.json", "--repair"])  # compiles regexes
+    msgspec.json.Decoder(Config)  # analyzes the type
 
 
 def _import_dependencies(source_file: Path) -> None:

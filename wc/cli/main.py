@@ -103,13 +103,16 @@ def _add_options(command: argparse.ArgumentParser, request_classes: list[Request
     """Add an option for each field of a command's requests that is not sent on standard input."""
     command.add_argument("--config", type=Path, required=True, help="Path to wc.json.")
 
+    # The first class is the command's basic form. Any others add options to it.
     required = request_classes[0].required_fields()
     for name, field in _all_fields(request_classes).items():
-        if not isinstance(field.source, Stdin):
-            settings = _argparse_settings(field)
-            command.add_argument(
-                option_name(name), required=name in required, help=field.source, **settings
-            )
+        if isinstance(field.source, Stdin):
+            continue
+        help_text = field.source
+        settings = _argparse_settings(field)
+        command.add_argument(
+            option_name(name), required=name in required, help=help_text, **settings
+        )
 
 
 def _all_fields(request_classes: list[RequestClass]) -> dict[str, Field]:
@@ -122,65 +125,77 @@ def _all_fields(request_classes: list[RequestClass]) -> dict[str, Field]:
 def _argparse_settings(field: Field) -> dict[str, Any]:
     """Return the arguments for `add_argument` that parse a value of the field's type."""
     generic_type = get_origin(field.type)  # for example, `list` for `list[str]`
-    if field.type is bool or generic_type is Literal:
+    if field.type is bool or field.type == Literal[True]:
         return {"action": "store_true"}
     if generic_type is list:
         return {"action": "append"}
     if generic_type is tuple:
         return {"nargs": "+"}
     if generic_type:  # an optional value, such as `int | None`
-        return {"type": get_args(field.type)[0]}
+        value_type, _none = get_args(field.type)
+        return {"type": value_type}
     return {"type": field.type}
 
 
 def _build_request(
-    request_classes: list[RequestClass], options: Mapping[str, object]
+    request_classes: list[RequestClass], options: Mapping[str, Any]
 ) -> WordCountRequest[Any]:
     """Build a request from the values of its options, and from standard input.
 
-    If several classes of request share the command, use the last one whose required fields are
-    all present. Raises ValueError if standard input is invalid.
+    Raises ValueError if standard input is invalid.
     """
     if request_classes[0].many_files:
         gc.disable()  # collections would dominate the time to handle a long list of files
 
-    arguments = {**options, **_read_stdin(_all_fields(request_classes))}
-    for request_class in reversed(request_classes):
-        missing = request_class.required_fields() - arguments.keys()
-        if not missing:
-            return request_class(**arguments)
+    stdin_values = _read_stdin(_all_fields(request_classes))
+    arguments = {**options, **stdin_values}
+    request_class = _choose_class(request_classes, set(arguments))
+    return request_class(**arguments)
+
+
+def _choose_class(request_classes: list[RequestClass], argument_names: set[str]) -> RequestClass:
+    """Return the most specific form of a command that has all of its required arguments.
+
+    For example, `top` is a ReadTop, but `top --tsv` is a StreamTsv.
+    """
+    for request_class in reversed(request_classes):  # the basic form is listed first
+        if request_class.required_fields() <= argument_names:
+            return request_class
+
+    # argparse has already checked the options, so the missing arguments belong on standard input.
+    missing = request_classes[0].required_fields() - argument_names
     raise ValueError(f"The JSON object on standard input is missing {', '.join(sorted(missing))}.")
 
 
-def _read_stdin(fields: Mapping[str, Field]) -> Mapping[str, object]:
+def _read_stdin(fields: Mapping[str, Field]) -> dict[str, Any]:
     """Return the values of those fields that are sent on standard input."""
-    text_fields = [name for name, field in fields.items() if field.source is Stdin.TEXT]
-    json_fields = {
-        name: field for name, field in fields.items() if field.source in (Stdin.JSON, Stdin.KEY)
+    stdin_fields = {
+        name: field for name, field in fields.items() if isinstance(field.source, Stdin)
     }
-    if not text_fields and not json_fields:
+    if not stdin_fields:
         return {}
 
     text = sys.stdin.read()
-    values: dict[str, object] = dict.fromkeys(text_fields, text)
-    if json_fields:
-        values |= _decode_json(text, json_fields)
-    return values
-
-
-def _decode_json(text: str, fields: Mapping[str, Field]) -> dict[str, object]:
-    """Decode fields from a JSON document. A field is either the whole document or one key of it."""
-    values = {}
     try:
-        document = json.loads(text)
-        for name, field in fields.items():
-            if field.source is Stdin.JSON:
-                values[name] = msgspec.convert(document, field.type)
-                continue
-
-            members = msgspec.convert(document, dict)  # this fails unless it is an object
-            if name in members:
-                values[name] = msgspec.convert(members[name], field.type)
+        return _decode_stdin(text, stdin_fields)
     except ValueError as error:
         raise ValueError(f"Standard input is not valid JSON for this command: {error}") from None
+
+
+def _decode_stdin(text: str, fields: Mapping[str, Field]) -> dict[str, Any]:
+    """Decode fields from standard input, and check their types. Missing keys are left out."""
+    is_plain_text = all(field.source is Stdin.TEXT for field in fields.values())
+    document = None if is_plain_text else json.loads(text)
+
+    values: dict[str, Any] = {}
+    for name, field in fields.items():
+        match field.source:
+            case Stdin.TEXT:
+                values[name] = text
+            case Stdin.JSON:
+                values[name] = msgspec.convert(document, field.type)
+            case Stdin.KEY:
+                json_object = msgspec.convert(document, dict)
+                if name in json_object:
+                    values[name] = msgspec.convert(json_object[name], field.type)
     return values

@@ -123,11 +123,11 @@ def load(config: Config, wait_seconds: float) -> LoadReply:
                 _save(replica)
             return {"changed": changed, "library": replica.library.version}
         except Unavailable as error:
-            is_loading_data = "LOADING" in error.reason  # this may take longer than the deadline
-            if time.monotonic() > deadline and not is_loading_data:
+            # Keep waiting for as long as Redis is loading its data, even past the deadline.
+            if time.monotonic() > deadline and "LOADING" not in error.reason:
                 raise
-            if "READONLY" in error.reason and _load_on_primary(config):
-                changed = True
+            if "READONLY" in error.reason:  # a later attempt will find the replicated library
+                changed |= _load_on_primary(config)
         finally:
             replica.close()  # otherwise, its circuit breaker would keep probing
         time.sleep(POLL_SECONDS)
@@ -153,7 +153,9 @@ def primary(config: Config) -> PrimaryReply:
     Raises Unavailable if there is currently none.
     """
     replica = open_replicas(config, "admin")[0]
-    if config.replication == "raft" and (cluster := replica.server().raft):
+    if config.replication == "raft":
+        cluster = replica.server().raft
+        assert cluster is not None  # noqa: S101 - a Raft replica always describes its cluster
         return {"primary": cluster["leader"]}
 
     servers = replica.servers()
@@ -167,16 +169,26 @@ def foreign_keys(config: Config) -> ForeignKeys:
     """Count the keys in this host's replica that faultline did not create, and name a few."""
     with closing(open_replicas(config, "admin")[0]) as replica:
         all_keys = set(replica.client.keys())  # RedisRaft does not support SCAN
-        origins_by_job = {spec.name: list(spec.origins) for spec in replica.registry.jobs()}
-        origins_by_job |= replica.registry.deleted()
+        our_keys = _our_keys(config, replica)
+
+    foreign = sorted(all_keys - our_keys)
+    examples = [_quoted(key) for key in foreign[:NAMED_KEYS]]
+    return ForeignKeys(count=len(foreign), first=examples, is_exact=True)
+
+
+def _our_keys(config: Config, replica: Replica) -> set[bytes]:
+    """Return every key that faultline may have created, including those of deleted jobs."""
+    origins_by_job = {spec.name: list(spec.origins) for spec in replica.registry.jobs()}
+    origins_by_job |= replica.registry.deleted()
 
     # A host that joined later can publish a job without being one of its origins.
     hosts_by_job = {job: [*origins, *config.origins] for job, origins in origins_by_job.items()}
-    our_keys = {name.encode() for name in keys.of_cluster(hosts_by_job)}
+    return {name.encode() for name in keys.of_cluster(hosts_by_job)}
 
-    foreign = sorted(all_keys - our_keys)
-    quoted_names = [repr(name[:NAME_BYTES]).removeprefix("b") for name in foreign[:NAMED_KEYS]]
-    return ForeignKeys(count=len(foreign), first=quoted_names, is_exact=True)
+
+def _quoted(key: bytes | str) -> str:
+    """Return the start of a key's name in quotes, with unprintable bytes escaped."""
+    return repr(key[:NAME_BYTES]).removeprefix("b")
 
 
 def keep(config: Config, durability: str, wait_seconds: float) -> KeepReply:
@@ -196,7 +208,8 @@ def keep(config: Config, durability: str, wait_seconds: float) -> KeepReply:
         else:
             _save(replica)
     except Unavailable:
-        # If Redis has only just come up, all of its data is already on disk.
+        # The failure only matters if Redis has been running all along. One that is down cannot
+        # save, and one that has only just started still has all of its data on disk.
         if was_up and _is_up(config):
             raise
         return {"kept": False}

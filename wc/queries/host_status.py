@@ -20,7 +20,7 @@ from wc.host.config import Config
 from wc.jobs import job_folder, plan_progress, repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
-from wc.jobs.manifests.manifest import ManifestError
+from wc.jobs.manifests.manifest import Manifest, ManifestError
 from wc.jobs.manifests.stream_manifest import StreamManifest
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import (
@@ -81,23 +81,26 @@ def _find_job(config: Config, replica: Replica, name: str) -> JobSpec | None:
 
 
 def _add_job(
-    state: HostState, config: Config, store: ResultStore, spec: JobSpec, word: WordCount | None
+    state: HostState, config: Config, store: ResultStore, spec: JobSpec, counter: WordCount | None
 ) -> None:
-    """Add a job's details to a host's state, including its splits and the count of ``word``."""
-    # Redis 7.0 rejects all transactions when it is out of memory, even read-only ones.
+    """Add a job's details to a host's state, including its splits and the ``counter``'s word."""
+    # Redis 7.0 rejects all transactions when it is out of memory, even read-only ones. Only the
+    # job's status can be read without one.
     if "maxmemory" in state["refuses"]:
-        state["job"] = _detailed_job_facts(store, spec, config, store.status(spec.origins))
+        job_status = store.status(spec.origins)
+        state["job"] = _detailed_job_facts(store, spec, config, job_status)
         return
 
-    words = [word.stored_word(spec)] if word else []
+    words = [counter.stored_word(spec)] if counter else []
     reading = store.read(spec.origins, words)
     facts = _detailed_job_facts(store, spec, config, reading.status)
     facts["dots"] = dot_sets.encode(reading.dots)
     state["job"] = facts
 
-    # This comes last, because it may need Redis again, and the rest is useful without it.
-    if word and not spec.tasks:
-        facts["counts"] = {word.word: word.of(store, spec, reading)}
+    # Count last, because that may need Redis again, and the rest is useful even if it fails.
+    is_map_reduce = bool(spec.tasks)
+    if counter and not is_map_reduce:
+        facts["counts"] = {counter.word: counter.of(store, spec, reading)}
 
 
 def _errors(config: Config) -> dict[str, dict[str, ErrorFacts]]:
@@ -143,9 +146,12 @@ def _job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobSta
     failed_splits = store.dead() if has_failed_splits else {}
 
     folder = JobFolder(config.jobs / spec.name)
-    troubles = _current_troubles(config, folder)
+    driver_troubles = _current_troubles(config, folder)
     outcome = _valid_outcome(folder, status)
     extent = _extent(store, status, outcome)
+
+    # A job that has finished is no longer waiting for anything.
+    troubles = {} if outcome else driver_troubles | folder.disk_trouble(config.host)
     return {
         "name": spec.name,
         "created": spec.created,
@@ -162,7 +168,7 @@ def _job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobSta
         "saved": is_saved(config.jobs, spec, status),
         "outcome": outcome,
         "has_ever_ended": folder.has_ever_ended(),
-        "troubles": {} if outcome else troubles | folder.disk_trouble(config.host),
+        "troubles": troubles,
     }
 
 
@@ -187,7 +193,8 @@ def _extent(
     store: ResultStore, status: JobStatus, outcome: Outcome | None
 ) -> dict[str, int] | None:
     """Return how many of a job's words are published, or None if that is unknown."""
-    # The outcome saves a round trip, if it is recent enough to include the extent.
+    # Save a round trip if the outcome is about the counts that are published now. It has their
+    # extent under "published", unless an older version wrote it.
     if outcome and "published" in outcome and outcome["state"] == status.published:
         return outcome["published"]
     if not status.published:
@@ -265,13 +272,18 @@ def _former_inputs(config: Config, store: ResultStore, spec: JobSpec) -> dict[st
             continue
 
         with suppress(ManifestError):
-            manifest = manifest_file.unpack(copy.packed)
-            inputs[origin] = (manifest.files, manifest.total_bytes)
-            if isinstance(manifest, StreamManifest):  # exclude dropped splits
-                progress = ProgressReader(origin, manifest)
-                progress.read(store)
-                inputs[origin] = (progress.inputs, progress.counted)
+            inputs[origin] = _input_size(origin, manifest_file.unpack(copy.packed), store)
     return inputs
+
+
+def _input_size(origin: str, manifest: Manifest, store: ResultStore) -> tuple[int, int]:
+    """Return the number and total size of an origin's inputs, except those that were dropped."""
+    if not isinstance(manifest, StreamManifest):  # only streams drop inputs
+        return manifest.files, manifest.total_bytes
+
+    progress = ProgressReader(origin, manifest)
+    progress.read(store)
+    return progress.inputs, progress.counted
 
 
 def _input(folder: JobFolder, outcome: Outcome | None) -> tuple[int, int]:

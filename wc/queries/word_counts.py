@@ -14,7 +14,7 @@ from wc.protocol.replies import TopWords, Words
 from wc.protocol.word_groups import Group, grouped, tsv_rows
 from wc.text.tokenizers import compose
 
-T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
 
 #: The number of words to read from the sorted set at a time.
 PAGE_WORDS = 20_000
@@ -22,14 +22,14 @@ PAGE_WORDS = 20_000
 SEARCHED_WORDS = 200
 
 
-class LongList(NamedTuple, Generic[T]):
+class LongList(NamedTuple, Generic[T_co]):
     """A job's most frequent words, in a form that need not be held in memory all at once."""
 
     #: The state of the job. Its list of words is empty.
     state: TopWords
     #: The number of words.
     rows: int
-    words: T
+    words: T_co
 
 
 def top(store: ResultStore, spec: JobSpec, limit: int) -> TopWords:
@@ -77,18 +77,30 @@ def _long_list(store: ResultStore, spec: JobSpec, limit: int) -> LongList[Iterat
     if prefers_sorted_set and reading.extent and _has_top(reading, spec, limit):
         rows = _limited(reading.extent.words, limit)
         pages = _pages(store, spec, rows, reading.status.digest)
-        return LongList(_top_words([], spec, reading.status), rows, pages)
+        return LongList(_job_state(spec, reading.status), rows, pages)
 
     if spec.has_deltas:
-        view = View(spec.origins)
-        status = view.read(store)
-        rows = _limited(len(view.tally), limit)
-        return LongList(_top_words([], spec, status), rows, view.tally)
+        return _added_up(store, spec, limit)
+    return _read_at_once(store, spec, limit)
 
-    # Workers are still changing the sorted set, so reading it in pages could repeat or skip words.
+
+def _added_up(store: ResultStore, spec: JobSpec, limit: int) -> LongList[Tally]:
+    """Add up the per-split counts. The tally has all words, regardless of ``limit``."""
+    view = View(spec.origins)
+    status = view.read(store)
+    rows = _limited(len(view.tally), limit)
+    return LongList(_job_state(spec, status), rows, view.tally)
+
+
+def _read_at_once(store: ResultStore, spec: JobSpec, limit: int) -> LongList[Iterator[Group]]:
+    """Read a sorted set that workers are still changing, whose pages could repeat or skip words."""
     reading = store.read(spec.origins, top=limit)
     groups = grouped(reading.published.items())
-    return LongList(_top_words([], spec, reading.status), len(reading.published), groups)
+    return LongList(_job_state(spec, reading.status), len(reading.published), groups)
+
+
+def _job_state(spec: JobSpec, status: JobStatus) -> TopWords:
+    return _top_words([], spec, status)
 
 
 def _limited(words: int, limit: int) -> int:
@@ -125,18 +137,21 @@ def _look_up(
     in the per-split counts.
     """
     reading = store.read(spec.origins, words)
-    can_use_totals = reading.status.published == reading.status.digest or not spec.has_deltas
+    is_up_to_date = reading.status.published == reading.status.digest
+    can_use_totals = is_up_to_date or not spec.has_deltas
     published = reading.published if can_use_totals else {}
 
     remaining = [word for word in words if word not in published]
-    totals_are_complete = can_use_totals and reading.lists_top(0, spec.publish)
+    totals_are_complete = can_use_totals and reading.lists_all(spec.publish)
     if totals_are_complete or not remaining:
         return published, reading.status
 
     view = _view_of(remaining, spec)
     status = view.read(store)
+
+    # If the job has changed between the two reads, their counts do not belong together.
     if published and status.digest != reading.status.digest:
-        return _look_up(store, spec, words)  # the published totals have just become outdated
+        return _look_up(store, spec, words)
 
     added_up = {word: view.tally.get(word) for word in remaining}
     return published | added_up, status

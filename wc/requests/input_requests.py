@@ -24,6 +24,12 @@ def _file_rows(files: Iterable["InputFile"]) -> list[Row]:
     return [[file.path, file.size, file.mtime_ns, file.compression, file.whole] for file in files]
 
 
+def _batch_row(file: "InputFile", offset: int, length: int) -> Row:
+    compression = "records"  # this marks the row as a batch
+    is_whole = True  # a batch is not divided any further
+    return [file.path, file.size, file.mtime_ns, compression, is_whole, offset, length]
+
+
 def _batch_rows(files: Iterable["InputFile"], records: int, reading: "Reading") -> list[Row]:
     """Divide CSV files into batches of ``records`` records, and return a row for each batch."""
     from faultline_common.files.redaction import printable
@@ -38,7 +44,7 @@ def _batch_rows(files: Iterable["InputFile"], records: int, reading: "Reading") 
                 f"{printable(file.path)} is compressed. To stream tweets, decompress it first."
             )
         for offset, length in record_batches(file.path, records, reading):
-            rows.append([file.path, file.size, file.mtime_ns, "records", True, offset, length])
+            rows.append(_batch_row(file, offset, length))
     return rows
 
 
@@ -105,7 +111,7 @@ class PlanFiles(WordCountRequest[PlanReply], command="plan", timeout=3600, many_
         from wc.jobs.job_options import Reading
         from wc.text.charset import codec_name
 
-        if self.field:
+        if self.field:  # --field takes precedence over --column
             column = self.field
         elif self.column is not None:
             column = self.column
@@ -209,9 +215,11 @@ class ListFiles(WordCountRequest[FilesReply], command="files"):
 
         folder = host.folder(self.job)
         manifest = ended.revisable(folder)
-        # A stream may count a file more than once, so remove duplicates.
-        files = {file.path: file for file in manifest.live}.values()
         reply = FilesReply(host=host.name, revision=manifest.revision, reads_utf16=True, files=[])
+
+        # A stream may count a file more than once, so remove duplicates.
+        files_by_path = {file.path: file for file in manifest.live}
+        files = files_by_path.values()
 
         patterns = json.load(sys.stdin) if self.stdin else self.input
         if patterns:

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterator
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, TypedDict
 
 from wc.protocol.replies import HostProgress, HostState, ListedJob
@@ -133,12 +134,17 @@ class ReadWork(WordCountRequest[WorkReply], command="work", timeout=10):
 
         recorded = ""
         for name in recorded_files(self.job):
-            with suppress(OSError):
-                recorded += (host.config.jobs / name).read_text(errors="replace")
-            recorded += "\n"
+            recorded += _text_if_readable(host.config.jobs / name) + "\n"
 
         work = work_log.of_job(host.config.jobs, self.job)
         return {"work": dict(work), "memory": memory, "recorded": recorded}
+
+
+def _text_if_readable(path: Path) -> str:
+    try:
+        return path.read_text(errors="replace")
+    except OSError:
+        return ""
 
 
 class ReadSpec(WordCountRequest[dict[str, Any]], command="job"):
@@ -210,9 +216,9 @@ class DeleteJobs(WordCountRequest[DeleteReply], command="delete"):
         from wc.replication.job_deletion import delete
 
         # A map-reduce job also has temporary files outside its directory.
-        for name in self.origins:
+        for job in self.origins:  # a dict of each job's origins
             with suppress(SpecError):
-                spec = host.folder(name).spec()
+                spec = host.folder(job).spec()
                 if spec and spec.tasks:
                     spec.tasks.remove_files()
 
@@ -281,21 +287,22 @@ class PrepareRevision(WordCountRequest[ReviseReply], command="revise", many_file
         from wc.stream.left_out import LeftOut
 
         folder = host.folder(self.job)
-        before = ended.revisable(folder)
-        for file in before.recounted(self.retracted):
+        current = ended.revisable(folder)
+        for file in current.recounted(self.retracted):
             self._require_unchanged(file)
 
-        added = entries_of({"files": self.files, "share": self.share}, before.split_bytes)
-        after = before.revise(self.revision, self.retracted, added)
-        folder.prepare_revision(after)
+        added = entries_of({"files": self.files, "share": self.share}, current.split_bytes)
+        revised = current.revise(self.revision, self.retracted, added)
+        folder.prepare_revision(revised)
 
-        # A stream may have skipped the added files. An empty reason takes them off that list.
+        # If a stream had skipped any of the added files, stop listing them as left out.
         left_out = LeftOut(folder.path)
         for path, *_ in self.files:
-            left_out.note(path, "")
+            left_out.note(path, reason="")
 
-        retracts = sorted(set(after.retracted()) - set(before.retracted()))
-        return {"job": self.job, "counted": after.total - before.total, "retracts": retracts}
+        new_splits = revised.total - current.total
+        newly_retracted = set(revised.retracted()) - set(current.retracted())
+        return {"job": self.job, "counted": new_splits, "retracts": sorted(newly_retracted)}
 
     def _require_unchanged(self, file: "InputFile") -> None:
         """Raise InputError if a file that must be recounted has been changed or deleted."""

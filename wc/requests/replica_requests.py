@@ -50,7 +50,7 @@ class AllowAdoption(WordCountRequest[AdoptionReply], command="allow-adoption"):
             if spec is None:
                 continue
 
-            # Only shared files can be adopted, and without manual repair that happens anyway.
+            # Hosts adopt shared files automatically, unless the job uses manual repair.
             needs_permission = spec.shared and spec.manual_repair
             if needs_permission and not folder.outcome():
                 allowed.append(job)
@@ -123,21 +123,22 @@ class ListResults(WordCountRequest[Holdings], command="results", timeout=None):
         from wc.transfer.saver import Saver
 
         if self.offline or not host.config.replicas:
-            return catch_up.report(host.config, None)
+            return catch_up.report(host.config, replica=None)
 
         saver = Saver(host.config, host.replicas)
         may_save = self.force or host.config.saves_results
         try:
             if self.save and may_save:
                 saver.round(save=True, job=self.job)
-            if self.force:
+            if self.force:  # make sure that a corrupt result is not reported as a copy
                 catch_up.check_unsaved(host.config, host.replica)
         except Unavailable as error:
-            report = catch_up.report(host.config, None)  # only what is on disk
-            report["errors"] = [*saver.errors, str(error)]
-        else:
-            report = catch_up.report(host.config, host.replica)
-            report["errors"] = saver.errors + report["errors"]
+            disk_report = catch_up.report(host.config, replica=None)
+            disk_report["errors"] = [*saver.errors, str(error)]
+            return disk_report
+
+        report = catch_up.report(host.config, host.replica)
+        report["errors"] = saver.errors + report["errors"]
         return report
 
 
@@ -161,6 +162,7 @@ class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=None):
         replica = host.replica
         saver = Saver(config, host.replicas)
 
+        # Apply deletions even if the replica is not in sync yet, but copy nothing to it.
         failure = replica.sync_error()
         try:
             missed_deletions = self.deleted.keys() - tombstones.read(config.jobs).keys()

@@ -96,8 +96,8 @@ class ListDropped(WordCountRequest[DroppedReply], command="dropped"):
 
         # A stream drops an input by retracting its split.
         retracted = host.ready_replica.job(self.job).dot_sets(host.name).retracted
-        all_inputs = manifest.counted(b"")
-        kept_inputs = manifest.counted(retracted)
+        all_inputs = manifest.counted(without=b"")
+        kept_inputs = manifest.counted(without=retracted)
         dropped = all_inputs - kept_inputs
 
         rows = [(without_secret(file.path), file.offset, times) for file, times in dropped.items()]

@@ -30,6 +30,7 @@ from typing import (
     Self,
     TypeVar,
     dataclass_transform,
+    get_args,
 )
 
 if TYPE_CHECKING:
@@ -79,26 +80,28 @@ class WordCountRequest(Generic[R]):
     def __init_subclass__(
         cls, command: str = "", timeout: float | None = 120, many_files: bool = False
     ) -> None:
+        """Collect a request's fields from its annotations, and register it under its command."""
         super().__init_subclass__()
         cls.command = command
         cls.timeout = timeout
         cls.many_files = many_files
 
         cls.fields = dict(cls.fields)  # a copy of the inherited fields
-        for name, annotated in cls.__annotations__.items():
-            cls.fields[name] = Field(type=annotated.__origin__, source=annotated.__metadata__[0])
+        for name, annotation in cls.__annotations__.items():
+            value_type, source = get_args(annotation)  # from `Annotated[TYPE, SOURCE]`
+            cls.fields[name] = Field(value_type, source)
 
         if command:
             COMMANDS.setdefault(command, []).append(cls)
 
-    def __init__(self, **arguments: object) -> None:
+    def __init__(self, **arguments: Any) -> None:
         vars(self).update(arguments)
 
     def run(self, host: LocalHost) -> R:
         """Answer the request on a host."""
         raise NotImplementedError
 
-    def replace(self, **changes: object) -> Self:
+    def replace(self, **changes: Any) -> Self:
         """Return a copy with different values for some fields."""
         arguments = vars(self) | changes
         return type(self)(**arguments)
@@ -110,7 +113,7 @@ class WordCountRequest(Generic[R]):
 
     def command_line(self) -> tuple[list[str], str | None]:
         """Return the arguments for `python -m wc`, and the text for its standard input."""
-        words = [self.command]
+        arguments = [self.command]
         stdin = None
         stdin_object = {}
         for name, value in vars(self).items():
@@ -123,12 +126,12 @@ class WordCountRequest(Generic[R]):
                     stdin = json.dumps(value)
                 case Stdin.KEY:
                     stdin_object[name] = value
-                case _:
-                    words += _arguments(option_name(name), value)
+                case _:  # the field is an option
+                    arguments += _option_arguments(option_name(name), value)
 
         if stdin_object:
             stdin = json.dumps(stdin_object, default=lambda record: record.to_builtins())
-        return words, stdin
+        return arguments, stdin
 
     def _is_default(self, name: str, value: object) -> bool:
         return name not in self.required_fields() and value == getattr(type(self), name)
@@ -146,7 +149,7 @@ def option_name(field: str) -> str:
     return f"--{field.replace('_', '-')}"
 
 
-def _arguments(option: str, value: object) -> list[str]:
+def _option_arguments(option: str, value: object) -> list[str]:
     """Return the command-line arguments that give an option this value."""
     match value:
         case True:

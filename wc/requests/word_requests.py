@@ -167,8 +167,10 @@ class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
             dropped_splits = store.dot_sets(origin).retracted
             return manifest, dropped_splits
 
-        if self.sum:
-            return compare.recount_table(map(inputs_of, self.sum), spec, out, host.report)
+        if origins_to_sum := self.sum:
+            inputs = map(inputs_of, origins_to_sum)
+            return compare.recount_table(inputs, spec, out, host.report)
+
         manifest, dropped_splits = inputs_of(self.origin or host.name)
         return compare.recount(manifest, spec, out, host.report, dropped_splits)
 
@@ -188,6 +190,7 @@ class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
             raise ValueError(f"This host has no copy of {origin}'s manifest.")
         manifest = manifest_file.unpack(copy.packed)
 
+        # With --sum, the controller falls back to asking each origin if our copy is outdated.
         status = store.status([origin]).origins[origin]
         is_current = copy.revision == status.revision and manifest.total == status.total
         if self.sum and not is_current:
@@ -212,7 +215,8 @@ class FindUncounted(WordCountRequest[UncountedReply], command="uncounted", timeo
         if listed_at := host.folder(spec.name).listed():
             return {"files": uncounted.find(spec.input, planned_paths, listed_at)}
 
-        # We only know when the job was created, and a file may have arrived while it was planned.
+        # We do not know when the files were listed, so use the job's creation time. A file from
+        # before then may have arrived just after the listing, so we cannot say that it was missed.
         files = uncounted.find(spec.input, planned_paths, spec.created)
         for path, verdict in files.items():
             if verdict == "missed":
@@ -239,11 +243,13 @@ def _planned_paths(host: "LocalHost", store: "ResultStore", spec: "JobSpec") -> 
         else:
             continue
 
-        files = chain.from_iterable(files_of(entry) for entry in manifest.entries)
-        if spec.shared or origin == host.name:
-            planned += [file.path for file in files]
-        else:  # the same path on another host is a different file
-            planned += [file.path for file in files if is_url(file.path)]
+        files = chain.from_iterable(map(files_of, manifest.entries))
+        paths = (file.path for file in files)
+        sees_same_files = spec.shared or origin == host.name
+        if sees_same_files:
+            planned.extend(paths)
+        else:  # only a URL means the same file on both hosts
+            planned.extend(filter(is_url, paths))
     return planned
 
 

@@ -11,7 +11,7 @@ from typing import Any
 from provision.software import raft
 from tests.machine import skip_deliberately
 from tests.wc.support.cluster import SECONDS, Cluster, Node, rules
-from wc.backends.raft.nodes import timed
+from wc.backends.raft.nodes import for_raft
 from wc.backends.raft.raft_replica import RaftReplica
 from wc.backends.redis import functions
 from wc.cli import raft_admin
@@ -45,7 +45,7 @@ class SortedSets(Cluster):
     library = functions.SORTED_SETS
 
     def words(self, command: Sequence[Any]) -> Sequence[Any]:
-        return timed(command, time.time)
+        return for_raft(command, time.time)
 
     def rules(self, user: str) -> str:
         return plain_rules(user)

@@ -40,7 +40,7 @@ ATTEMPTS = 5
 RETRY_ERRORS = ("MOVED", "CLUSTERDOWN", "LOADING", "NOCLUSTER", "NOTLEADER", "TIMEOUT")
 
 
-def timed(command: Sequence[Any], now: Callable[[], float]) -> Sequence[Argument]:
+def for_raft(command: Sequence[Any], now: Callable[[], float]) -> Sequence[Argument]:
     """Rewrite a Redis function call for Raft, leaving other commands unchanged.
 
     The current time becomes the first argument (lua/clock_argument.lua), and the hashes that hold
@@ -53,7 +53,8 @@ def timed(command: Sequence[Any], now: Callable[[], float]) -> Sequence[Argument
     key_names = keys_and_args[: int(key_count)]
     args = keys_and_args[int(key_count) :]
 
-    key_names += [keys.entries_of(name) for name in key_names if ":tasks:" in name]
+    queues = [name for name in key_names if keys.is_queue(name)]
+    key_names += [keys.entries_of(queue) for queue in queues]
     timestamp = f"{now():.6f}"
     return [call, function, len(key_names), *key_names, timestamp, *args]
 
@@ -66,7 +67,7 @@ class NodeClient(redis.Redis):
         super().__init__(**options)
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
-        return super().execute_command(*timed(args, self._now), **options)  # type: ignore[no-untyped-call]
+        return super().execute_command(*for_raft(args, self._now), **options)  # type: ignore[no-untyped-call]
 
     def pipeline(self, transaction: bool = True, shard_hint: str | None = None) -> Pipeline:  # noqa: ARG002
         return super().pipeline(True, shard_hint)

@@ -17,7 +17,7 @@ import redis
 from faultline_common import host_speed
 from faultline_common.waiting import attempts
 from wc.backends.raft.node_info import NodeInfo
-from wc.backends.raft.nodes import NodeClient, Nodes, timed
+from wc.backends.raft.nodes import NodeClient, Nodes, for_raft
 from wc.backends.redis import functions, keys
 from wc.backends.redis.job_registry import JobRegistry
 from wc.backends.redis.replica import ANSWER_SECONDS, Replica, error_message, options
@@ -39,7 +39,9 @@ class RaftPipeline(GuardedPipeline):
     nodes: Nodes
 
     def _prepare(self, commands: list[Any]) -> None:
-        self.command_stack = [(timed(args, self.nodes.now), options) for args, options in commands]
+        self.command_stack = [
+            (for_raft(args, self.nodes.now), options) for args, options in commands
+        ]
         self.connection_pool = self.nodes.leader.connection_pool
 
 
@@ -115,8 +117,12 @@ class RaftReplica(Replica):
         password: str,
         tls: TLSFiles | None = None,
     ) -> None:
-        self.nodes = Nodes(nodes, options(user, password, ANSWER_SECONDS) | {"tls": tls})
-        super().__init__(name, user, lambda _: self.nodes.leader.connection_pool)
+        pool_options = options(user, password, ANSWER_SECONDS)
+        pool_options["tls"] = tls
+        self.nodes = Nodes(nodes, pool_options)
+
+        # The base class makes a client for one server. Replace it with one that follows the leader.
+        super().__init__(name, user, pools=lambda _seconds: self.nodes.leader.connection_pool)
         self.client = RaftRedis(self._guard, self.nodes)
 
     def queue(self, job: str) -> WorkQueue:

@@ -120,11 +120,15 @@ class JobRegistry:
             self._redis.hset(keys.DELETED, name, json.dumps(sorted(origins)))
 
     def purge(self, tombstones: Tombstones) -> None:
-        """Remove all keys that belong to deleted jobs, even keys written after the deletion."""
-        # Deleting keys that do not exist does not trigger a checkpoint. Avoid a transaction,
-        # because Redis refuses to queue one when it is out of memory.
+        """Remove all keys that belong to deleted jobs, even keys written after the deletion.
+
+        This is safe to call periodically. If there is nothing to remove, Redis sees no change, and
+        so it does not need a new checkpoint.
+        """
         for batch in slices(list(tombstones.items()), BATCH_JOBS):
             names = [name for name, _ in batch]
+
+            # Avoid a transaction, because Redis refuses to queue one when it is out of memory.
             pipe = self._redis.pipeline(transaction=False)
             pipe.hdel(keys.REGISTRY, *names)
             pipe.srem(keys.OPEN, *names)

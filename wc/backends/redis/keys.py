@@ -26,6 +26,11 @@ FENCE = "wc:fence"
 GROUP = "workers"
 
 
+def is_queue(name: str) -> bool:
+    """Return True if a key holds a host's queue of splits (see JobKeys.tasks)."""
+    return ":tasks:" in name
+
+
 def entries_of(tasks: str) -> str:
     """Return the name of the Redis hash in which a sorted-set queue stores its entries."""
     return tasks.replace(":tasks:", ":entries:", 1)

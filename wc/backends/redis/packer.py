@@ -39,8 +39,10 @@ class Packer(HiredisRespSerializer):
         if isinstance(last, bytes) and len(last) >= LARGE_BYTES:
             return self._pack_with_large(args[:-1], last)
 
-        with suppress(TypeError):  # redis-py converts or rejects the types that hiredis cannot pack
-            if " " not in args[0]:  # it also splits two-word commands, such as "CONFIG GET"
+        # Try hiredis first. Fall back to redis-py for two-word commands, such as "CONFIG GET", and
+        # for arguments whose type hiredis does not support.
+        with suppress(TypeError):
+            if " " not in args[0]:
                 return [hiredis.pack_command(args)]
         return super().pack(*args)  # type: ignore[no-any-return]
 

@@ -42,19 +42,19 @@ class Publication(CounterStore):
         of the splits in the tally, and ``publisher`` identifies the caller. If the tally has
         already been truncated, pass the original number of words as ``distinct``.
         """
-        words = min(limit, len(tally)) if limit else len(tally)
+        word_count = min(limit, len(tally)) if limit else len(tally)
         if distinct is None:
             distinct = len(tally)
-        extent = Extent(words, distinct, limit)
-        temporary = self.keys.publishing(publisher)
+        extent = Extent(word_count, distinct, limit)
+        temporary_key = self.keys.publishing(publisher)
 
         def replace(client: redis.Redis) -> None:
-            client.unlink(temporary)
-            _fill(client, temporary, tally, words)
+            client.unlink(temporary_key)
+            _fill(client, temporary_key, tally, word_count)
 
             pipe = client.pipeline(transaction=True)
-            if words:
-                pipe.rename(temporary, self.keys.counts)
+            if word_count:
+                pipe.rename(temporary_key, self.keys.counts)
             else:  # Redis has no empty sets, so there is nothing to rename
                 pipe.unlink(self.keys.counts)
             self._finish_publishing(pipe, state, extent)

@@ -211,9 +211,9 @@ class Replica:
 
         self.breaker = Breaker(self.write_error, name, self.longest_pause)
         self.errors = ErrorCounts()
-        self._refusal = ""  # the most recent error response
+        self._refusal = ""  # the most recent error response, for `failure_reason`
         self._refused_at = 0.0
-        self._rejections = _Rejections()
+        self._rejections = _Rejections()  # for `unavailable_seconds`
         self._round_trips = (0.0, 0.0)  # durations of the last two checks or probes, in seconds
 
         #: For backends and admin tools. Other code should use ``job``, ``queue`` and so on.
@@ -327,11 +327,8 @@ class Replica:
 
     def write_error(self) -> str:
         """Probe the replica with a no-op write, bypassing the breaker. Return the error or ""."""
-        # Drop no splits from the queue of a job that does not exist.
-        keys = JobKeys("probe")
-        names = [keys.tasks(""), keys.started(""), keys.copies("")]
         try:
-            self._timed(lambda: self.client.unguarded.fcall("wc_drop", len(names), *names))
+            self._timed(self._write_nothing)
         except (redis.RedisError, OSError) as error:
             if functions.is_missing(error):
                 return ""  # let calls through, so that a driver can reload the library
@@ -339,6 +336,12 @@ class Replica:
                 self._rejections.add()
             return error_message(error)
         return ""
+
+    def _write_nothing(self) -> None:
+        """Call a function that counts as a write, but give it no splits to remove."""
+        keys = JobKeys("probe")
+        key_names = [keys.tasks(""), keys.started(""), keys.copies("")]
+        self.client.unguarded.fcall("wc_drop", len(key_names), *key_names)
 
     def _timed(self, call: Callable[[], object]) -> None:
         """Make a call, and keep its duration as a sample of the round-trip time."""
@@ -375,8 +378,11 @@ class Replica:
 
         if probe_error := self.write_error():
             self.breaker.failed(probe_error)
-        elif "maxmemory" in message or USERS_CHANGED in message:
-            # The probe needs less memory and fewer permissions than real writes do.
+            return
+
+        # The probe can succeed while real writes fail for lack of memory or permissions. Count
+        # those failures, so that `unavailable_seconds` still reports the outage.
+        if "maxmemory" in message or USERS_CHANGED in message:
             self._rejections.add()
 
     def _with_library(self, round_trip: Callable[[], T]) -> T:

@@ -46,18 +46,19 @@ class ReplicaReading:
     extent: Extent | None
     published: dict[str, int]
 
-    def lists_top(self, limit: int, job_limit: int) -> bool:
-        """Return True if the published counts include the top ``limit`` words, or all if it is 0.
+    def lists_all(self, job_limit: int) -> bool:
+        """Return True if every word is published.
 
         ``job_limit`` is the number of words that the job publishes, or 0 for all of them.
         """
         if self.extent is None:  # older versions do not store an extent
-            has_all_words = job_limit == 0
-            published_words = job_limit
-        else:
-            has_all_words = self.extent.complete
-            published_words = self.extent.words
-        return has_all_words or 0 < limit <= published_words
+            return job_limit == 0
+        return self.extent.complete
+
+    def lists_top(self, limit: int, job_limit: int) -> bool:
+        """Like ``lists_all``, but only for the top ``limit`` words, unless ``limit`` is 0."""
+        published_words = job_limit if self.extent is None else self.extent.words
+        return self.lists_all(job_limit) or 0 < limit <= published_words
 
 
 class ResultStore(Publication):
@@ -81,7 +82,8 @@ class ResultStore(Publication):
         for commit in commits:
             inline_delta = commit.delta
             if len(commit.delta) >= LARGE_BYTES:
-                # Store the delta directly, because copying it into Lua is slow.
+                # Copying a large delta into Lua is slow. Store it directly, and pass only its
+                # header, which has the version and checksum.
                 commands.append(("HSETNX", keys.deltas(origin), commit.seq, commit.delta))
                 inline_delta = commit.delta[:HEAD_BYTES]
             entry_to_release = commit.entry if settle else ""
@@ -161,7 +163,8 @@ class ResultStore(Publication):
         pipe.getrange(self.keys.retracted(origin), first_byte, last_byte)
         applied, retracted = pipe.execute()
 
-        bits = [seq - 8 * first_byte for seq in seqs]
+        skipped_bits = 8 * first_byte
+        bits = [seq - skipped_bits for seq in seqs]  # the positions within the parts that we read
         return [(bitmap.contains(applied, bit), bitmap.contains(retracted, bit)) for bit in bits]
 
     def delta_bytes(self, origins: Sequence[str]) -> dict[str, int]:

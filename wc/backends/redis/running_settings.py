@@ -51,17 +51,17 @@ def changed(run: Transaction, path: Path) -> list[str]:
 def restore(client: redis.Redis, path: Path) -> list[str]:
     """Reset the server's settings and users to match its files, and return what was reset."""
     run = transaction_on(client)
-    settings_and_users = changed(run, path)
+    changes = changed(run, path)
 
     settings = _changed_settings(run, path)
     if settings:
         names_and_values = chain.from_iterable(settings.items())
         client.config_set(*names_and_values)
 
-    has_changed_users = len(settings_and_users) > len(settings)
-    if has_changed_users:
+    # Any change that is not a setting is a user.
+    if len(changes) > len(settings):
         client.acl_load()
-    return settings_and_users
+    return changes
 
 
 def _changed_settings(run: Transaction, path: Path) -> dict[str, str]:
@@ -95,7 +95,8 @@ def _changed_users(run: Transaction) -> list[str]:
         return []
     rules_by_user = _read_rules(Path(acl_file))
 
-    # Redis rewrites rules, so give each user's rules to a sample user, and compare the two users.
+    # Redis rewrites rules, so we cannot compare them with the file's text. Instead, give the file's
+    # rules to a temporary user, and compare that user with the real one.
     commands: list[Command] = [("ACL", "USERS")]
     for name, rules in rules_by_user.items():
         commands.append(("ACL", "GETUSER", name))
@@ -105,12 +106,14 @@ def _changed_users(run: Transaction) -> list[str]:
     replies = iter(run(commands))
 
     running_users = set(_strings(next(replies)))
-    changed_users = running_users - rules_by_user.keys()
+    added_users = running_users - rules_by_user.keys()
+
+    modified_users = set()
     for name in rules_by_user:
-        running, _, wanted = islice(replies, 3)
-        if _normalized(running) != _normalized(wanted):
-            changed_users.add(name)
-    return sorted(changed_users)
+        real_user, _ok, temporary_user = islice(replies, 3)
+        if _normalized(real_user) != _normalized(temporary_user):
+            modified_users.add(name)
+    return sorted(added_users | modified_users)
 
 
 def _read_rules(acl_file: Path) -> dict[str, list[str]]:

@@ -91,6 +91,10 @@ class ServerInfo(msgspec.Struct, frozen=True):
         return self.key_count + self.number_of_functions
 
     @property
+    def has_data(self) -> bool:
+        return self.size > 0
+
+    @property
     def is_primary(self) -> bool:
         return self.role == "master"
 

@@ -51,15 +51,18 @@ class SumOffer:
         """
         header_fields = ("state", "pieces", "distinct")
         header = self._redis.hmget(self._key, header_fields)
-        if None in header:  # there is no offer, or it is from a version that stored no `distinct`
+        if None in header:  # nothing was shared, or an older version left out "distinct"
             return None
+
         offered_state, piece_count, distinct = header
         if offered_state != state.encode():
             return None
 
         pieces = [self._redis.hget(self._key, number) for number in range(int(piece_count))]
+
+        # The counts may have been overwritten while we were reading them.
         if None in pieces or self._redis.hmget(self._key, header_fields) != header:
-            return None  # the sum was overwritten while we were reading it
+            return None
         return b"".join(pieces), int(distinct)
 
     def withdraw(self) -> None:

@@ -101,7 +101,7 @@ def readmit(setup: Setup, login: Login) -> None:
     if eligible(setup, infos, states):
         return
 
-    with_data = [server for server, info in infos.items() if info.size]
+    with_data = [server for server, info in infos.items() if info.has_data]
     if len(with_data) >= setup.quorum:
         nominate(infos, login)
     else:

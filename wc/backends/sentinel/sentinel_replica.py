@@ -70,6 +70,7 @@ class SentinelReplica(Replica):
         if info is None:
             return f"Redis on {config.host} is not responding."
 
+        # A replica's priority stays 0 until it has caught up (see candidates.py).
         is_eligible_replica = info.is_linked and info.slave_priority != 0
         if not (info.is_primary or is_eligible_replica):
             return f"Redis on {config.host} has not finished copying the primary's data."
@@ -148,6 +149,7 @@ class _WaitingResultStore(ResultStore):
         pipe.execute_command("MULTI")
         for command in commands:
             pipe.execute_command(*command)
+        # Even a duplicate commit must write something, so that WAIT has a write to wait for.
         pipe.execute_command("HINCRBY", keys.FENCE, "commits", 1)
         pipe.execute_command("EXEC")
         pipe.execute_command("WAIT", replicas_needed, int(WAIT_SECONDS * 1000))
@@ -161,4 +163,6 @@ class _WaitingResultStore(ResultStore):
                 f"NOREPLICAS Only {replicas_reached + 1} of {self._servers} servers acknowledged"
                 f" the commit within {WAIT_SECONDS:g} s, but the write quorum is {self._quorum}."
             )
-        return list(transaction_replies[len(commands) - 1])
+
+        *_, commit_reply, _fence_reply = transaction_replies
+        return list(commit_reply)

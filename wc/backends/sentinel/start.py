@@ -54,15 +54,15 @@ def redis_text(provisioned: str, secret: str, primary: ReplicaAddress | None) ->
     return f"{text}replicaof {primary.host} {primary.port}\nreplica-priority 0\n"
 
 
-def sentinel_text(provisioned: str, before: str, secret: str, setup: Setup) -> str:
-    """Generate sentinel.conf, carrying over saved state from the previous file, ``before``.
+def sentinel_text(provisioned: str, previous: str, secret: str, setup: Setup) -> str:
+    """Return sentinel.conf: the ``provisioned`` text, plus the state in the ``previous`` text.
 
     State is dropped for servers that have left the cluster. All replicas are listed explicitly,
     because Sentinel can only promote a replica that it knows about, and discovering one can take
     ten seconds.
     """
     service = setup.service
-    primary = _monitored_server(before, setup)
+    primary = _monitored_server(previous, setup)
     replicas = [server for server in setup.servers if server != primary]
     lines = [
         f"sentinel monitor {service} {primary.host} {primary.port} {setup.quorum}",
@@ -73,7 +73,7 @@ def sentinel_text(provisioned: str, before: str, secret: str, setup: Setup) -> s
     ]
     for replica in replicas:
         lines.append(f"sentinel known-replica {service} {replica.host} {replica.port}")
-    lines += _saved_state(before, setup)
+    lines += _saved_state(previous, setup)
     return "\n".join(lines) + "\n"
 
 
@@ -120,10 +120,10 @@ def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
     has_data = _has_data(setup)
     waiting_log = _WaitingLog()
 
-    # Until this time, the Sentinels may promote a replica for the data it had before its restart.
-    old_info_expires_at = time.monotonic()
+    # For a few seconds, the Sentinels could promote a restarted replica for data that it has lost.
+    safe_at = time.monotonic()
     if _was_replica(setup):
-        old_info_expires_at += INFO_EXPIRY_SECONDS
+        safe_at += INFO_EXPIRY_SECONDS
 
     while True:
         # Ask the Sentinels last, so that they know about any promotion that the servers show.
@@ -131,19 +131,18 @@ def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
         states = sentinels.states(setup.sentinels, setup.service, login)
         primary = _designated_primary(setup, states)
 
-        if primary == setup.local_server:
-            reason = obstacle(setup, has_data, infos, states)
-            if not reason:
-                return None
+        if primary != setup.local_server:
+            is_primary_up = primary in infos
+            if (has_data and is_primary_up) or time.monotonic() >= safe_at:
+                return primary
+            waiting_log.report("is waiting a few seconds, so that it cannot be promoted by mistake")
+        elif reason := obstacle(setup, has_data, infos, states):
             if not has_data:
                 _nominate_successor(setup, login, infos, states)
+            waiting_log.report(reason)
         else:
-            can_catch_up = has_data and primary in infos
-            if can_catch_up or time.monotonic() >= old_info_expires_at:
-                return primary
-            reason = "is waiting a few seconds, so that it cannot be promoted by mistake"
+            return None
 
-        waiting_log.report(reason)
         time.sleep(POLL_SECONDS)
 
 
@@ -185,7 +184,7 @@ def _obstacle_when_empty(setup: Setup, infos: Infos) -> str:
     if silent and not (setup.etc / NEW_CLUSTER).exists():
         return f"is empty and is waiting for {' and '.join(silent)}, which may have data"
 
-    with_data = [server.name for server, info in infos.items() if info.size]
+    with_data = [server.name for server, info in infos.items() if info.has_data]
     if with_data:
         return f"has no data and is waiting for the Sentinels to promote {' or '.join(with_data)}"
     return ""
@@ -236,6 +235,8 @@ def _previous_primary(setup: Setup) -> Endpoint | None:
         if line.startswith("replicaof "):
             _, host, port, *_ = line.split()
             return host, int(port)
+
+    # This server was not a replica, so it was the primary itself.
     return setup.local_server.host, setup.local_server.port
 
 
@@ -253,8 +254,8 @@ def prepare(program: str, setup: Setup, config: Path) -> Path:
         primary = _assume_role(setup)
         text = redis_text(provisioned, secret, primary)
     else:
-        before = path.read_text() if path.exists() else ""
-        text = sentinel_text(provisioned, before, secret, setup)
+        previous = path.read_text() if path.exists() else ""
+        text = sentinel_text(provisioned, previous, secret, setup)
         atomic_file.write(setup.work / EVENTS, candidates.script(config), mode=0o700)
 
     atomic_file.write(path, text, mode=0o600)
