@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from provision.host.facts import is_damaged, is_foreign
+from provision.host.facts import is_damaged, is_from_other_server
 from tests.netns import poll
 
 pytestmark = pytest.mark.cluster
@@ -121,7 +121,7 @@ def test_data_is_not_reported_as_damaged_if_it_comes_from_valkey_or_a_newer_redi
     process = start_redis(tmp_path / "redis", "no" if file == "dump.rdb" else "yes")
     assert process.wait(SECONDS) != 0
     (tmp_path / "redis/log").rename(tmp_path / "log")
-    for check, code in ((is_foreign, 0), (is_damaged, 1)):
+    for check, code in ((is_from_other_server, 0), (is_damaged, 1)):
         result = subprocess.run(["sh", "-c", check(str(tmp_path))], check=False)
         assert result.returncode == code, (tmp_path / "log/redis.log").read_text()
 
