@@ -81,8 +81,15 @@ def likely_encoding(content: bytes) -> str:
     for match in matches:
         for rank, spelling in enumerate(spellings):
             if spelling in match.could_be_from_charset:
-                guesses.append(_Guess(round(match.chaos, 1), -match.coherence, rank, names[rank]))
-    return min(guesses).name if guesses else ""
+                chaos = round(match.chaos, 1)  # so that coherence decides between similar scores
+                guesses.append(
+                    _Guess(chaos=chaos, incoherence=-match.coherence, rank=rank, name=names[rank])
+                )
+
+    if not guesses:
+        return ""
+    best_guess = min(guesses)
+    return best_guess.name
 
 
 def is_wide(content: bytes) -> bool:

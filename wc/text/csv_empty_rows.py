@@ -19,22 +19,29 @@ class EmptyRows:
         self._held: list[bytes] = []  # compressed, because there can be millions of rows
 
     def feed(self, piece: bytes) -> Iterator[bytes]:
-        """Consume a chunk of records, and yield the bytes that are now known to be needed."""
+        r"""Consume a chunk of records, and yield everything but the empty rows at its end.
+
+        For example, "a,b\n,\n" yields "a,b\n". The ",\n" follows if a later chunk has content.
+        """
         content_end = len(piece.rstrip(self._filler))
-        needed = 0
-        if content_end or self._in_row:
-            # The rows that were held back are not at the end of the file after all.
-            yield from map(zlib.decompress, self._held)
-            self._held = []
+        if content_end == 0 and not self._in_row:
+            self._hold_back(piece)
+            return
 
-            # The last row with content is needed up to its line ending.
-            newline = piece.find(self._newline, content_end)
-            self._in_row = newline < 0
-            needed = len(piece) if self._in_row else newline + 1
-            yield piece[:needed]
+        # The rows that were held back are not at the end of the file after all.
+        yield from map(zlib.decompress, self._held)
+        self._held = []
 
-        if needed < len(piece):
-            self._held.append(zlib.compress(piece[needed:], level=1))
+        # The last row with content runs up to its line ending, which may be in a later chunk.
+        newline = piece.find(self._newline, content_end)
+        self._in_row = newline < 0
+        row_end = len(piece) if self._in_row else newline + 1
+        yield piece[:row_end]
+        self._hold_back(piece[row_end:])
+
+    def _hold_back(self, rows: bytes) -> None:
+        if rows:
+            self._held.append(zlib.compress(rows, level=1))
 
 
 def count_empty_rows(end: bytes, layout: Layout) -> int:

@@ -73,27 +73,27 @@ class Layout:
         self.separator = separator
         self.line_end = line_end
         self.padded = padded
-        self.newline = line_end[-1:]
-        """The last character of every line ending."""
-        self.dialect = (separator, self.newline, line_end == "\r\n", padded)
-        """The layout in the form that the C parser takes."""
-        self.filler = f"{separator} \t\r\n".encode()
-        """The bytes that empty rows consist of."""
-        self.gap = re.escape(separator) + (" *+" if padded else "")
-        """The pattern for what comes between two fields."""
 
+        #: The last character of every line ending.
+        self.newline = line_end[-1:]
+        #: The layout in the form that the C parser takes.
+        self.dialect = (separator, self.newline, line_end == "\r\n", padded)
+        #: The bytes that empty rows consist of.
+        self.filler = f"{separator} \t\r\n".encode()
+
+        #: The pattern for what comes between two fields.
+        self.gap = re.escape(separator) + (" *+" if padded else "")
         self._end = LINE_END_PATTERNS[line_end]
         self._blank_lines = _blank_lines_pattern(separator, line_end)
         self._field = _field_pattern(separator, line_end)
         self._captured_field = _field_pattern(separator, line_end, capture=True)
+        fields = f"{self._field}(?:{self.gap}{self._field})*"
 
-        self._next_field = re.compile(f"{self._captured_field}(?:{self.gap}|{self._end})")
+        #: Skips blank lines, and captures a record or header with its line ending as "text".
+        self.record = re.compile(f"{self._blank_lines}(?P<text>{fields}{self._end})")
+        #: Matches any number of blank lines.
         self.blank = re.compile(self._blank_lines.encode())
-        """Matches any number of blank lines."""
-        self.record = re.compile(
-            f"{self._blank_lines}({self._field}(?:{self.gap}{self._field})*{self._end})"
-        )
-        """Skips blank lines, and captures a record or header, including its line ending."""
+        self._next_field = re.compile(f"{self._captured_field}(?:{self.gap}|{self._end})")
 
     @property
     def record_in_bytes(self) -> re.Pattern[bytes]:
@@ -110,21 +110,21 @@ class Layout:
 
         The record can have up to ``width`` fields. For the field at index ``column``, group 1
         captures the quoted part and group 2 captures the unquoted part. If no record matches, group
-        3 captures the rest of the text.
+        3 captures the rest of the text. For example, column 1 of `7,"a b"c,x` gives `a b` and `c`.
         """
-        fields_before = _repeated(self._field + self.gap, column, column)
-        fields_after = _repeated(self.gap + self._field, 0, width - column - 1)
+        fields_before = _repeated(self._field + self.gap, minimum=column, maximum=column)
+        fields_after = _repeated(self.gap + self._field, maximum=width - column - 1)
         record = fields_before + self._captured_field + fields_after
 
         if column > 0:  # A record may also end before the column.
-            short_record = self._field + _repeated(self.gap + self._field, 0, column - 1)
+            short_record = self._field + _repeated(self.gap + self._field, maximum=column - 1)
             record = f"{record}|{short_record}"
 
         remaining_text = r"([\s\S]+)"
         return re.compile(f"{self._blank_lines}(?:{record}){self._end}|{remaining_text}".encode())
 
 
-def _repeated(pattern: str, minimum: int, maximum: int) -> str:
+def _repeated(pattern: str, *, minimum: int = 0, maximum: int) -> str:
     return f"(?:{pattern}){{{minimum},{maximum}}}"
 
 
@@ -196,7 +196,7 @@ def find_header(text: str, column: str = COLUMN) -> Header | None:
     if headers is None:
         return None
     if not headers:
-        raise BadRecord(no_column(text, start, column))
+        raise BadRecord(no_column(text, column))
     return only_reading(text, headers, column)
 
 
@@ -208,7 +208,7 @@ def find_plain_header(text: str, column: str = COLUMN) -> Header | None:
     plain = layout_for(",", "\n")
     if not (line := plain.record.match(text)):
         return None
-    names = plain.fields(line[1])
+    names = plain.fields(line["text"])
     if column not in names:
         raise BadRecord(f"There is no column named {column!r}. The columns are {names!r:.200}.")
     return Header(plain, names, names.index(column), line.end())
@@ -225,7 +225,8 @@ def readings(text: str, start: int, separators: str, column: str) -> list[Header
     """Return a header for each cell of the row at ``start`` that could be the requested column.
 
     Each separator is tried in turn. An exact match wins. Otherwise, we take the first separator
-    that gives any cells with a similar name. Returns None if the row is incomplete.
+    that gives any cells with a similar name, so the row `id;Text;TEXT` has two readings for "text".
+    Returns None if the row is incomplete.
     """
     similar: list[Header] = []
     for separator in separators:
@@ -272,7 +273,7 @@ def _read_line(text: str, start: int, separator: str, padded: bool = False) -> H
     if match is None:
         return None
 
-    line = match[1]
+    line = match["text"]
     names = [unmask_text(name) for name in layout.fields(line.rstrip("\r\n") + "\n")]
     if not padded and _looks_padded(names):
         # Parse it again, because a quote after the padding opens a quoted field.
@@ -293,9 +294,9 @@ def _line_end_of(line: str) -> str:
     return line[-1]
 
 
-def no_column(text: str, start: int, column: str, note: str = "") -> str:
+def no_column(text: str, column: str, note: str = "") -> str:
     """Explain that the first row lacks the column. ``note`` is added unless the file is JSON."""
-    number, line = _first_row(text, has_separator_line=start > 0)
+    number, line = _first_row(text)
     if line.lstrip().startswith(("{", "[")):
         return (
             f"Line {number} looks like JSON, but is not a valid JSON object. If the file is an "
@@ -307,14 +308,14 @@ def no_column(text: str, start: int, column: str, note: str = "") -> str:
     )
 
 
-def _first_row(text: str, has_separator_line: bool) -> tuple[int, str]:
+def _first_row(text: str) -> tuple[int, str]:
     """Return the number and text of the first line that is neither blank nor a `sep=` line."""
-    _, separators = separator_hint(text)
+    hint_length, separators = separator_hint(text)
     whitespace = " " if separators == "\t" else " \t"
 
-    numbered_lines = list(enumerate(_lines(text), start=1))
-    if has_separator_line:
-        del numbered_lines[0]
+    numbered_lines = enumerate(_lines(text), start=1)
+    if hint_length:
+        next(numbered_lines)
     return next((number, line) for number, line in numbered_lines if line.strip(whitespace))
 
 

@@ -60,12 +60,17 @@ def mask(data: bytes, quoting: str) -> bytes:
         return data.replace(b'"', _QUOTE)
     if quoting == "escaped":
         return _mask_all_escapes(data.replace(b'"', _QUOTE))
+    if quoting == "spark":
+        return _mask_quote_escapes(data, backslash_escape=QUOTED_ESCAPE)
+    return _mask_quote_escapes(data, backslash_escape=_ESCAPE)
 
-    # Only the styles "backslash" and "spark" are left.
+
+def _mask_quote_escapes(data: bytes, backslash_escape: bytes) -> bytes:
+    r"""Mask each \" and \\. The first half of a \\ becomes ``backslash_escape``."""
     if b"\\" not in data:
         return data
-    escape = QUOTED_ESCAPE if quoting == "spark" else _ESCAPE
-    data = data.replace(b"\\\\", escape + _BACKSLASH)
+
+    data = data.replace(b"\\\\", backslash_escape + _BACKSLASH)
     return data.replace(b'\\"', _ESCAPE + _QUOTE)
 
 

@@ -69,7 +69,7 @@ class Records:
     ) -> None:
         self.header = header
         self._fast = fast
-        self._quotes = quotes
+        self._quotes = quotes  # if this is a list, we append the first odd quote to it
         self._verbatim = verbatim
 
         # The position of the next record. The header is record 1.
@@ -86,19 +86,18 @@ class Records:
         Values that the fast path has taken are left out. Raises BadRecord if a record has too
         many fields or a word is too long.
         """
-        escaped = self._check_escapes(data)
-        if self._fast and QUOTED_ESCAPE not in data:  # only Python handles Spark's escapes
-            consumed = self._fast(data, self.header)
-            data = self._skip_consumed(data, consumed, escaped)
+        data = self._after_fast_path(data)
+        values, parsed_bytes = self._parse(data)
 
-        values, end = self._parse(data)
-        if end > LONGEST_WORD and not self._verbatim:
+        may_have_long_word = parsed_bytes > LONGEST_WORD
+        if may_have_long_word and not self._verbatim:
             self._check_words(data, values)
-        self._check_quotes(data[:end])
+        self._check_quotes(data[:parsed_bytes])
 
-        rest = self._advance(data, end, len(values))
-        if record := self._any_record.match(rest):  # It is complete, and yet it was not parsed.
-            raise self.error(self._too_many_fields(record[1]))
+        # Parsing only stops at a complete record if that record has too many fields.
+        rest = self._advance(data, parsed_bytes, records=len(values))
+        if record := self._any_record.match(rest):
+            raise self.error(self._too_many_fields(record["text"]))
 
         if not self._verbatim:
             values = [b"nan" if value in MISSING else value for value in values]
@@ -108,9 +107,14 @@ class Records:
         """Build the error for a problem with the next record."""
         return bad_record(self._number, self._line, problem)
 
-    def _skip_consumed(self, data: bytes, consumed: Consumed, escaped: bytes) -> bytes:
-        """Move past the records that the fast path has read, and return the rest of the data."""
-        if self._wants_odd_quote and self._may_hide_odd_quote(data, consumed, escaped):
+    def _after_fast_path(self, data: bytes) -> bytes:
+        """Note any escapes, let the fast path read what it can, and return the rest of the data."""
+        escaped_bytes = self._check_escapes(data)
+        if not self._fast or QUOTED_ESCAPE in data:  # only Python handles Spark's escapes
+            return data
+
+        consumed = self._fast(data, self.header)
+        if self._wants_odd_quote and self._may_hide_odd_quote(data, consumed, escaped_bytes):
             self._check_quotes(data[: consumed.size])
 
         self._number += consumed.records
@@ -155,7 +159,8 @@ class Records:
         if is_first_record and len(fields) == width + 1:
             advice += _advice_on_short_header(self.header.layout.separator, fields)
             # The header is probably at fault, so only blame quotes that look wrong in any case.
-            has_odd_quote = bool(find_odd_quote(record, self.header._replace(names=fields)))
+            widened_header = self.header._replace(names=fields)
+            has_odd_quote = find_odd_quote(record, widened_header) is not None
         else:
             has_odd_quote = b'"' in record
 
@@ -217,15 +222,17 @@ def _longest_word(value: bytes) -> int:
 
 def _advice_on_short_header(separator: str, fields: list[str]) -> list[str]:
     """Suggest how to fix a header that has one field less than the first record, ``fields``."""
-    sign = separator.replace("\t", r"\t")
+    sed_separator = separator.replace("\t", r"\t")
     advice = [
         "If every row starts with a row name or an index, as in files from R, add a name "
-        f"for that column to the header with `sed -i '1s/^/row{sign}/' FILE`."
+        f"for that column to the header with `sed -i '1s/^/row{sed_separator}/' FILE`."
     ]
-    if not fields[-1].strip():
+
+    ends_with_separator = not fields[-1].strip()
+    if ends_with_separator:
         advice.append(
             "If every row ends with a separator instead, add one to the header with "
-            rf"`sed -i '1s/\r*$/{sign}&/' FILE`."
+            rf"`sed -i '1s/\r*$/{sed_separator}&/' FILE`."
         )
     return advice
 

@@ -33,8 +33,8 @@ _EXAMINED_ROWS = MOST_TITLES + 2
 _END = LINE_END_PATTERNS[ANY_LINE_END]
 _BLANK_LINES = rf"(?>(?:[ \t]*+{_END})*)"
 _FIELD = rf'(?:"{QUOTED_TEXT}"|(?!"))[^{SEPARATORS}\r\n]*+'
-#: Captures the next non-blank row when the dialect is not known yet.
-_ROW = re.compile(rf"{_BLANK_LINES}({_FIELD}(?:[{SEPARATORS}] *+{_FIELD})*{_END})")
+#: Captures the next non-blank row as "text", when the dialect is not known yet.
+_ROW = re.compile(rf"{_BLANK_LINES}(?P<text>{_FIELD}(?:[{SEPARATORS}] *+{_FIELD})*{_END})")
 #: A number, date or time.
 _NUMBER = re.compile(r"[-+]?[0-9][-+0-9.,:/ TZ]*")
 #: A value in a column of categories, such as `image`.
@@ -49,6 +49,14 @@ class _Likeness(NamedTuple):
     no_numbers: bool
     last_column_named: bool
     exact_name: bool
+
+    @property
+    def has_every_sign(self) -> bool:
+        return all(self)
+
+    def is_stronger_than(self, other: "_Likeness") -> bool:
+        """Return True if this row has the strongest sign in which the two rows differ."""
+        return self > other
 
 
 def find_header(text: str, column: str = COLUMN, final: bool = False) -> Header | None:
@@ -66,7 +74,7 @@ def find_header(text: str, column: str = COLUMN, final: bool = False) -> Header 
     if readings is None:
         return None
     header = csv_header.only_reading(text, readings, column) if readings else None
-    if header and all(_likeness(header, column)):
+    if header and _likeness(header, column).has_every_sign:
         return header
 
     # Otherwise, compare the first few rows, once we have all of them.
@@ -90,9 +98,8 @@ def _header_below_titles(text: str, rows: list[re.Match[str]], column: str) -> H
     """Return the first row that names the column. Raises BadRecord if it is missing or doubtful."""
     candidate = next(_candidates(text, rows, column), None)
     if candidate is None:
-        start, _ = csv_header.separator_hint(text)
         note = f" The header can have up to {MOST_TITLES} title rows above it."
-        raise BadRecord(csv_header.no_column(text, start, column, note))
+        raise BadRecord(csv_header.no_column(text, column, note))
 
     index, readings = candidate
     header = csv_header.only_reading(text, readings, column)._replace(titles=index)
@@ -103,12 +110,13 @@ def _header_below_titles(text: str, rows: list[re.Match[str]], column: str) -> H
 def _reject_better_rival(text: str, header: Header, rows: list[re.Match[str]], column: str) -> None:
     """Raise BadRecord if a later row looks more like the header than ``header`` does."""
     for rival in _rivals(text, header, rows, column):
-        if _likeness(rival, column) <= _likeness(header, column):
+        if not _likeness(rival, column).is_stronger_than(_likeness(header, column)):
             continue
 
         name = header.column_name
-        if name != column and all(_likeness(header, name)):
-            remedy = f"use --column {shlex.quote(name)}"  # the exact name would settle it
+        exact_name_would_settle_it = name != column and _likeness(header, name).has_every_sign
+        if exact_name_would_settle_it:
+            remedy = f"use --column {shlex.quote(name)}"
         else:
             remedy = "give the column a unique name and pass that name to --column"
 
@@ -128,16 +136,21 @@ def _candidates(
     """
     _, separators = csv_header.separator_hint(text)
     for index, row in enumerate(rows[first : MOST_TITLES + 1], start=first):
-        line = row[1]
-        # Skip most rows unparsed, which makes checking small files four times as fast.
-        if column.isalnum() and column.casefold() not in line.replace('"', "").casefold():
+        if not _may_name_column(row["text"], column):
             continue
 
-        end = row.end()
-        if line.endswith("\r"):
+        start, end = row.span("text")
+        if row["text"].endswith("\r"):
             end += 1  # include the next character, which distinguishes CR from CRLF
-        if readings := csv_header.readings(text[:end], row.start(1), separators, column):
+        if readings := csv_header.readings(text[:end], start, separators, column):
             yield index, readings
+
+
+def _may_name_column(row: str, column: str) -> bool:
+    """Rule out most rows without parsing, which makes checking small files four times as fast."""
+    if not column.isalnum():  # other characters may be quoted or escaped in the file
+        return True
+    return column.casefold() in row.replace('"', "").casefold()
 
 
 def _rivals(text: str, header: Header, rows: list[re.Match[str]], column: str) -> Iterator[Header]:
@@ -149,24 +162,25 @@ def _rivals(text: str, header: Header, rows: list[re.Match[str]], column: str) -
             yield readings[0]
 
 
-def _is_record(header: Header, table: list[list[str]], index: int) -> bool:
+def _is_record(header: Header, table: list[list[str]], row_index: int) -> bool:
     """Return True if a row of the ``table`` below the header evidently holds values, not names."""
-    row = table[index]
+    row = table[row_index]
     fits_header = header.column < len(row) <= header.width
     if _width(header.names) < 2 or not fits_header:
         return False
 
     cells = _filled_cells(row)
-    rows_below = table[index + 1 :]
-    other_rows = table[:index] + rows_below
+    rows_below = table[row_index + 1 :]
+    other_rows = table[:row_index] + rows_below
 
     # A name above a column of numbers is the mark of a header.
-    if any(_heads_numbers(cell, _values(rows_below, column)) for column, cell in cells.items()):
-        return False
+    for column_index, cell in cells.items():
+        if _is_name_above_numbers(cell, _values(rows_below, column_index)):
+            return False
 
     # A number, or a value that occurs again in its column, is the mark of a record.
-    for column, cell in cells.items():
-        if _NUMBER.fullmatch(cell) or cell in _values(other_rows, column):
+    for column_index, cell in cells.items():
+        if _NUMBER.fullmatch(cell) or cell in _values(other_rows, column_index):
             return True
 
     return _uses_name_as_category(header, table, cells)
@@ -178,15 +192,15 @@ def _uses_name_as_category(header: Header, table: list[list[str]], cells: dict[i
     That is the case if the header's column holds prose, but no column in which this row has the
     name does. ``cells`` has the row's values by column.
     """
-    name = header.column_name.strip().lower()
-    columns_with_name = [column for column, cell in cells.items() if cell.lower() == name]
-
     if not _has_prose(table, header.column):
         return False
-    return not any(_has_prose(table, column) for column in columns_with_name)
+
+    name = header.column_name.strip().lower()
+    columns_with_name = [index for index, cell in cells.items() if cell.lower() == name]
+    return not any(_has_prose(table, index) for index in columns_with_name)
 
 
-def _heads_numbers(cell: str, values_below: list[str]) -> bool:
+def _is_name_above_numbers(cell: str, values_below: list[str]) -> bool:
     if not values_below or _NUMBER.fullmatch(cell):
         return False
     return all(_NUMBER.fullmatch(value) for value in values_below)
@@ -215,7 +229,7 @@ def _value(cell: str) -> str:
 def _cells(header: Header, rows: list[re.Match[str]]) -> list[list[str]]:
     """Split each row into cells, using the header's layout."""
     layout = header.layout
-    return [layout.fields(row[1].rstrip("\r\n") + layout.line_end) for row in rows]
+    return [layout.fields(row["text"].rstrip("\r\n") + layout.line_end) for row in rows]
 
 
 def _first_rows(text: str) -> list[re.Match[str]]:
@@ -241,7 +255,7 @@ def _likeness(header: Header, column: str) -> _Likeness:
 
 def _check_titles(text: str, header: Header, rows: list[re.Match[str]], column: str) -> None:
     """Raise BadRecord unless the header is wider than the rows above and matches the row below."""
-    lines = [row[1] for row in rows]
+    lines = [row["text"] for row in rows]
     if any(title.startswith("```") for title in lines[: header.titles]):
         # We could skip this title, but the closing ``` would be counted as a record.
         raise BadRecord("The table is in a Markdown code block. Delete the lines around the table.")

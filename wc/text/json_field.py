@@ -150,23 +150,27 @@ def _decoder(name: str) -> msgspec.json.Decoder[Any]:
 def _record_type(name: str) -> Any:
     """Build a msgspec struct that decodes only the keys in which the field could be.
 
-    For "a.b.c", the attribute `value` has the key "a.b.c". The attribute `nested` has the key "a",
-    and holds a struct of the same kind for "b.c".
+    For the name "a.b.c", the struct has these attributes, all of which default to None:
+
+    - `value` reads the key "a.b.c".
+    - `nested` reads the key "a", as a struct of the same kind for the name "b.c".
+    - `longer3` reads the key "a.b", and only accepts null. That leaves such lines to `_read_each`.
     """
-    fields: list[tuple[str, Any, None]] = [("value", str | None, None)]
+    types: dict[str, Any] = {"value": str | None}
     keys = {"value": name}
 
     if "." in name:
-        (outer, inner), *later_divisions = _divisions(name)
-        fields.append(("nested", _record_type(inner) | None, None))
-        keys["nested"] = outer
+        first_division, *later_divisions = _divisions(name)
+        outer_key, inner_name = first_division
+        types["nested"] = _record_type(inner_name) | None
+        keys["nested"] = outer_key
 
-        # A key such as "a.b" must be null. If it is not, the json module reads the line instead.
         for longer_key, _ in later_divisions:
             attribute = f"longer{len(longer_key)}"
-            fields.append((attribute, None, None))
+            types[attribute] = None
             keys[attribute] = longer_key
 
+    fields = [(attribute, value_type, None) for attribute, value_type in types.items()]
     return msgspec.defstruct("Record", fields, rename=keys, gc=False)
 
 
@@ -190,12 +194,15 @@ def _read_each(lines: list[bytes], name: str, first_number: int) -> Iterator[str
             if not isinstance(record, dict):
                 raise _bad_line(number, "is not a JSON object. Fix or delete the line.")
             value = _find(record, name)
-            yield None if value is None else _SURROGATE.sub("\ufffd", _text(value, name, number))
+            text = None if value is None else _text(value, name, number)
         except json.JSONDecodeError as error:
             require_one_record(content, number)
             raise _bad_line(number, _explain_syntax_error(line, error)) from None
         except RecursionError:
             raise _bad_line(number, "is nested too deeply. Fix or delete the line.") from None
+
+        # JSON can escape half of a surrogate pair, which UTF-8 cannot encode.
+        yield None if text is None else _SURROGATE.sub("\ufffd", text)
 
 
 def _explain_syntax_error(line: str, error: json.JSONDecodeError) -> str:
@@ -223,7 +230,8 @@ def _divisions(name: str) -> list[tuple[str, str]]:
 def _find(node: object, name: str) -> object:
     """Look up a dotted name in decoded JSON, and return its value or None.
 
-    For a list, the result is a list of the values in its elements.
+    For a list, the result is a list of the values in its elements. For example, "a.b" gives
+    ["x", "y"] in {"a": [{"b": "x"}, {"b": "y"}]}.
     """
     if isinstance(node, list):
         values = [value for element in node if (value := _find(element, name)) is not None]
@@ -234,8 +242,9 @@ def _find(node: object, name: str) -> object:
     # A key with the exact name takes precedence. Then try dividing the name at each of its dots.
     value = node.get(name)
     for outer, inner in _divisions(name):
-        if value is None:
-            value = _find(node.get(outer), inner)
+        if value is not None:
+            break
+        value = _find(node.get(outer), inner)
     return value
 
 

@@ -63,8 +63,9 @@ def find_escape(records: bytes, header: Header, escaped: bytes) -> Oddity | None
     if b"N" not in escaped:
         return None
 
+    # Searching for the \N is fastest, so only then look back past it at the previous character.
     field_ends = separator + rb"\r\n"
-    starts_field = rb"(?<![^%b]..)" % field_ends  # checked after the \N, which is faster to find
+    starts_field = rb"(?<![^%b]\\N)" % field_ends
     ends_field = rb"[%b]" % field_ends
     if null := re.search(rb"\\N" + starts_field + ends_field, records):
         return Oddity(null.start(), "escaped")
@@ -84,25 +85,30 @@ def find_odd_quote(records: bytes, header: Header) -> Oddity | None:
     file_needs_quotes = cache(lambda: needs_quotes(records, header))  # slow, and rarely needed
 
     position = 0
-    while suspect := patterns.suspect.match(records, position):
-        record = suspect[1]
-        start, position = suspect.span(1)
+    while suspect := patterns.next_suspect_record.match(records, position):
+        record = suspect["text"]
+        record_start = suspect.start("text")
 
-        odd_field = patterns.odd_field.match(record)
-        if odd_field and odd_field[1]:
-            return Oddity(start + odd_field.start(1), _remedy(odd_field[1]))
+        odd_field = patterns.first_odd_field.match(record)
+        if odd_field and odd_field["text"]:
+            return Oddity(record_start + odd_field.start("text"), _remedy(odd_field["text"]))
         if _seems_merged(record, header, patterns, file_needs_quotes):
-            return Oddity(start, _remedy(record))
+            return Oddity(record_start, _remedy(record))
+
+        position = suspect.end()
     return None
 
 
 def _seems_merged(
     record: bytes, header: Header, patterns: _Patterns, file_needs_quotes: Callable[[], bool]
 ) -> bool:
-    """Return True if stray quotes seem to have merged some fields or rows into this record."""
+    """Return True if stray quotes seem to have merged some fields or rows into this record.
+
+    For example, `1,"a,b"` has only two fields, but would have three if its quotes were text.
+    """
     field_count = len(header.layout.fields(record.decode("latin-1")))
-    quotes_hide_separators = len(patterns.boundary.findall(record)) >= field_count
-    if not quotes_hide_separators:
+    fields_without_quoting = len(patterns.field_boundary.findall(record)) + 1
+    if fields_without_quoting <= field_count:
         return False
     if field_count < header.width:
         return True
@@ -127,14 +133,14 @@ def _remedy(text: bytes) -> str:
 def _looks_like_rows(record: bytes, layout: Layout, width: int) -> bool:
     """Return True if most of a record's lines would pass for records if quotes were text."""
     patterns = _patterns(layout, width)
-    if patterns.deliberate.search(record):
+    if patterns.deliberate_quotes.search(record):
         return False
 
     separator = layout.separator.encode()
     lines = [line for line in record.split(layout.newline.encode()) if line.strip()]
     first_key = _first_field(lines[0], separator)
 
-    full_lines = [line for line in lines if len(patterns.boundary.findall(line)) == width - 1]
+    full_lines = [line for line in lines if len(patterns.field_boundary.findall(line)) == width - 1]
     rows = [line for line in full_lines if _starts_like_row(line, separator, first_key)]
 
     # Text can have a comma without a space, so two lines with one comma each prove little.
@@ -146,14 +152,14 @@ def _looks_like_rows(record: bytes, layout: Layout, width: int) -> bool:
 def _starts_like_row(line: bytes, separator: bytes, first_key: bytes) -> bool:
     """Return True if a line's first field resembles ``first_key``, that of a real record."""
     key = _first_field(line, separator)
-    if key:
-        has_numeric_ids = first_key.isdigit()
-        return not has_numeric_ids or bool(re.search(rb"\d", key))
+    if first_key and not key:
+        # A line that starts with a separator may just be indented, unless it has another one later.
+        return separator in line[1:].lstrip()
 
-    if not first_key:
-        return True
-    # A line that starts with a separator may just be indented, unless it has another one later.
-    return separator in line[1:].lstrip()
+    has_numeric_ids = first_key.isdigit()
+    if has_numeric_ids:
+        return bool(re.search(rb"\d", key))
+    return True
 
 
 def _first_field(line: bytes, separator: bytes) -> bytes:
@@ -162,44 +168,49 @@ def _first_field(line: bytes, separator: bytes) -> bytes:
 
 
 class _Patterns(NamedTuple):
-    """The regular expressions for finding odd quotes.
+    """The regular expressions for finding odd quotes."""
 
-    - ``boundary``: a separator that seems to end a field, unlike a comma followed by a space. This
-      must match wc/counts/native/csv/record.h.
-    - ``suspect``: skips the records that are clearly regular, and captures the next one.
-    - ``odd_field``: skips the fields that a CSV writer could produce, and captures the next one.
-    - ``deliberate``: quotes that only a CSV writer would produce, as in `""a""` or `"a","b"`.
-    """
-
-    boundary: re.Pattern[bytes]
-    suspect: re.Pattern[bytes]
-    odd_field: re.Pattern[bytes]
-    deliberate: re.Pattern[bytes]
+    #: A separator that seems to end a field, unlike a comma followed by a space. This must match
+    #: wc/counts/native/csv/record.h.
+    field_boundary: re.Pattern[bytes]
+    #: Skips the records that are clearly regular, and captures the next one as "text".
+    next_suspect_record: re.Pattern[bytes]
+    #: Skips the fields that a CSV writer could produce, and captures the next one as "text".
+    first_odd_field: re.Pattern[bytes]
+    #: Quotes that only a CSV writer would produce.
+    deliberate_quotes: re.Pattern[bytes]
 
 
 @cache
 def _patterns(layout: Layout, width: int) -> _Patterns:
     """Compile the patterns for a file with this layout and number of columns."""
-    separator = re.escape(layout.separator)
-    field_ends = separator + layout.newline
-
-    boundary = f"(?!{_separator_in_prose(layout)}){separator}"
-    suspect = _any_number_of(_regular_record(layout, width)) + layout.record.pattern
-
-    regular_field = f"{_regular_field(layout, _quoted())}(?:{layout.gap}|{layout.newline})"
-    any_field = f"(?:{_quoted()})?[^{field_ends}]*+"
-    odd_field = f"{_any_number_of(regular_field)}({any_field})"
-
-    word_in_doubled_quotes = f'""[^"{field_ends}]++""'
-    adjacent_quoted_fields = f'"{layout.gap}"'
-    deliberate = f"{word_in_doubled_quotes}|{adjacent_quoted_fields}"
-
+    field_boundary = f"(?!{_separator_in_prose(layout)}){re.escape(layout.separator)}"
+    regular_records = _any_number_of(_regular_record(layout, width))
     return _Patterns(
-        boundary=re.compile(boundary.encode()),
-        suspect=re.compile(suspect.encode()),
-        odd_field=re.compile(odd_field.encode()),
-        deliberate=re.compile(deliberate.encode()),
+        field_boundary=_compiled(field_boundary),
+        next_suspect_record=_compiled(regular_records + layout.record.pattern),
+        first_odd_field=_compiled(_first_odd_field(layout)),
+        deliberate_quotes=_compiled(_deliberate_quotes(layout)),
     )
+
+
+def _compiled(pattern: str) -> re.Pattern[bytes]:
+    return re.compile(pattern.encode())
+
+
+def _first_odd_field(layout: Layout) -> str:
+    """Return the pattern that captures `"b"c` in the record `a,"b"c,d`."""
+    field_end = f"(?:{layout.gap}|{layout.newline})"
+    regular_fields = _any_number_of(_regular_field(layout, _quoted()) + field_end)
+    any_field = f"(?:{_quoted()})?[^{re.escape(layout.separator)}{layout.newline}]*+"
+    return f"{regular_fields}(?P<text>{any_field})"
+
+
+def _deliberate_quotes(layout: Layout) -> str:
+    """Return the pattern for the inner quotes in `"say ""hi"" now"` and in `"a","b"`."""
+    word_in_doubled_quotes = f'""[^"{re.escape(layout.separator)}{layout.newline}]++""'
+    adjacent_quoted_fields = f'"{layout.gap}"'
+    return f"{word_in_doubled_quotes}|{adjacent_quoted_fields}"
 
 
 def _regular_record(layout: Layout, width: int) -> str:

@@ -70,9 +70,10 @@ def find_boundary(read_at: ReadAt, size: int, offset: int) -> Iterator[int]:
 
 
 def _unit_boundary(data: bytes, index: int) -> int:
-    """Return the first character boundary at or after ``index``, which must be at most 4.
+    """Return ``index`` if a character starts there, or else the end of the character that it is in.
 
-    An invalid UTF-8 sequence is treated as one character.
+    An invalid UTF-8 sequence is treated as one character. ``data`` must include the three bytes
+    before ``index``, unless they would be before the start of the file.
     """
     # Go back to the byte that starts the character.
     earliest = max(0, index - _UNIT_BYTES + 1)
@@ -81,10 +82,9 @@ def _unit_boundary(data: bytes, index: int) -> int:
         start -= 1
 
     unit = _UNIT.match(data, start)
-    if start == index or not unit:
-        return index
-    # If the character ends before the index, each remaining continuation byte stands alone.
-    return max(index, unit.end())
+    if unit and start < index < unit.end():
+        return unit.end()
+    return index  # Either a character starts here, or this continuation byte stands alone.
 
 
 def _is_continuation(byte: int) -> bool:

@@ -149,6 +149,7 @@ class _Letters(Whitespace[str]):
     _letters_or_numbers = re.compile(r"[^\W\d_]+")
 
     def feed(self, text: str) -> list[str]:
+        """Consume a chunk of text, and return the runs of letters that are now complete."""
         if not text:
             return []
 
@@ -277,10 +278,16 @@ def compose(word: str, rules: int) -> str:
     if rules < 3 or composed == word:  # every part of an NFC string is also in NFC
         return composed
 
-    # From version 3 on, characters that are newer than Unicode 14.0 must be left alone. Splitting
-    # puts them at the odd indexes, and the text between them at the even ones.
+    # From version 3 on, the result must not depend on the running Python's Unicode version.
+    return _compose_in_unicode_14(word)
+
+
+def _compose_in_unicode_14(word: str) -> str:
+    """Normalize the text between the characters that are newer than Unicode 14.0."""
+    # `split` keeps the newer characters, so the parts are [text, character, text, ...].
     parts = later_character().split(word)
-    parts[::2] = [normalize("NFC", part) for part in parts[::2]]
+    for index in range(0, len(parts), 2):
+        parts[index] = normalize("NFC", parts[index])
     return "".join(parts)
 
 

@@ -95,18 +95,23 @@ class ColumnReader:
     def feed(self, piece: bytes) -> list[bytes]:
         """Consume a chunk, and return the values of the records that have been parsed since."""
         values = []
+
+        # Until the header is known, we cannot tell which rows are empty.
         while piece and not self.header:
             piece = self._add(piece)
             if self._buffer.is_due():
                 values += self.flush()
 
+        if not self._empty_rows:
+            return values + self._feed_records(piece)
+
         # Empty rows are held back, in case they turn out to be at the end of the file.
-        needed_pieces = self._empty_rows.feed(piece) if self._empty_rows else [piece]
-        for needed in needed_pieces:
-            values += self._feed_records(needed)
+        for records in self._empty_rows.feed(piece):
+            values += self._feed_records(records)
         return values
 
     def _feed_records(self, data: bytes) -> list[bytes]:
+        """Pass all of ``data`` through the buffer, and return the values parsed on the way."""
         values = []
         while data:
             data = self._add(data)
@@ -160,6 +165,7 @@ class ColumnReader:
             self._empty_rows = EmptyRows(header.layout)
 
     def _add(self, piece: bytes) -> bytes:
+        """Buffer as much of ``piece`` as fits, and return the remainder."""
         if self._buffer.is_full():
             raise self._error(self._buffer.too_long)
         return self._buffer.add(piece)
@@ -198,12 +204,13 @@ def read_header(
         piece = next(chunks, None)
         is_final = piece is None
         buffer.add(piece or b"")
+        if not is_final and not buffer.is_due():
+            continue  # Parsing after every chunk would take quadratic time.
 
-        if is_final or buffer.is_due():
-            data = bytes(buffer)
-            if parsed := _parse_header(data, rules, column, is_final):
-                return parsed
-            buffer.keep(data)
+        data = bytes(buffer)
+        if header_and_size := _parse_header(data, rules, column, is_final):
+            return header_and_size
+        buffer.keep(data)  # The header is incomplete, so try again with twice as much.
     raise _bad_header(buffer.too_long)
 
 
