@@ -135,14 +135,16 @@ def examine(
         if findings:
             findings.lfs_pointers.add(path)
 
+    is_read_as_records = reading.by_field or not tokenizer.splittable
     try:
         start = _decode_start(path, head, reading, findings)
-        if reading.by_field or not tokenizer.splittable:
+        if is_read_as_records:
             return _examine_records(path, start, reading, findings)
     except Damaged as error:
         problem = f"cannot be decompressed. {error}"
         return Examination(compression(head), whole=True, problem=problem)
 
+    # The file is counted as plain text, so the user should hear if it looks like CSV or JSON.
     if findings:
         csv_check.look_for_table(path, start.content, start.codec, findings)
     return Examination(start.compression, start.must_be_whole, start.problem)
@@ -204,7 +206,7 @@ def _examine_records(
 
 def _is_plain_ascii(path: str, head: bytes) -> bool:
     """Return True if a file starts with ASCII text, and is not in a format that looks like it."""
-    if not head.isascii() or 0 in head:
+    if not head.isascii() or 0 in head:  # 0 is a null byte, which is faster to find than b"\0"
         return False
     return not head.startswith(_ASCII_FORMATS) and not path.endswith(".snappy")
 
@@ -226,24 +228,30 @@ def _other_format(kind: Compression, content: bytes) -> str:
 
 
 def _not_text(path: str, content: bytes, reading: Reading) -> str:
-    """Explain why a file without a known signature cannot be decoded, or return ""."""
+    """Explain why a file without a known signature cannot be decoded, or return "".
+
+    If the file seems to be binary, saying so is more useful than describing an encoding error.
+    """
     encoding_problem = encodings.refusal(path, content, reading)
     _, _, extension = path.rpartition(".")
-    if not encoding_problem and extension not in _EXTENSIONS:
-        return ""
+    has_compressed_name = extension in _EXTENSIONS
 
-    # Control characters are a sign of binary data, except that UTF-16 and UTF-32 are full of them.
-    codec, mark_bytes = codec_of(content, reading.encoding)
-    is_unicode = mark_bytes > 0 or codec in WIDE
-    if is_unicode or is_wide(content):
+    may_be_binary = bool(encoding_problem) or has_compressed_name
+    if not may_be_binary or _is_marked_or_wide(content, reading):
         return encoding_problem
 
     controls = len(_CONTROL.findall(content))
-    if controls and extension in _EXTENSIONS:
+    if controls and has_compressed_name:
         return _EXTENSIONS[extension]
     if controls > 1 + len(content) // 50:  # Allow 2%. In random bytes, 7% are such characters.
         return "is not a text file. If it is compressed, decompress it first."
     return encoding_problem
+
+
+def _is_marked_or_wide(content: bytes, reading: Reading) -> bool:
+    """Return True for a byte order mark, or for UTF-16 and UTF-32, which look like binary data."""
+    codec, mark_bytes = codec_of(content, reading.encoding)
+    return mark_bytes > 0 or codec in WIDE or is_wide(content)
 
 
 def _is_zlib(content: bytes) -> bool:

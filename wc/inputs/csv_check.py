@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 from contextlib import suppress
@@ -125,8 +126,9 @@ def _problem_in_excerpt(excerpt: _Excerpt, end: bytes, reading: Reading) -> str:
     begin = excerpt.text.encode(errors="surrogateescape")
     starts_with_header = excerpt.header and not excerpt.header.titles
     if starts_with_header and len(excerpt.content) > HEAD_BYTES:
-        return _parsing_problem(begin[:HEAD_BYTES], end, reading)  # leave the rest to the workers
-    return _parsing_problem(begin, None if excerpt.is_whole_file else end, reading)
+        # Leave the other records to the workers.
+        return _parsing_problem(begin[:HEAD_BYTES], end, reading, is_whole_file=False)
+    return _parsing_problem(begin, end, reading, is_whole_file=excerpt.is_whole_file)
 
 
 def _note_findings(
@@ -137,7 +139,10 @@ def _note_findings(
     reading: Reading,
     findings: Findings,
 ) -> None:
-    """Note anything about a valid file that could surprise the user, such as skipped rows."""
+    """Note anything about a valid file that could surprise the user, such as skipped rows.
+
+    ``end`` holds the file's last bytes. It is empty if we have not decompressed that far yet.
+    """
     header = excerpt.header
     if not header:
         return
@@ -151,7 +156,7 @@ def _note_findings(
         findings.unclear[path] = (header.line(excerpt.text), rival.line(excerpt.text))
 
     if not end and kind in DECOMPRESSORS:
-        end = _packed_end(path, excerpt.codec, findings)
+        end = _decompress_within_budget(path, excerpt.codec, findings)
     empty_rows = count_empty_rows(end, header.layout)
     if header.titles or empty_rows:
         findings.skipped[path] = SkippedRows(title_rows=header.titles, empty_rows=empty_rows)
@@ -175,20 +180,19 @@ def _has_lines_above_json(excerpt: _Excerpt) -> bool:
     return not excerpt.header and len(lines_above) <= csv_titles.MOST_TITLES
 
 
-def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
+def _parsing_problem(begin: bytes, end: bytes, reading: Reading, *, is_whole_file: bool) -> str:
     """Explain why a file cannot be counted as CSV, or return "" if it looks valid.
 
     This catches problems that would fail the job or skew its counts, such as a missing column or
-    records with too many fields.
-
-    ``begin`` and ``end`` are the file's first and last bytes, in UTF-8. If ``end`` is None,
-    ``begin`` is the whole file.
+    records with too many fields. ``begin`` and ``end`` are the file's first and last bytes, in
+    UTF-8. ``is_whole_file`` means that nothing follows ``begin``.
     """
-    text = begin.decode(errors="surrogateescape").removeprefix("\ufeff")
-    reader = ColumnReader(max(2, reading.csv_rules), reading.column, quoting=reading.quoting)
+    begin = begin.removeprefix(codecs.BOM_UTF8)
+    rules = max(2, reading.csv_rules)  # version 2 is the first that detects the dialect
+    reader = ColumnReader(rules, reading.column, quoting=reading.quoting)
     try:
-        reader.feed(text.encode(errors="surrogateescape"))
-        if end is None:
+        reader.feed(begin)
+        if is_whole_file:
             reader.finish()
     except BadRecord as error:
         expected = "tweets" if reading.is_csv else "CSV or JSON Lines"
@@ -196,10 +200,12 @@ def _parsing_problem(begin: bytes, end: bytes | None, reading: Reading) -> str:
 
     if not reader.header:
         return ""
-    if end is None:
-        text += "\n"
-        end = begin
-    return _miscounting_problem(reader.header, text[reader.header.size :], end, reading)
+
+    text = begin.decode(errors="surrogateescape")
+    if is_whole_file:
+        text += "\n"  # the last record may have no line ending
+    records = text[reader.header.size :]
+    return _miscounting_problem(reader.header, records, end, reading)
 
 
 def _miscounting_problem(header: Header, records: str, end: bytes, reading: Reading) -> str:
@@ -236,7 +242,7 @@ def _value_ends_in_return(header: Header, records: str) -> bool:
         return False
 
     first_record = header.layout.record.match(records)
-    return first_record is not None and first_record[1].endswith("\r\n")
+    return first_record is not None and first_record["text"].endswith("\r\n")
 
 
 def _has_second_header(header: Header, records: str, column: str) -> bool:
@@ -258,6 +264,7 @@ def look_for_table(path: str, content: bytes, codec: str, findings: Findings) ->
     if findings.table or findings.json:
         return
 
+    # To keep planning fast, check only the first few files, and some more if their names fit.
     has_csv_name = ".csv" in path or ".tsv" in path
     has_telling_name = has_csv_name or "json" in path
     limit = 2 * SEARCHED_FILES if has_telling_name else SEARCHED_FILES
@@ -266,7 +273,7 @@ def look_for_table(path: str, content: bytes, codec: str, findings: Findings) ->
     findings.searched += 1
 
     text = _text(content, codec)
-    if is_json_lines(text.lstrip().removeprefix("[")):
+    if is_json_lines(text.lstrip().removeprefix("[")):  # an array of objects counts too
         findings.json = path
     elif _has_text_column(text, has_csv_name):
         findings.table = path
@@ -308,7 +315,7 @@ def _starts_table(text: str, column: str, records: int) -> bool:
     position = header.size
     for _ in range(records):
         record = layout.record.match(text + layout.line_end, position)
-        if not record or len(layout.fields(record[1])) != header.width:
+        if not record or len(layout.fields(record["text"])) != header.width:
             return False
         position = record.end()
     return True
@@ -345,7 +352,7 @@ def _end(path: str, codec: str) -> bytes:
             length *= 4
 
 
-def _packed_end(path: str, codec: str, findings: Findings) -> bytes:
+def _decompress_within_budget(path: str, codec: str, findings: Findings) -> bytes:
     """Return a compressed file's text as UTF-8. If it is too large, note that and return b""."""
     budget = UNPACKED_BYTES - findings.unpacked
     if budget > 0:

@@ -131,6 +131,7 @@ class RecordReader(SplitReader):
         Returns None for JSON Lines. Raises the same errors as iteration, or BadRecord or
         BadEncoding for an invalid header.
         """
+        # Reuse what this process learned from earlier splits of the same version of the file.
         split = self._split
         version = (split.size, split.mtime_ns, inode_changed_ns(split))
         self._facts = _facts_for(split.path, version, split.compression, self._reading)
@@ -141,7 +142,7 @@ class RecordReader(SplitReader):
                     self._examine(read_at)
                 self.start, self._stop, is_last = self._locate(read_at)
         except OSError:
-            _facts_for.cache_clear()  # they may describe a different version of the file
+            _facts_for.cache_clear()  # the file may have changed while we were examining it
             raise
 
         if self._facts.header is None:
@@ -215,6 +216,7 @@ class RecordReader(SplitReader):
 
         if not self._is_batch:
             # Apart from UTF-8, only encodings with one byte per character are divided into splits.
+            # In those, the header's size in characters is also its size in the file.
             header_end = header.size if codec else mark_bytes + header_bytes
             self._facts.records_start = min(size, header_end)
             self._facts.records_end = _end_of_content(read_at, size, header.layout.filler)
@@ -346,29 +348,30 @@ class Boundaries:
         The search ends at the first point where no field can be open. That is an odd run of quotes
         that is not at the start of a field, or a gap that is longer than any record.
         """
-        known_start, open_quote = self._nearest_known_state(line_start)
+        known = self._nearest_known_state(line_start)
         last_flip = line_start
-        end = line_start
-        length = FIRST_READ
+        searched_from = line_start  # moves towards the start of the file
+        read_size = FIRST_READ
 
-        while end > known_start and last_flip - end <= LONGEST_RECORD:
-            lines = self._lines_before(end, known_start, length)
+        while searched_from > known.line_start and last_flip - searched_from <= LONGEST_RECORD:
+            lines = self._lines_before(searched_from, known.line_start, read_size)
             if not lines:
                 return
 
             for run in self._odd_runs_backwards(lines):
-                offset = end - run.start()
-                if run["field_start"] is None or last_flip - offset > LONGEST_RECORD:
+                offset = searched_from - run.start()  # the run was found in the reversed lines
+                is_flip = run["field_start"] is not None
+                if not is_flip or last_flip - offset > LONGEST_RECORD:
                     return
                 last_flip = offset
                 yield offset
 
-            end -= len(lines)
-            length = _next_read_size(length)
+            searched_from -= len(lines)
+            read_size = _next_read_size(read_size)
 
         # An earlier search has already summed up the rest of the file.
-        if open_quote is not None and last_flip - open_quote <= LONGEST_RECORD:
-            yield open_quote
+        if known.open_quote is not None and last_flip - known.open_quote <= LONGEST_RECORD:
+            yield known.open_quote
 
     def _nearest_known_state(self, line_start: int) -> QuoteState:
         """Return the last state up to this line, from an earlier search or the first record."""
@@ -395,16 +398,17 @@ class Boundaries:
         A line must start at ``earliest``, and no line before it is returned. Returns b"" if the
         last line is longer than a record can be.
         """
+        # We only know that a line is whole if we also read the newline before it.
+        lowest_start = max(earliest, end - LONGEST_RECORD) - 1
+        newline = self.layout.newline.encode()
+
         while True:
-            # Read one byte more than the lines, to see the newline that comes before them.
-            start = max(earliest - 1, end - min(length, LONGEST_RECORD + 1))
+            start = max(lowest_start, end - length)
             block = self.read_at(start, end - start)
 
-            first_newline = block.find(self.layout.newline.encode(), 0, len(block) - 1)
-            if first_newline >= 0:
-                return block[first_newline + 1 :]
-            if length > LONGEST_RECORD:
-                return b""
+            _partial_line, _, whole_lines = block.partition(newline)
+            if whole_lines or length > LONGEST_RECORD:
+                return whole_lines
             length *= GROWTH
 
 
@@ -495,15 +499,22 @@ def _batch_ends(
 
 
 def _encoded_cuts(data: bytes, codec: str, records: int, reading: Reading) -> Iterator[int]:
-    """Like ``_cuts``, for other encodings. We cut a UTF-8 copy, and convert the offsets back."""
+    """Yield the offsets at which the header and each batch of ``records`` end in ``codec`` data.
+
+    We cut a UTF-8 copy, and find the same places in the original by counting lines.
+    """
     utf8 = data.decode(codec, "replace").encode()
+    utf8_cuts = _cuts(utf8, records, reading)
+
     start = 0
-    for utf8_start, utf8_end in pairwise([0, *_cuts(utf8, records, reading)]):
+    for utf8_start, utf8_end in pairwise([0, *utf8_cuts]):
         batch = utf8[utf8_start:utf8_end]
-        end = len(data) if utf8_end == len(utf8) else _skip_same_lines(data, start, codec, batch)
+        is_last = utf8_end == len(utf8)
+        end = len(data) if is_last else _skip_same_lines(data, start, codec, batch)
 
         # In an encoding with shift states, a batch may depend on the bytes before it.
-        if data[start:end].decode(codec, "replace").encode() != batch:
+        decoded_alone = data[start:end].decode(codec, "replace")
+        if decoded_alone.encode() != batch:
             raise BadRecord(
                 f"Cannot stream this file, because its records cannot be decoded from {codec} "
                 "separately. Save it as UTF-8."
@@ -514,10 +525,10 @@ def _encoded_cuts(data: bytes, codec: str, records: int, reading: Reading) -> It
 
 def _skip_same_lines(data: bytes, start: int, codec: str, utf8_lines: bytes) -> int:
     """Return the offset in ``data`` that is as many lines after ``start`` as ``utf8_lines`` has."""
-    if not utf8_lines:  # JSON Lines has no header
+    if not utf8_lines:  # the "header" of JSON Lines is empty
         return start
 
-    newline = utf8_lines[-1:]
+    newline = utf8_lines[-1:]  # \n or \r, depending on the file
     encoded_newline = newline.decode().encode(codec)
     position = start
     for _ in range(utf8_lines.count(newline)):

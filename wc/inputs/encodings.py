@@ -152,10 +152,13 @@ def _line_start(read_at: ReadAt, offset: int, limit: int, newline: bytes) -> int
 
     # Begin with the code unit before the offset, since it may be the end of the previous line.
     unit_bytes = len(newline)
-    search_start = (offset - 1) // unit_bytes * unit_bytes
-    for position in range(search_start, limit, BLOCK_BYTES):
-        if length := line_end(read_at(position, BLOCK_BYTES), newline):
-            return min(position + length, limit)
+    previous_byte = offset - 1
+    previous_unit = previous_byte - previous_byte % unit_bytes
+
+    for block_start in range(previous_unit, limit, BLOCK_BYTES):
+        block = read_at(block_start, BLOCK_BYTES)
+        if after_newline := line_end(block, newline):
+            return min(block_start + after_newline, limit)
     return limit
 
 
@@ -203,7 +206,8 @@ def refusal(path: str, content: bytes, reading: Reading) -> str:
     codec, mark_bytes = codec_of(content, reading.encoding)
     invalid_offset = _first_invalid(content, codec)
     is_valid_utf8 = not codec and invalid_offset is None
-    if is_valid_utf8 and 0 not in content:  # a fast path for ordinary files
+    has_null_bytes = 0 in content
+    if is_valid_utf8 and not has_null_bytes:  # a fast path for ordinary files
         return ""
 
     text = content.decode(codec or "utf-8", "replace")
@@ -238,17 +242,17 @@ def _mismatch(path: str, content: bytes, text: str, codec: str) -> str:
     if codec in WIDE and looks_like_text:
         return ""
 
+    # The file may be in UTF-16 or UTF-32 although we expected something else...
     if is_wide(content):
         likely = likely_encoding(content) or "utf-16-le"
         if likely != codec:
             return f"looks like {likely} without a byte order mark. {_suggestion(likely)}"
 
-    if not codec:
-        return ""
-    # Decoding ASCII as UTF-16 merges each space with its neighbor into some other character.
-    lost_spaces = not has_spaces and _is_ascii_with_spaces(content)
-    if lost_spaces or _is_evidently_utf8(path, content):
-        return _really_utf8(codec)
+    # ...or in UTF-8 despite --encoding. Decoding that as UTF-16 turns its spaces into other text.
+    if codec:
+        lost_spaces = not has_spaces and _is_ascii_with_spaces(content)
+        if lost_spaces or _is_evidently_utf8(path, content):
+            return _really_utf8(codec)
     return ""
 
 

@@ -31,7 +31,7 @@ from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
 
 if TYPE_CHECKING:
-    from wc.inputs.fsspec_types import FileInfo, FileSource
+    from wc.inputs.fsspec_types import FileInfo, FileSource, FileSystem
 
 #: Maximum number of paths to list in an error message.
 MAX_LISTED = 5
@@ -92,8 +92,9 @@ def _expand_local(
     pattern: str, reading: Reading, findings: Findings | None, progress: Callable[[int], None]
 ) -> tuple[list[InputFile], list[str]]:
     """Return the valid files that match a local glob, and an error message for each invalid one."""
+    # No files are checked while we list them, so the progress stays at 0.
     matches = _local_matches(pattern, progress=lambda: progress(0))
-    matches = [match for match in matches if _is_committed(match[0], pattern, findings)]
+    matches = _without_working_files(matches, pattern, findings)
     starts = range(0, len(matches), PROGRESS_FILES)
     batches = [matches[start : start + PROGRESS_FILES] for start in starts]
 
@@ -101,16 +102,27 @@ def _expand_local(
     problems = []
     results = check_all(partial(_inspect_batch, reading), batches, findings)
     with closing(results):
-        for rows, batch_problems in results:
-            files += map(InputFile._make, rows)
+        for file_tuples, batch_problems in results:
+            files += map(InputFile._make, file_tuples)
             problems += batch_problems
             if len(batches) > 1:
                 progress(len(files))
     return files, problems
 
 
-def _local_matches(pattern: str, progress: Callable[[], None]) -> list[tuple[str, bool]]:
-    """Return (path, is known to be a regular file) for each match, sorted by path."""
+def _without_working_files(
+    matches: list[globs.Match], pattern: str, findings: Findings | None
+) -> list[globs.Match]:
+    committed = []
+    for match in matches:
+        path, _ = match
+        if _is_committed(path, pattern, findings):
+            committed.append(match)
+    return committed
+
+
+def _local_matches(pattern: str, progress: Callable[[], None]) -> list[globs.Match]:
+    """Return the matches of a local glob, sorted by path. Raises InputError."""
     if not os.path.isabs(pattern):
         raise InputError(
             f"{pattern} must be an absolute path, because each host has its own working directory."
@@ -123,14 +135,15 @@ def _local_matches(pattern: str, progress: Callable[[], None]) -> list[tuple[str
     if os.path.isdir(name):  # Path.is_dir would raise if the parent is inaccessible
         raise InputError(f"{name} is a directory. Use a glob such as '{pattern}/*.txt' instead.")
     if os.path.isfile(name):
-        return [(name, False)]
+        is_listed_as_regular = False  # so `inspect` checks the file's type itself
+        return [(name, is_listed_as_regular)]
 
     matches = _walk(pattern, progress)
     matches.sort(key=itemgetter(0))  # sorting by path is five times faster than by whole tuple
     return matches
 
 
-def _walk(pattern: str, progress: Callable[[], None]) -> list[tuple[str, bool]]:
+def _walk(pattern: str, progress: Callable[[], None]) -> list[globs.Match]:
     """Return every match of a glob. Raises InputError rather than leave any of them out."""
     walk = globs.Walk(pattern, progress)
     matches = []
@@ -169,12 +182,12 @@ def _is_committed(path: str, pattern: str, findings: Findings | None) -> bool:
 
 
 def _inspect_batch(
-    reading: Reading, paths: list[tuple[str, bool]], findings: Findings | None
+    reading: Reading, matches: list[globs.Match], findings: Findings | None
 ) -> tuple[list[tuple[Any, ...]], list[str]]:
     """Return the valid files, as plain tuples, and an error message for each invalid file."""
     files = []
     problems = []
-    for path, is_regular in paths:
+    for path, is_regular in matches:
         try:
             if (file := inspect(path, reading, is_regular, findings)) is not None:
                 files.append(tuple(file))  # A plain tuple is much faster to pickle.
@@ -210,6 +223,7 @@ def expand_all(
         if not is_readable_here and (problem := descriptor_problem(pattern)):
             raise InputError(problem)
 
+        # `expand` reports nothing for a single file, and there may be thousands of such patterns.
         if len(files) % PROGRESS_FILES == 0:
             progress(len(files))
         files += expand(pattern, reading, findings, none_ok=none_ok, progress=report)
@@ -350,7 +364,7 @@ def _expand_url(
 def _expand_remote_glob(
     pattern: str, reading: Reading, findings: Findings | None
 ) -> tuple[list[InputFile], list[str]]:
-    """List a store, and check the matching files concurrently. See `_expand_url`."""
+    """List a store, and return the valid matches and an error message for each invalid one."""
     s3.require_credentials(pattern)
     system, path_pattern = storage.filesystem(pattern)
     with storage.translate_errors(pattern, "list"):
@@ -376,21 +390,20 @@ def _expand_remote_glob(
 def _expand_single_url(
     pattern: str, reading: Reading, findings: Findings | None
 ) -> tuple[list[InputFile], list[str]]:
-    """Check the file at a URL without wildcards, if it exists. See `_expand_url`."""
+    """Check the file at a URL without wildcards. Return it as a valid file, or else any error."""
     s3.require_credentials(pattern)
-    system, path = storage.source(pattern)
-    with storage.translate_errors(pattern, "read"):
-        if not is_link(pattern) and _is_unsupported_key(pattern):
-            return [], [_rejection(pattern)]
-        try:
-            info = system.info(path)
-        except FileNotFoundError:
-            if is_link(pattern):  # a broken link is an error, rather than a lack of matches
-                raise
-            return [], []
 
+    system: FileSource
+    if is_link(pattern):
+        system, path = storage.source(pattern)
+    else:
+        system, path = storage.filesystem(pattern)
+        if _is_unsupported_key(system, path, pattern):
+            return [], [_rejection(pattern)]
+
+    info = _look_up(system, path, pattern)
     url = _url_of(path, pattern)
-    if info["type"] != "file" or not _is_committed(url, pattern, findings):
+    if info is None or info["type"] != "file" or not _is_committed(url, pattern, findings):
         return [], []
 
     result = _inspect_remote(_RemoteFile(url, system, path, info), reading, findings)
@@ -399,14 +412,29 @@ def _expand_single_url(
     return [result], []
 
 
+def _look_up(system: FileSource, path: str, url: str) -> FileInfo | None:
+    """Describe a remote file, or return None if the store has no such file."""
+    with storage.translate_errors(url, "read"):
+        try:
+            return system.info(path)
+        except FileNotFoundError:
+            if is_link(url):  # a broken link is an error, rather than a lack of matches
+                raise
+            return None
+
+
 def _url_of(path: str, pattern: str) -> str:
-    """Convert one of fsspec's paths to a URL in the same store as ``pattern``."""
+    """Convert one of fsspec's paths to a URL in the same store as ``pattern``.
+
+    A path includes its bucket, as in "bucket/a.txt". It does not include a server, so "/a.txt" and
+    the pattern "webhdfs://server/*.txt" give "webhdfs://server/a.txt".
+    """
     if is_link(path):
         return path
 
-    # fsspec's paths include a bucket, but not a server.
     scheme, _, location = pattern.partition("://")
-    if path.startswith("/") and scheme != "memory":
+    lacks_server = path.startswith("/") and scheme != "memory"  # memory:// has no servers
+    if lacks_server:
         server, _, _ = location.partition("/")
         return f"{scheme}://{server}{path}"
     return f"{scheme}://{path}"
@@ -441,10 +469,10 @@ def _inspect_remote(
     return InputFile(file.url, size, version, kind, whole)
 
 
-def _is_unsupported_key(url: str) -> bool:
+def _is_unsupported_key(system: FileSystem, path: str, url: str) -> bool:
     """Return True if the key exists but obstore cannot read it. It would read "/a" as "a"."""
-    system, path = storage.filesystem(url)
-    with suppress(OSError):  # reading a single file does not require permission to list
+    # Reading a single file does not require permission to list.
+    with storage.translate_errors(url, "read"), suppress(OSError):
         return listing.is_unsupported(system, path) and path in listing.glob(system, escape(path))
     return False
 

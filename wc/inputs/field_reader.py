@@ -47,12 +47,16 @@ class FieldReader(Iterator[bytes]):
         self._pieces = _closable(self._source) if reading.is_csv else self._fields()
 
     def part(self) -> Part | None:
-        """Return what the tweets-csv tokenizer must know about the chunks, or None for others."""
+        """Prepare the chunks for the tweets-csv tokenizer, and return what it must know about them.
+
+        For any other tokenizer, this does nothing and returns None.
+        """
         if not self._reading.is_csv:
             return None
 
         chunks, csv_part = self._begin()
-        if csv_part and self._reading.quoting == "standard":
+        is_standard_csv = csv_part is not None and self._reading.quoting == "standard"
+        if is_standard_csv:
             self._pieces = _closable(chunks)
             return csv_part
 
@@ -138,23 +142,25 @@ class FieldReader(Iterator[bytes]):
     def _from_csv(self, chunks: Iterator[bytes], part: Part) -> Iterator[bytes]:
         """Yield the column's values, as records for tweets-csv or as lines for other tokenizers."""
         reading = self._reading
+        for_tweets = reading.is_csv
         reader = ColumnReader(
             reading.csv_rules,
             reading.column,
             part,
-            fast=None if reading.is_csv else self._extract,
+            fast=None if for_tweets else self._extract,
             verbatim=reading.by_field,
             quoting=reading.quoting,
         )
 
         # The reader only knows standard CSV, so other kinds of quoting are hidden from it.
         for values in reader.read(csv_quoting.masked(chunks, reading.quoting)):
-            if reading.is_csv:
+            if for_tweets:
                 records, _ = csv_quoting.without_nulls(_as_records(values))
                 yield csv_quoting.unmask(records, quote=b'""')
             else:
                 lines, nulls = csv_quoting.without_nulls(self._as_lines(values))
-                self._notes.add(RecordNotes(records=len(values), missing=values.count(b"") + nulls))
+                missing = values.count(b"") + nulls
+                self._notes.add(RecordNotes(records=len(values), missing=missing))
                 yield csv_quoting.unmask(lines)
 
     def _extract(self, data: bytes, field: Header | str) -> Consumed:

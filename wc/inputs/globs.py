@@ -26,6 +26,8 @@ NO_FOLDER = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 #: A directory to visit, and the indexes of the pattern's parts to match its entries against.
 Visit = tuple[str, set[int]]
+#: A path, and whether its directory's listing shows that it is a regular file.
+Match = tuple[str, bool]
 
 
 def matcher(*patterns: str) -> Callable[[str], bool]:
@@ -98,17 +100,17 @@ def _wildcard_regex(wildcard: str) -> str:
     if wildcard == "?":
         return "[^/]"
 
-    characters = wildcard[1:-1].replace("\\", "\\\\").replace("[", "\\[")
-    if characters.startswith("!"):
+    # Backslashes and brackets are ordinary characters in a glob's class, but not in a regex's.
+    characters = wildcard[1:-1].replace("\\", r"\\").replace("[", r"\[")
+    if characters.startswith("!"):  # a negated class
         return f"[^/{characters[1:]}]"
     return f"[{characters}]"
 
 
-class Walk(Iterable[tuple[str, bool]]):
+class Walk(Iterable[Match]):
     """Iterates over the paths that match an absolute glob, in any order. It can be used only once.
 
-    Each item is (path, is_regular), where the flag is True if the directory listing shows a regular
-    file. Symlinks to directories are included. If permission to read a directory is denied, the
+    Symlinks to directories are included. If permission to read a directory is denied, the
     directory is added to ``denied``. Other errors raise OSError.
 
     The pattern is divided into parts at its slashes. Each directory, identified by device and
@@ -132,7 +134,7 @@ class Walk(Iterable[tuple[str, bool]]):
         self._to_visit: deque[Visit] = deque([("", {0})])  # "" is the root directory
         self._tried: set[tuple[int, int, int]] = set()  # device, inode and the index of a part
 
-    def __iter__(self) -> Iterator[tuple[str, bool]]:
+    def __iter__(self) -> Iterator[Match]:
         """Visit the directories breadth first, and yield the matches in each."""
         while self._to_visit:
             folder, indexes = self._to_visit.popleft()
@@ -144,7 +146,7 @@ class Walk(Iterable[tuple[str, bool]]):
                 if error.errno not in NO_FOLDER:
                     raise
 
-    def _visit(self, folder: str, indexes: set[int]) -> Iterator[tuple[str, bool]]:
+    def _visit(self, folder: str, indexes: set[int]) -> Iterator[Match]:
         """Try the parts at ``indexes`` in a directory. Yield matches, and queue subdirectories."""
         indexes = self._enter(folder or "/", indexes)
         wildcard_indexes = {index for index in indexes if index in self._wildcards}
@@ -155,7 +157,7 @@ class Walk(Iterable[tuple[str, bool]]):
             if index < self._last_index:
                 self._to_visit.append((path, {index + 1}))
             elif _exists(path):
-                yield path, False
+                yield path, False  # without a listing, we do not know that it is a regular file
 
         if wildcard_indexes:
             yield from self._list(folder, wildcard_indexes)
@@ -168,20 +170,23 @@ class Walk(Iterable[tuple[str, bool]]):
         status = os.stat(folder)
         self._progress()
 
-        # `**` can match zero directories, so the part after it also applies here.
-        for index in range(min(indexes), self._last_index):
-            if index in indexes and self._parts[index] == "**":
-                indexes.add(index + 1)
-
         untried = set()
-        for index in indexes:
+        for index in self._with_parts_after_stars(indexes):
             attempt = (status.st_dev, status.st_ino, index)
             if attempt not in self._tried:
                 self._tried.add(attempt)
                 untried.add(index)
         return untried
 
-    def _list(self, folder: str, indexes: set[int]) -> Iterator[tuple[str, bool]]:
+    def _with_parts_after_stars(self, indexes: set[int]) -> set[int]:
+        """Add the index of the part after each `**`, because `**` can match zero directories."""
+        extended = set(indexes)
+        for index in range(min(indexes), self._last_index):
+            if index in extended and self._parts[index] == "**":
+                extended.add(index + 1)
+        return extended
+
+    def _list(self, folder: str, indexes: set[int]) -> Iterator[Match]:
         """Yield the files in a directory that match, and queue the subdirectories that do."""
         file_regex = self._wildcards[self._last_index] if self._last_index in indexes else None
         links = []

@@ -34,7 +34,10 @@ def refusal(path: str, content: bytes, reading: Reading, findings: Findings | No
     is_whole = len(content) < HEAD_BYTES
 
     try:
-        lines = (text if is_whole else _complete_lines(text)).encode()
+        # Parse the first lines even if nobody needs the field, because that raises any BadRecord.
+        if not is_whole:
+            text = _complete_lines(text)
+        lines = text.encode()
         has_value = _has_value(lines, reading.column)
         if not findings or findings.has_field:
             return ""
@@ -78,19 +81,13 @@ def _search_file(path: str, codec: str, name: str, findings: Findings) -> None:
 
 def _search(path: str, pieces: Iterable[bytes], name: str, findings: Findings) -> None:
     """Read a file until a record has the field, or the job has used up its SEARCHED_BYTES."""
-    latest_lines = b""
+    lines = _LineObserver(findings)
+    pieces = chain(pieces, [b"\n"])  # the observer only sees lines that end in a newline
 
-    def observe(data: bytes, _name: str) -> Consumed:
-        """Act as a fast path that consumes nothing, in order to see the lines being read."""
-        nonlocal latest_lines
-        latest_lines, _, _ = data.rpartition(b"\n")
-        findings.json_bytes += len(latest_lines)
-        return Consumed()
-
-    for values in json_field.read_field(chain(pieces, [b"\n"]), name, fast=observe):
+    for values in json_field.read_field(pieces, name, fast=lines.observe):
         has_field = values.count(None) < len(values)
         if values and not has_field and _should_list_fields(path, findings):
-            findings.keys[path] = _field_names(latest_lines)
+            findings.keys[path] = _field_names(lines.latest)
             has_field = name in findings.keys[path]  # It may be null, like an empty column.
 
         if has_field:
@@ -99,6 +96,20 @@ def _search(path: str, pieces: Iterable[bytes], name: str, findings: Findings) -
         if findings.json_bytes > SEARCHED_BYTES:
             findings.may_have_field = True
             return
+
+
+class _LineObserver:
+    """Remembers the lines that `read_field` is about to parse, and adds them to `json_bytes`."""
+
+    def __init__(self, findings: Findings) -> None:
+        self._findings = findings
+        self.latest = b""
+
+    def observe(self, data: bytes, _name: str) -> Consumed:
+        """Act as a fast path that consumes nothing."""
+        self.latest, _, _ = data.rpartition(b"\n")
+        self._findings.json_bytes += len(self.latest)
+        return Consumed()
 
 
 def _should_list_fields(path: str, findings: Findings) -> bool:

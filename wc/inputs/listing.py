@@ -123,12 +123,13 @@ def _candidates(system: FileSystem, pattern: str) -> Iterator[FileInfo]:
 
 def _may_contain_matches(directory: str, pattern_parts: list[str]) -> bool:
     """Return True if a directory is worth listing, given that its parent was."""
-    *parents, name = directory.split("/")
-    depth = len(parents)
-    if "**" in pattern_parts[: depth + 1]:
+    names = directory.split("/")
+    if "**" in pattern_parts[: len(names)]:
         return True
-    if depth >= len(pattern_parts) - 1:  # the last part only matches files
+
+    directory_parts = pattern_parts[:-1]  # the last part only matches files
+    if len(names) > len(directory_parts):
         return False
 
-    is_match = globs.matcher(pattern_parts[depth])
-    return is_match(name)
+    is_match = globs.matcher(directory_parts[len(names) - 1])
+    return is_match(names[-1])

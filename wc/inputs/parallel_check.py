@@ -21,6 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from copy import deepcopy
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Any, Generic, TypeVar
@@ -86,56 +87,61 @@ class _Reply(Generic[Result]):
         """Return True if the helper started from these findings, and did not change them."""
         return self.before == job_wide == _job_wide(self.after)
 
+    def per_file_findings(self) -> dict[str, Any]:
+        return {name: getattr(self.after, name) for name in PER_FILE}
+
 
 def _with_helpers(
     check: Check[Batch, Result], batches: Sequence[Batch], findings: Findings | None, helpers: int
 ) -> Iterator[Result]:
-    """Yield the result for each batch from a helper process, or from this one if that fails."""
-    job_wide = _job_wide(findings)
+    """Yield the result for each batch, using helper processes where possible.
+
+    This process checks a batch itself if the helper died, or if the job-wide findings changed,
+    because those affect how later files are checked.
+    """
     with ThreadPoolExecutor(helpers) as threads, ExitStack() as stack:
-        pool = _HelperPool(helpers, stack)
+        pool = _HelperPool(helpers, stack, _job_wide(findings))
         stack.callback(threads.shutdown, wait=False, cancel_futures=True)
         if pool.is_empty:
             yield from (check(batch, findings) for batch in batches)
             return
 
-        # The lambda sees any later updates to `job_wide`.
-        replies = threads.map(lambda batch: pool.ask(check, batch, job_wide), batches)
+        replies = threads.map(partial(pool.ask, check), batches)
         for batch, reply in zip(batches, replies, strict=True):
-            if reply and reply.is_valid_for(job_wide):
+            if reply and reply.is_valid_for(pool.job_wide):
                 result = reply.result
                 if findings:
-                    findings.merge({name: getattr(reply.after, name) for name in PER_FILE})
+                    findings.merge(reply.per_file_findings())
             else:
                 result = check(batch, findings)
-                job_wide = _job_wide(findings)
+                pool.job_wide = _job_wide(findings)
             yield result
 
 
 class _HelperPool:
     """Up to ``size`` helper processes, which are killed when ``stack`` is closed."""
 
-    def __init__(self, size: int, stack: ExitStack) -> None:
+    def __init__(self, size: int, stack: ExitStack, job_wide: Findings | None) -> None:
+        self.job_wide = job_wide  # the findings to send with the next batch
         self._idle: SimpleQueue[Any] = SimpleQueue()
         with suppress(OSError):  # for example, the user has too many processes
             for _ in range(size):
                 self._idle.put(_start_helper(stack))
         self.is_empty = self._idle.empty()
 
-    def ask(
-        self, check: Check[Batch, Result], batch: Batch, findings: Findings | None
-    ) -> _Reply[Result] | None:
+    def ask(self, check: Check[Batch, Result], batch: Batch) -> _Reply[Result] | None:
         """Have an idle helper check a batch. Returns None if the helper dies."""
         helper = self._idle.get()
+        before = self.job_wide
         try:
-            pickle.dump((check, batch, findings), helper.stdin)
+            pickle.dump((check, batch, before), helper.stdin)
             helper.stdin.flush()
             result, after = pickle.load(helper.stdout)  # noqa: S301 - from our own helper
         except (OSError, EOFError, ValueError, pickle.UnpicklingError):
             return None
         finally:
             self._idle.put(helper)
-        return _Reply(result, before=findings, after=after)
+        return _Reply(result, before, after)
 
 
 def _job_wide(findings: Findings | None) -> Findings | None:
@@ -149,19 +155,21 @@ def _job_wide(findings: Findings | None) -> Findings | None:
 
 def _start_helper(stack: ExitStack) -> subprocess.Popen[bytes]:
     """Start a helper, which is killed when ``stack`` is closed."""
+    import_root = Path(__file__).parents[2]
     helper = subprocess.Popen(
-        [sys.executable, "-P", "-c", BOOTSTRAP, Path(__file__).parents[2]],
+        [sys.executable, "-P", "-c", BOOTSTRAP, import_root],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,  # The caller gets any exception when it repeats the batch.
     )
-
-    @stack.callback
-    def stop() -> None:
-        with suppress(BrokenPipeError), helper:
-            helper.kill()
-
+    stack.callback(_stop_helper, helper)
     return helper
+
+
+def _stop_helper(helper: subprocess.Popen[bytes]) -> None:
+    """Kill a helper, close its pipes and wait for it. Closing stdin fails if data is unsent."""
+    with suppress(BrokenPipeError), helper:
+        helper.kill()
 
 
 def serve() -> None:

@@ -139,6 +139,7 @@ def _request_url(method: str, bucket: str, key: str, query: str) -> str:
     if is_anonymous():
         return f"{address}{key}?{query}"
 
+    # The address is either "https://s3.example.com/bucket/" or "https://bucket.s3.example.com/".
     endpoint = address.removesuffix(f"/{bucket}/")
     bucket_is_in_host_name = endpoint == address
     segments = [key] if bucket_is_in_host_name else [bucket, key]
@@ -146,11 +147,9 @@ def _request_url(method: str, bucket: str, key: str, query: str) -> str:
 
     # obstore cannot add a query, but it signs "ENDPOINT/BUCKET/" whatever the bucket's name is. So
     # we pass the path and query as that name, and end it with "#" to cut off the final slash.
+    fake_bucket = f"{path}?{query}#"
     signed = _signed_url(
-        f"{path}?{query}#",
-        method,
-        endpoint=endpoint.rstrip("/"),
-        virtual_hosted_style_request=False,
+        fake_bucket, method, endpoint=endpoint.rstrip("/"), virtual_hosted_style_request=False
     )
     url, _, _ = signed.partition("#")
     return url

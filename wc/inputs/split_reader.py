@@ -115,11 +115,11 @@ class SplitReader(Iterator[bytes]):
             start, end = encodings.line_range(read_at, size, start, end, codec)
             stops = iter([end])
         else:
-            # The search reports its progress, and its last position is the boundary.
-            for position in find_boundary(read_at, size, self._split.offset):
-                if position >= end:
-                    return  # no word starts in this split
-                start = position
+            first_boundary = _first_boundary(read_at, size, start, limit=end)
+            if first_boundary is None:
+                return  # no word starts in this split
+            start = first_boundary
+            # This search advances in steps, so we can read a long word before we know its end.
             stops = find_boundary(read_at, size, end)
 
         self.start = max(start, mark_bytes)
@@ -147,6 +147,16 @@ class SplitReader(Iterator[bytes]):
                 yield piece
 
         return encodings.to_utf8(self.path, counted(), codec, self._reading.errors, self.start)
+
+
+def _first_boundary(read_at: ReadAt, size: int, offset: int, limit: int) -> int | None:
+    """Return the first word boundary from ``offset`` on, or None if it is not below ``limit``."""
+    # The search reports its progress, and its last position is the boundary.
+    position = None
+    for position in find_boundary(read_at, size, offset):
+        if position >= limit:
+            return None
+    return position
 
 
 class SharedSplitReader(Iterator[bytes]):

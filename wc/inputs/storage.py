@@ -296,13 +296,17 @@ def _passes_dry_run(system: FileSystem, path: str) -> bool:
 
 @cache
 def _register() -> None:
-    """Register obstore with fsspec, and make Python wait for running callbacks before it exits.
-
-    obstore's threads deliver results to fsspec's event loop. If the interpreter exits while one of
-    those threads is running Python code, the process aborts.
-    """
+    """Make fsspec use obstore. Only the first call in a process does anything."""
     import_module("obstore.fsspec").register()
+    _wait_for_callbacks_at_exit()
 
+
+def _wait_for_callbacks_at_exit() -> None:
+    """Keep obstore's threads out of Python code while the interpreter exits, or it would abort.
+
+    Those threads deliver their results through `call_soon_threadsafe` on fsspec's event loop, so we
+    put a lock around that method.
+    """
     loop = import_module("fsspec.asyn").get_loop()
     schedule = loop.call_soon_threadsafe
     callback_lock = threading.RLock()
