@@ -183,6 +183,7 @@ def _count(
 ) -> Iterator[count_table.Columns]:
     """Count a share in this process. ``folder`` is for temporary copies of remote files."""
     # Paths appear in error messages, so the counting code only gets them without their secrets.
+    # We restore each path when its file is opened.
     redacted = [part._replace(path=without_secret(part.path)) for part in share]
     real_paths = {without_secret(part.path): part.path for part in share}
 

@@ -86,14 +86,15 @@ def recount_table(
 def _recount(
     origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, folder: Path, progress: Progress
 ) -> tuple[Table, RecountReply]:
-    """Return the counts of the hosts' input, and a reply in which "words" is still 0."""
+    """Return the counts of the hosts' input, and a reply for which the caller fills in "words"."""
     times_counted: Counter[File] = Counter()
     files: list[File] = []
     for manifest, dropped in origins:
         inputs = _inputs_of(manifest, dropped)
         times_counted.update(inputs)
-        # A stream's inputs can be several batches from the same file.
-        files += {file.path: file for file in inputs}.values()
+        # A stream can have several batches from the same file, but we list each file once.
+        files_by_path = {file.path: file for file in inputs}
+        files.extend(files_by_path.values())
 
     for file in files:
         _require_unchanged(file, spec)
@@ -236,20 +237,26 @@ def _without_differences(
     published = dict(store.published())
     extent = store.extent()
 
-    # Compare the merged counts, and collect the words that ought to be published.
+    # In one pass, compare the merged counts, and collect the words that ought to be published.
     cutoff = _publishing_cutoff(published, spec.publish)
-    top: dict[str, int] = {}
+    expected_top: dict[str, int] = {}
     distinct = 0
     for words, counts in table:
         if merged is not None and list(map(merged.get, words)) != counts:
             return None
-        top |= _at_or_above(cutoff, words, counts)
+        expected_top |= _at_or_above(cutoff, words, counts)
         distinct += len(words)
 
-    if merged is not None and len(merged) != distinct:
+    merged_has_extra_words = merged is not None and len(merged) != distinct
+    expected_extent = Extent(len(expected_top), distinct, spec.publish)
+    has_wrong_extent = extent is not None and extent != expected_extent  # older versions have none
+    if merged_has_extra_words or has_wrong_extent:
         return None
-    if not _is_published_correctly(published, extent, top, distinct, spec.publish):
+
+    exceeds_limit = 0 < spec.publish < len(published)
+    if exceeds_limit or published != expected_top:
         return None
+
     return {
         "merged": None if merged is None else distinct,
         "published": len(published),
@@ -275,21 +282,6 @@ def _at_or_above(cutoff: tuple[float, str], words: list[str], counts: list[int])
         for word, count in zip(words, counts, strict=True)
         if count >= lowest_count and (count > lowest_count or word >= lowest_word)
     }
-
-
-def _is_published_correctly(
-    published: Mapping[str, float],
-    extent: Extent | None,
-    top: Mapping[str, int],
-    distinct: int,
-    limit: int,
-) -> bool:
-    """Return True if a replica has published exactly the ``top`` of its ``distinct`` words."""
-    if published != top:
-        return False
-    if 0 < limit < len(top):
-        return False
-    return extent is None or extent == Extent(len(top), distinct, limit)
 
 
 def digest(store: ResultStore, spec: JobSpec) -> str:

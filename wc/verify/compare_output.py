@@ -92,18 +92,30 @@ def compare_output(
         recounts = _recount(counted, batch_bytes, folder, progress)
         output_rows = chain.from_iterable(map(_rows, parts))
 
-        if buckets == 1:
-            outputs: list[Iterator[Columns]] = [output_rows]
+        if buckets == 1:  # everything fits in memory, so there is also just one batch
+            paired = _side_by_side(next(recounts), output_rows)
         else:
-            # Divide both sides by word in the same way, and compare one bucket at a time.
-            outputs = _spread(output_rows, buckets, folder, stack)
-            recounted_rows = chain.from_iterable(map(drain, recounts))
-            recounts = map(summed, _spread(recounted_rows, buckets, folder, stack))
+            paired = _side_by_side_in_buckets(recounts, output_rows, buckets, folder, stack)
 
-        paired = chain.from_iterable(map(_side_by_side, recounts, outputs))
         comparison = _summarize(paired, limit)
         _require_unchanged(counted.files)
     return comparison
+
+
+def _side_by_side_in_buckets(
+    recounts: Iterable[Table],
+    output: Iterable[Columns],
+    buckets: int,
+    folder: Path,
+    stack: ExitStack,
+) -> Iterator[_PairedCounts]:
+    """Divide both sides by word in the same way, and pair their counts one bucket at a time."""
+    output_buckets = _spread(output, buckets, folder, stack)
+    recounted_rows = chain.from_iterable(map(drain, recounts))
+    recount_buckets = _spread(recounted_rows, buckets, folder, stack)
+
+    for recount_bucket, output_bucket in zip(recount_buckets, output_buckets, strict=True):
+        yield from _side_by_side(summed(recount_bucket), output_bucket)
 
 
 def _plan_memory(counted: CountedInput, parts: Sequence[str]) -> tuple[int, int]:

@@ -54,19 +54,14 @@ class Part(NamedTuple):
 def text_of(disk: BufferedReader, part: Part, errors: str) -> TextIOWrapper:
     """Return a reader for the text of all or part of a file, decompressing it if necessary."""
     kind = compression(disk) if part.start == 0 else ""  # compressed files are never divided
-    first_bytes = disk.read(part.header)
+    csv_header = disk.read(part.header)  # empty, except for the later parts of a CSV file
 
     disk.seek(part.start)
     chunks = _streams(disk, kind) if kind else _until(disk, part.end or sys.maxsize)
+    chunks = chain([csv_header], chunks)
 
-    # Read far enough to see the longest byte order mark.
-    while len(first_bytes) < len(codecs.BOM_UTF32):
-        chunk = next(chunks, None)
-        if chunk is None:
-            break
-        first_bytes += chunk
-
-    # The manifest says whether there is a mark, except in compressed files.
+    # The manifest says whether there is a byte order mark, except in compressed files.
+    first_bytes = _take_at_least(chunks, len(codecs.BOM_UTF32))
     may_have_mark = part.marked or bool(kind)
     codec = codec_of(first_bytes if may_have_mark else b"", part.encoding)
     if part.marked and codec == "utf-8":  # the codecs for UTF-16 and UTF-32 skip their own marks
@@ -74,6 +69,14 @@ def text_of(disk: BufferedReader, part: Part, errors: str) -> TextIOWrapper:
 
     content = BufferedReader(_Chunks(chain([first_bytes], chunks)))
     return TextIOWrapper(content, codec, errors, newline="\n")
+
+
+def _take_at_least(chunks: Iterator[bytes], size: int) -> bytes:
+    """Join the next chunks until they have ``size`` bytes, or there are no more."""
+    taken = b""
+    while len(taken) < size and (chunk := next(chunks, None)) is not None:
+        taken += chunk
+    return taken
 
 
 def codec_of(first: bytes, encoding: str) -> str:
@@ -88,15 +91,19 @@ def codec_of(first: bytes, encoding: str) -> str:
 
 
 def compression(disk: BufferedReader) -> str:
-    """Return the name of a file's compression format, or "" if it is not compressed."""
+    """Identify a file's compression by its magic number. Return "" if it is not compressed."""
     start = disk.peek(10)
     if start.startswith(b"\x1f\x8b"):
         return "gzip"
     if start.startswith(b"\xfd7zXZ\x00"):
         return "xz"
-    if start.startswith(b"\x28\xb5\x2f\xfd") or start[1:4] == b"*M\x18":  # or skippable frame
+
+    is_skippable_frame = start[1:4] == b"*M\x18"  # its first byte varies
+    if start.startswith(b"\x28\xb5\x2f\xfd") or is_skippable_frame:
         return "zstd"
-    if re.match(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)", start):  # a block, or an empty stream's end
+
+    # Text can start with "BZh" too, so also require a first block, or the end of an empty stream.
+    if re.match(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)", start):
         return "bzip2"
     return ""
 

@@ -35,12 +35,16 @@ _CAPITAL_SIGMA = "\u03a3"
 _FINAL_SIGMA = "\u03c2"
 
 
+def _open_local(path: str) -> BufferedReader:
+    return open(path, "rb")
+
+
 def count_parts(
     parts: Iterable[Part],
     tokenizer: str,
     errors: str,
     progress: Progress = lambda _: None,
-    open_file: Callable[[str], AbstractContextManager[BufferedReader]] | None = None,
+    open_file: Callable[[str], AbstractContextManager[BufferedReader]] = _open_local,
 ) -> Iterator[Columns]:
     """Count several files or parts of files. A word's count may be spread over several items.
 
@@ -55,7 +59,7 @@ def count_parts(
 
     def texts() -> Iterator[str]:
         for part in parts:
-            with open_file(part.path) if open_file else open(part.path, "rb") as disk:
+            with open_file(part.path) as disk:
                 try:
                     yield from _texts(reader.blocks(disk, part), part, csv_version)
                 except ValueError as error:
@@ -151,16 +155,25 @@ def _texts(blocks: Iterator[str], part: Part, csv_version: int) -> Iterator[str]
 
 
 def _whole_words(blocks: Iterator[str]) -> Iterator[str]:
-    """Yield the same text as ``blocks``, but only ever break it after whitespace."""
+    """Yield the same text as ``blocks``, but only ever break it after whitespace.
+
+    For example, the blocks "a b" and "c d" become "a ", "bc " and "d".
+    """
     carried_over = ""  # a word that may continue in the next block
     for block in blocks:
-        last_word = "" if block[-1].isspace() else block.rsplit(maxsplit=1)[-1]
-        if len(last_word) == len(block):  # the whole block is within one word
+        unfinished_word = _word_at_end(block)
+        if unfinished_word == block:
             carried_over += block
         else:
-            yield carried_over + block.removesuffix(last_word)
-            carried_over = last_word
+            yield carried_over + block.removesuffix(unfinished_word)
+            carried_over = unfinished_word
     yield carried_over
+
+
+def _word_at_end(text: str) -> str:
+    if text[-1].isspace():
+        return ""
+    return text.rsplit(maxsplit=1)[-1]
 
 
 def _unchanged(counts: Counter[str]) -> Counter[str]:

@@ -10,6 +10,7 @@ import re
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from enum import Enum, auto
 from functools import lru_cache
 from io import BufferedReader
 from itertools import accumulate, chain, islice, pairwise
@@ -106,15 +107,16 @@ def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Pa
         yield whole
         return
 
-    disk.seek(header_bytes)
+    quoting = "none" if is_json else whole.quoting  # JSON has no line breaks inside its quotes
     part = whole
-    for end in _likely_record_ends(disk, "none" if is_json else whole.quoting, min(size, CHUNK)):
-        if end < part.start + size:
+    disk.seek(header_bytes)
+    for end in _likely_record_ends(disk, quoting, step=min(size, CHUNK)):
+        if end - part.start < size:
             continue
 
         yield part._replace(end=end)
         part = whole._replace(start=end, header=header_bytes, encoding="")
-        if is_json:  # Every line starts a record, so there is no need to read the lines between.
+        if is_json:  # There are no quotes to count, so let the search jump to the next cut.
             disk.seek(end + size)
     yield part
 
@@ -162,21 +164,21 @@ def _can_end_part(lines: bytes) -> bool:
 
 
 def count_records(
-    whole: Part, parts: Mapping[tuple[int, int], int], rules: int, errors: str
+    whole: Part, ranges: Mapping[tuple[int, int], int], rules: int, errors: str
 ) -> Counter[str]:
     """Count the words in selected byte ranges of a file, as tweets-csv does.
 
-    `parts` maps each (offset, length) to the number of times it should be counted. Raises
+    `ranges` maps each (offset, length) to the number of times it should be counted. Raises
     ValueError if a range contains a partial record.
     """
-    text, character_offsets = _decode_file(whole, parts, errors)
+    text, character_offsets = _decode_file(whole, ranges, errors)
     if serial_json.is_json(text, has_titles=True):
         records: _JsonRecords | _CsvRecords = _JsonRecords(text, whole.column)
     else:
         records = _CsvRecords(text, whole, rules)
 
     counts: Counter[str] = Counter()
-    for (offset, length), times in parts.items():
+    for (offset, length), times in ranges.items():
         start = character_offsets[offset]
         end = character_offsets[offset + length]
         if start not in records.boundaries or end not in records.boundaries:
@@ -245,9 +247,10 @@ def values(chunks: Iterable[str], rules: int, part: Part) -> Iterator[list[str]]
     if the file is malformed.
     """
     # Merge the first few chunks, so that the first one shows the format and the header.
-    chunks = iter(chunks)
-    begin = "".join(islice(chunks, HEADER_CHARACTERS // CHUNK + 1))
-    chunks = chain([begin], chunks)
+    later_chunks = iter(chunks)
+    chunks_to_merge = HEADER_CHARACTERS // CHUNK + 1
+    begin = "".join(islice(later_chunks, chunks_to_merge))
+    chunks = chain([begin], later_chunks)
 
     # With --column, an empty file is JSON Lines without records, rather than CSV without a header.
     is_empty_json = part.by_field and not begin.strip("\ufeff \t\r\n")
@@ -259,19 +262,23 @@ def values(chunks: Iterable[str], rules: int, part: Part) -> Iterator[list[str]]
 
 def _csv_values(chunks: Iterator[str], rules: int, part: Part) -> Iterator[list[str]]:
     """Yield non-empty lists of the column's values. The first chunk must include the header."""
-    chunks = _masked(chunks, part.quoting)
-    begin = next(chunks)
+    masked_chunks = _masked(chunks, part.quoting)
+    begin = next(masked_chunks)
     dialect = _dialect(begin, rules, part.column, part.quoting)
 
-    chunks = chain([begin[dialect.start :]], chunks)
+    # The table starts with the header, below any titles.
+    table: Iterator[str] = chain([begin[dialect.start :]], masked_chunks)
     if rules >= 4:
-        chunks = _without_empty_end(chunks, dialect)
+        table = _without_empty_end(table, dialect)
 
-    batches = filter(None, _column(chunks, dialect, is_masked=part.quoting != "standard"))
-    _column_name, *first_values = next(batches)  # the header is read like any other row
+    batches = _column(table, dialect, is_masked=part.quoting != "standard")
+    non_empty_batches = filter(None, batches)
+
+    # The header is read like any other row, so the very first value is the column's name.
+    _column_name, *first_values = next(non_empty_batches)
     if first_values:
         yield first_values
-    yield from batches
+    yield from non_empty_batches
 
 
 def _column(chunks: Iterator[str], dialect: _Dialect, *, is_masked: bool) -> Iterator[list[str]]:
@@ -302,6 +309,7 @@ class _RegularReader:
 
     def read(self, text: str) -> tuple[list[str], str]:
         """Return the values of the regular records at the start of ``text``, and the remainder."""
+        # Each row is (quoted value, unquoted value, unread text), and at most one of them is set.
         rows = _record(self._dialect, self._is_careful).findall(text)
         unread = ""
         if rows:
@@ -309,10 +317,11 @@ class _RegularReader:
         if unread:
             rows.pop()
 
+        # The fast pattern can mistake two lines for one record. If it has, stop using it.
         if not self._is_careful and self._overran_a_line(text, rows, unread):
             self._is_careful = True
             return self.read(text)
-        return [bare or quoted.replace('""', '"') for quoted, bare, _ in rows], unread
+        return [unquoted or quoted.replace('""', '"') for quoted, unquoted, _ in rows], unread
 
     def _overran_a_line(self, text: str, rows: list[tuple[str, str, str]], unread: str) -> bool:
         """Return True unless every line break ends a row, is quoted in our column or is unread."""
@@ -324,26 +333,31 @@ class _RegularReader:
 
 @lru_cache
 def _record(dialect: _Dialect, is_careful: bool) -> re.Pattern[str]:
-    """Match a record with all of its fields, and capture the column's quoted or unquoted text.
+    """Return a pattern that matches a record with all of its fields, or else all remaining text.
 
-    Failing that, the third group captures all remaining text. Unless ``is_careful`` is set, a field
-    can wrongly run past the end of its line, because excluding one character is twice as fast.
+    Its three groups are the column's quoted text, its unquoted text and that remaining text.
+
+    Unless ``is_careful`` is set, only the last field stops at a line break, because excluding just
+    the separator is twice as fast. The other fields can then wrongly run into the next line.
     """
     separator = re.escape(dialect.separator)
     fields = []
     for index in range(dialect.width):
-        stops_at_line_end = is_careful or index == dialect.width - 1
-        stops = rf"{separator}\r\n" if stops_at_line_end else separator
-
-        quoted = '[^"]*+(?:""[^"]*+)*'
-        unquoted = f"[^{stops}]*+"
-        if index == dialect.column:
-            quoted = f"({quoted})"
-            unquoted = f"({unquoted})"
-        fields.append(f'(?>"{quoted}"|(?!"){unquoted})')
+        is_last = index == dialect.width - 1
+        excluded = rf"{separator}\r\n" if is_careful or is_last else separator
+        fields.append(_field(excluded, capture=index == dialect.column))
 
     record = separator.join(fields) + dialect.line_end
     return re.compile(f"{record}|(.+)", re.DOTALL)
+
+
+def _field(excluded: str, *, capture: bool) -> str:
+    """Return the pattern for a field that is either quoted, or has no ``excluded`` characters."""
+    quoted = '[^"]*+(?:""[^"]*+)*'
+    unquoted = f"[^{excluded}]*+"
+    if capture:
+        return f'(?>"({quoted})"|(?!")({unquoted}))'
+    return f'(?>"{quoted}"|(?!"){unquoted})'
 
 
 def _without_empty_end(chunks: Iterable[str], dialect: _Dialect) -> Iterator[str]:
@@ -515,30 +529,44 @@ def _read_row(text: str, start: int, separator: str, *, skip_spaces: bool) -> tu
     return fields, "\n"
 
 
+class _Place(Enum):
+    """Where a scan of a title row is, which determines what a quote or a space means."""
+
+    #: At the start of the row, or just after a closing quote.
+    BEFORE_TEXT = auto()
+    #: After a separator, where spaces are padding.
+    AFTER_SEPARATOR = auto()
+    IN_QUOTES = auto()
+    #: In text without quotes, where a quote is an ordinary character.
+    IN_TEXT = auto()
+
+
 def _end_of_title(begin: str, start: int) -> int:
     """Return the offset of a title row's line ending. The row may use any separator."""
-    in_quotes = False
-    in_unquoted_text = False  # where a quote is an ordinary character
-    after_separator = False  # where spaces are padding
-
+    place = _Place.BEFORE_TEXT
     for offset in range(start, len(begin)):
         character = begin[offset]
-        if in_quotes:
-            in_quotes = character != '"'
-        elif character in "\r\n":
+        if character in "\r\n" and place is not _Place.IN_QUOTES:
             return offset
-        elif character == '"' and not in_unquoted_text:
-            in_quotes = True
-            after_separator = False
-        else:
-            is_padding = character == " " and after_separator
-            after_separator = character in SEPARATORS or is_padding
-            in_unquoted_text = not after_separator
+        place = _place_after(character, place)
     return len(begin)
 
 
+def _place_after(character: str, place: _Place) -> _Place:
+    """Return where the scan of a title row is after it reads one more character."""
+    if place is _Place.IN_QUOTES:
+        return _Place.BEFORE_TEXT if character == '"' else _Place.IN_QUOTES
+    if character == '"' and place is not _Place.IN_TEXT:
+        return _Place.IN_QUOTES
+
+    is_padding = character == " " and place is _Place.AFTER_SEPARATOR
+    if character in SEPARATORS or is_padding:
+        return _Place.AFTER_SEPARATOR
+    return _Place.IN_TEXT
+
+
 def _rows(chunks: Iterable[str], dialect: _Dialect) -> Iterator[tuple[int, list[str]]]:
-    """Yield the number of the last line, and the fields, of every row that is not blank."""
+    """Yield (number of the row's last line, fields) for every row that is not blank."""
     whitespace = f" \t{_LF}{_SPACE}".replace(dialect.separator, "")
     lines = _Lines(chunks, dialect)
     rows = csv.reader(lines, delimiter=dialect.separator, skipinitialspace=dialect.padded)
@@ -551,7 +579,8 @@ def _rows(chunks: Iterable[str], dialect: _Dialect) -> Iterator[tuple[int, list[
         if len(fields) <= 1:
             # Only the line itself shows whether this is a blank line or a quoted blank field.
             line = lines.block[rows.line_num - lines.first_number]
-            if not line.rstrip("\r\n").lstrip(whitespace):
+            is_blank = not line.rstrip("\r\n").lstrip(whitespace)
+            if is_blank:
                 continue
         yield rows.line_num, fields
 

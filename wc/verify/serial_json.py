@@ -18,6 +18,7 @@ def is_json(begin: str, *, has_titles: bool) -> bool:
     """Return True if a file that starts with this text holds JSON Lines.
 
     If ``has_titles`` is set, an object that is followed by something else is a CSV file's title.
+    For example, the line `{"version": 2}` may be followed by the header `id,text`.
     """
     head = begin.lstrip("\ufeff \t\r\n")[:4096]
     lines = (line.strip("\ufeff \t\v\f") for line in re.split("[\r\n]", head))
@@ -25,8 +26,9 @@ def is_json(begin: str, *, has_titles: bool) -> bool:
     first = next(non_blank_lines, "")
     second = next(non_blank_lines, "")
 
+    first_ends_object = "}" in first
     second_is_not_json = bool(second) and not second.startswith("{")
-    if has_titles and "}" in first and second_is_not_json:
+    if has_titles and first_ends_object and second_is_not_json:
         return False
 
     # In pretty-printed JSON, the first key is on the second line.
@@ -51,14 +53,15 @@ def _texts(lines: list[str], name: str, first_number: int) -> list[str]:
     """Return the field's text on each line that is not blank. Raises ValueError like `values`."""
     keys = name.split(".")
     texts = []
-    for index, decoded in enumerate(_decode_all(lines)):
+    for index, values_on_line in enumerate(_decode_all(lines)):
         try:
             # Unless decoding all lines at once gave one value for this line, decode it separately.
-            records = decoded if len(decoded) == 1 else _decode(lines[index])
-            for record in records:
+            records = values_on_line if len(values_on_line) == 1 else _decode(lines[index])
+            for record in records:  # there is one, or none if the line is blank
                 if not isinstance(record, dict):
                     raise ValueError("It is not an object.")
 
+                # Usually, the field is a top-level string. Otherwise, search lists and objects.
                 text = record.get(name)
                 if not isinstance(text, str):
                     text = " ".join(_items(_matches(record, keys)))
@@ -109,8 +112,9 @@ def _matches(node: Json, keys: list[str]) -> list[Json]:
         return matches
 
     if isinstance(node, dict):
-        # A key can contain dots. Try all of the keys as one, then the first, the first two, etc.
-        for length in (len(keys), *range(1, len(keys))):
+        # A key can contain dots. For the name a.b.c, try the key "a.b.c", then "a", then "a.b".
+        key_lengths = (len(keys), *range(1, len(keys)))
+        for length in key_lengths:
             key = ".".join(keys[:length])
             if key in node and (matches := _matches(node[key], keys[length:])):
                 return matches

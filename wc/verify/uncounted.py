@@ -61,22 +61,25 @@ def _judge_remote(urls: Collection[str], listed: float) -> dict[str, Uncounted]:
 
 
 def _judge_local(paths: set[str], counted: set[str], listed: float) -> dict[str, Uncounted]:
-    """Say why each path is not among the ``counted``, unless it was counted by another name."""
-    directories = {os.path.dirname(path) for path in counted if not storage.is_url(path)}
-    planned = _with_ancestors(directories)
+    """Say whether each path was "missed", or appeared "later" than the time ``listed``.
 
-    # A directory with several names is only counted under one of them.
+    A directory with several names is only counted under one of them, so a path is left out if its
+    file is among the ``counted`` under another name.
+    """
+    counted_directories = {os.path.dirname(path) for path in counted if not storage.is_url(path)}
+    existing_directories = _with_ancestors(counted_directories)
+
     real_path = cache(os.path.realpath)
     aliases: defaultdict[str, list[str]] = defaultdict(list)
-    for directory in directories:
+    for directory in counted_directories:
         aliases[real_path(directory)].append(directory)
 
     reasons: dict[str, Uncounted] = {}
     for path in paths:
         directory, name = os.path.split(path)
-        other_paths = (f"{alias}/{name}" for alias in aliases[real_path(directory)])
-        if counted.isdisjoint(other_paths):
-            reasons[path] = "missed" if _was_there(path, listed, planned) else "later"
+        if any(f"{alias}/{name}" in counted for alias in aliases[real_path(directory)]):
+            continue
+        reasons[path] = "missed" if _was_there(path, listed, existing_directories) else "later"
     return reasons
 
 
@@ -111,7 +114,9 @@ def _expand(pattern: str) -> Iterator[str]:
 def _root_and_parts(pattern: str) -> tuple[str, list[str]]:
     """Split a pattern into the place to start from, and the components to match below it.
 
-    There are no components if the pattern is the URL of a single file, which needs no listing.
+    For example, "s3://b/logs/*" gives ("s3://b", ["logs", "*"]), and "/logs/*" gives
+    ("", ["logs", "*"]). There are no components for the URL of a single file, which needs no
+    listing.
     """
     root, *parts = pattern.split("/")
     if not storage.is_url(pattern):
@@ -121,8 +126,8 @@ def _root_and_parts(pattern: str) -> tuple[str, list[str]]:
     if has_query or not any(_has_wildcard(part) for part in parts):
         return pattern, []
 
-    _, bucket, *key_parts = parts
-    return f"{root}//{bucket}", key_parts
+    scheme, _, bucket, *key_parts = pattern.split("/")
+    return f"{scheme}//{bucket}", key_parts
 
 
 def _walk(root: str, parts: list[str], skipped: tuple[str, ...]) -> Iterator[str]:
@@ -169,8 +174,10 @@ def _matches(directory: str, part: str, *, is_last: bool) -> list[_Entry]:
 
     name = re.sub(r"\[(.)\]", r"\1", part)  # remove the escapes
     path = f"{directory}/{name}"
-    is_file = is_last and os.path.isfile(path)
-    return [_Entry(path, is_directory=not is_file)]
+    if is_last and os.path.isfile(path):
+        return [_Entry(path, is_directory=False)]
+    # Take anything else for a directory. If it is not one, we will find nothing in it.
+    return [_Entry(path, is_directory=True)]
 
 
 def _remote_matches(directory: str, part: str) -> list[_Entry]:
