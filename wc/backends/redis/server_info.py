@@ -32,7 +32,7 @@ class ServerInfo(msgspec.Struct, frozen=True):
     number_of_functions: int = 0
 
     # Persistence.
-    loading: int = 0
+    loading: int | None = None
     latest_fork_usec: int = 0
     rdb_saves: int = 0
     rdb_last_save_time: int = 0
@@ -89,6 +89,11 @@ class ServerInfo(msgspec.Struct, frozen=True):
     def size(self) -> int:
         """The number of keys and functions on the server."""
         return self.key_count + self.number_of_functions
+
+    @property
+    def has_loaded(self) -> bool:
+        """True if the server says that it has loaded its data, so that ``size`` can be trusted."""
+        return self.loading == 0
 
     @property
     def has_data(self) -> bool:

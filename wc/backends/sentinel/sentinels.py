@@ -117,13 +117,13 @@ def primary(states: States) -> Endpoint | None:
 
 
 def server_info(server: ReplicaAddress, login: Login) -> ServerInfo | None:
-    """Return a server's INFO, or None if it is unreachable or is still loading its data."""
+    """Return a server's INFO, or None if it is unreachable or has not loaded its data."""
     with login.client(server) as client:
         try:
             info = ServerInfo.read(client)
         except (redis.RedisError, OSError):
             return None
-    return None if info.loading else info
+    return info if info.has_loaded else None
 
 
 def silent(servers: tuple[ReplicaAddress, ...], login: Login) -> list[str]:

@@ -161,3 +161,22 @@ def test_a_replica_keeps_its_previous_role_if_no_sentinel_responds(tmp_path):
     client = login.client.return_value.__enter__.return_value
     client.info.side_effect = client.sentinel_masters.side_effect = redis.ConnectionError
     assert start.choose_primary(replace(SETUP, work=tmp_path, data=tmp_path), login) == SERVERS[1]
+
+
+@pytest.mark.parametrize(
+    ("reply", "is_known"),
+    [
+        ({"run_id": "a1", "loading": 0, "number_of_functions": 0, "role": "slave"}, True),
+        ({"run_id": "a1", "loading": 1, "number_of_functions": 0, "role": "slave"}, False),
+        ({"run_id": "a1", "redis_mode": "sentinel"}, False),
+    ],
+)
+def test_a_server_is_empty_only_if_it_says_that_it_has_loaded_its_data(reply, is_known):
+    """Otherwise, an empty server could become the primary, and the real data would be lost."""
+    login = mock.MagicMock()
+    login.client.return_value.__enter__.return_value.info.return_value = reply
+    infos = start.candidates.survey(SERVERS[1:], login)
+    reason = start.obstacle(SETUP, False, infos, {})
+    assert reason == (
+        "" if is_known else "is empty and is waiting for h2 and h3, which may have data"
+    )
