@@ -174,8 +174,7 @@ class Job(ABC):
                 return self._reduce(number)
             except DamagedRun as error:
                 map_task = error.path.name
-                can_rerun = bool(self.splits.get(map_task))
-                if not can_rerun:
+                if not self.splits.get(map_task):  # We cannot rerun a task without its input.
                     raise
                 self.map(map_task, again=True)
 
@@ -202,18 +201,20 @@ class Job(ABC):
             with atomic_file.replacing(new_file, durable=is_reduce_task) as file:
                 yield file, scratch
 
+            # If an earlier attempt left a different file, either that file is corrupt or the task
+            # is not deterministic.
             differs = not again and _differs_from_earlier_attempt(new_file, path)
-            if differs and not is_reduce_task:
-                # The earlier file may only differ because it is corrupt. If so, replace it.
-                again = not self._is_intact(path)
+            earlier_is_corrupt = differs and not is_reduce_task and not self._is_intact(path)
+            is_deterministic = not differs or earlier_is_corrupt
 
-            if again or not path.exists():
+            replaces_earlier = again or earlier_is_corrupt
+            if replaces_earlier or not path.exists():
                 new_file.rename(path)
             if is_reduce_task:
                 atomic_file.sync(self.output)
 
             seconds = round(time.monotonic() - began, 3)
-            note = Attempt(seconds=seconds, same=again or not differs, again=again)
+            note = Attempt(seconds=seconds, same=is_deterministic, again=replaces_earlier)
             json_lines.append(self.folder / "notes" / name, [note], durable=False)
         finally:
             shutil.rmtree(scratch, ignore_errors=True)

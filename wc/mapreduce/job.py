@@ -214,7 +214,8 @@ class MapReduceJob(Job):
         """
         app = self.app
         format_line = self._line_formatter()
-        always_repeats_key = self.version >= 3 and app.reduce_uses_key
+        # Suspect the mistake until one of the first lines disproves it.
+        may_repeat_key = self.version >= 3 and app.reduce_uses_key
         line_count = 0
         for key, values in key_groups:
             for result in app.reduce(key, values):
@@ -224,10 +225,10 @@ class MapReduceJob(Job):
                     raise app.failure("reduce", error, f"key {key!r}") from error
 
                 line_count += 1
-                if always_repeats_key and line_count <= CHECKED_LINES:
-                    always_repeats_key = repeats_key(key, result)
+                if may_repeat_key and line_count <= CHECKED_LINES:
+                    may_repeat_key = repeats_key(key, result)
 
-        return Counter(lines=line_count, repeats=line_count if always_repeats_key else 0)
+        return Counter(lines=line_count, repeats=line_count if may_repeat_key else 0)
 
     def _line_formatter(self) -> Callable[[Value, Value], bytes]:
         """Return the function that turns a key and a result into a line of output."""
@@ -249,10 +250,13 @@ def groups(pairs: Iterable[sorted_runs.Pair], scratch: Path | None = None) -> It
         encoded_values: Iterator[bytes] = map(itemgetter(1), pairs_of_key)
 
         if type(key) is not str:
-            # Sorting stores a key such as 4.0 as 4. Its original form precedes the real values.
-            while (first := next(encoded_values)).startswith(TYPED_KEY):
-                key = decode(first.removeprefix(TYPED_KEY))
-            encoded_values = chain((first,), encoded_values)
+            # A key such as 4.0 is stored as 4. The map tasks add its original form as an extra
+            # value, which sorts before the real ones.
+            first_value = next(encoded_values)
+            while first_value.startswith(TYPED_KEY):
+                key = decode(first_value.removeprefix(TYPED_KEY))
+                first_value = next(encoded_values)
+            encoded_values = chain((first_value,), encoded_values)  # Put the real one back.
 
         if scratch:
             yield key, stored(encoded_values, scratch)

@@ -94,7 +94,8 @@ class MapOutput:
         for pair in pairs:
             key, value = pair
 
-            # Consecutive pairs often share one value object, which only needs inspecting once.
+            # Consecutive pairs often share one value object. In that case, `plain_value` and
+            # `value_bytes` are still correct from the previous pair.
             if value is not previous_value:
                 if type(pair) is not tuple:
                     require_pair(pair)
@@ -128,7 +129,10 @@ class MapOutput:
         for key, value in pairs:
             if type(value) is not int:
                 value = integer(value)  # noqa: PLW2901
-            sums[key if type(key) is str else self._group_name(key)] += value
+            if type(key) is str:  # A string is its own group name.
+                sums[key] += value
+            else:
+                sums[self._group_name(key)] += value
 
         new_key_count = len(sums) - keys_before
         if new_key_count:
@@ -149,11 +153,11 @@ class MapOutput:
         if FLOAT not in typed and NAMED not in typed:
             return typed
 
-        name, original = comparable(key, typed)
-        # Remember the key's original form. If it has several, the choice must not depend on the
-        # order of the input, so keep the greatest.
-        if original > self._typed_keys.get(name, b""):
-            self._typed_keys[name] = original
+        # The name loses the type of a key such as 4.0, so remember its original form. If equal
+        # keys have different forms, keep the greatest, which does not depend on the input's order.
+        name, original_form = comparable(key, typed)
+        if original_form > self._typed_keys.get(name, b""):
+            self._typed_keys[name] = original_form
         return name
 
     def limit(self) -> None:
@@ -222,10 +226,14 @@ class MapOutput:
                 raise self._app.failure("map", error, f"key {decode(key)!r}") from error
 
     def _encode_groups(self, part: Iterable[tuple[bytes, list[Value]]]) -> Iterator[Pair]:
-        """Yield an encoded pair for each value, in order, after its key's typed form if any."""
+        """Yield an encoded pair for each of each key's values, in sorted order.
+
+        If a key needs its typed form to be restored, an extra pair with that form comes first.
+        """
         encode = self._encode
         typed_keys = self._typed_keys
-        # Many keys may have the same single value, such as a path. It is only encoded once.
+
+        # Many keys may have the same single value, such as a path, so remember its encoding.
         cached_value: object = _NO_VALUE
         cached_encoding = b""
         for key, values in part:

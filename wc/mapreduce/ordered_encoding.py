@@ -156,21 +156,21 @@ def _encode_class(kind: Any) -> bytes:
 
 
 @lru_cache(256)
-def _find_class(description: str) -> type[tuple[Value, ...]]:
+def _find_class(description: str) -> Any:
     """Return a named tuple's class, or one with the same fields if it is local to a function."""
     module_name, qualified_name, *fields = description.split(" ")
     for candidate in _class_candidates(module_name, qualified_name):
         has_name = isinstance(candidate, type) and candidate.__qualname__ == qualified_name
         if has_name and getattr(candidate, "_fields", None) == tuple(fields):
-            return candidate  # type: ignore[return-value]
+            return candidate
 
     class_name = qualified_name.split(".")[-1]
     return namedtuple(class_name, fields, rename=True)
 
 
-def _class_candidates(module_name: str, qualified_name: str) -> list[object]:
+def _class_candidates(module_name: str, qualified_name: str) -> list[Any]:
     """Return the objects in a module that may be a certain class, starting with the likeliest."""
-    candidates: list[object] = []
+    candidates: list[Any] = []
     with suppress(ImportError, AttributeError):
         module = import_module(module_name)
         # The class may be assigned to a variable with a different name.

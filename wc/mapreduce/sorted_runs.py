@@ -171,12 +171,13 @@ def merge(runs: Sequence[Blocks], folder: Path) -> Iterator[Pair]:
     """
     files_written = 0
     while len(runs) > MAX_RUNS:
+        # Replace the first MAX_RUNS runs with a single one, which is kept in a file.
         path = folder / f"merged-{files_written}"
         with path.open("wb") as file:
             merged_pairs = chain.from_iterable(_merge_blocks(runs[:MAX_RUNS]))
-            write(file, [merged_pairs])
+            write(file, parts=[merged_pairs])
         files_written += 1
-        runs = [*runs[MAX_RUNS:], read(path, 0)]
+        runs = [*runs[MAX_RUNS:], read(path, part=0)]
 
     return chain.from_iterable(_merge_blocks(runs))
 

@@ -79,8 +79,8 @@ class StoredJob:
         s3.abort_uploads(f"{self.url}/")
         try:
             system, path = storage.filesystem(self.url)
-            # On a file system, removing a directory also removes the files in it. They are later
-            # in the list, so they will not be found.
+            # The list has each directory before its files. On a file system, those are gone by
+            # the time their turn comes, which raises FileNotFoundError.
             with storage.translate_errors(self.url), suppress(FileNotFoundError):
                 if names := system.find(path, withdirs=True):
                     system.rm(names, recursive=True)

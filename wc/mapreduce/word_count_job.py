@@ -39,9 +39,9 @@ from wc.mapreduce.formats.output_directory import PART
 NOTES_PREFIX = "notes: "
 #: The counter name prefix for a reduce task's most frequent words.
 WORD_PREFIX = "word: "
-#: By default, the input is divided into MAPS tasks, unless their size would leave these limits.
-#: The upper limit bounds the memory that a map task needs.
-MAPS = 16
+#: By default, the input is divided into this many map tasks.
+DEFAULT_MAPS = 16
+#: The limits on the default size of a map task. The upper one bounds the memory that it needs.
 MIN_TASK_BYTES = 4 << 20
 MAX_TASK_BYTES = 128 << 20
 #: The maximum number of map tasks.
@@ -110,10 +110,10 @@ class WordCountJob(Job):
     def _reduce(self, number: int) -> Counters:
         """Write the totals of a reduce task's words, and return its top words as counters."""
         name = PART.format(number)
-        tally = new_tally(self.reduces)
+        tally = new_tally(self.reduces)  # It is faster if it knows how the deltas were divided.
         with self._attempt(name, self.output / name) as (file, _):
             self._add_map_outputs(number, tally)
-            file.writelines(tally.tsv(0))
+            file.writelines(tally.tsv(0))  # A limit of 0 means all the words.
 
         counters: Counters = Counter()
         if self.top:
@@ -178,13 +178,16 @@ def _count_as_one_stream(splits: Batch, reading: Reading) -> tuple[bytes, Record
 
 def _count_separately(splits: Batch, reading: Reading) -> tuple[bytes, RecordNotes]:
     """Count each split, and return the sum of their deltas and of their notes."""
-    tally = new_tally()
     notes = RecordNotes()
+    if len(splits) == 1:  # There is nothing to add up, so avoid building a tally.
+        packed, split_notes = split_counts.count(splits[0], reading)
+        notes.add(split_notes)
+        return packed, notes
+
+    tally = new_tally()
     for split in splits:
         packed, split_notes = split_counts.count(split, reading)
         notes.add(split_notes)
-        if len(splits) == 1:  # There is nothing to add up.
-            return packed, notes
         tally.add(packed)
     return tally.pack(), notes
 
@@ -199,7 +202,7 @@ def _kernel_warning() -> Counters:
         f"{_reason_for_python_kernel()}. The counts are the same, but they take about ten times "
         "as long."
     )
-    return Counter([f"{WARNING_PREFIX}{message}"])
+    return Counter({f"{WARNING_PREFIX}{message}": 1})
 
 
 def _reason_for_python_kernel() -> str:
@@ -224,7 +227,7 @@ def map_tasks(
     """
     total_cost = sum(max(_cost(file, file.size), MIN_FILE_BYTES) for file in files)
     if not task_bytes:
-        even_share = total_cost // MAPS + 1
+        even_share = total_cost // DEFAULT_MAPS + 1
         task_bytes = min(max(even_share, MIN_TASK_BYTES), MAX_TASK_BYTES)
 
     files_per_split = 1 if reading.is_csv else FILES_PER_SPLIT
@@ -234,9 +237,11 @@ def map_tasks(
     tasks: dict[str, Batch] = {}
     for number, batch in enumerate(_batches(splits, task_bytes)):
         if number >= MAX_MAPS:
+            # Suggest twice the even share, because batches may be only half full.
+            suggested_bytes = 2 * total_cost // MAX_MAPS + 1
             raise CannotRunJob(
                 f"The input would be divided into more than {MAX_MAPS:,} map tasks. Set "
-                f"--split-size to {2 * total_cost // MAX_MAPS + 1} or more."
+                f"--split-size to {suggested_bytes} or more."
             )
         tasks[str(number)] = batch
     return tasks

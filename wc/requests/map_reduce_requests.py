@@ -74,7 +74,7 @@ class OpenTasks(TaskRequest[OpenReply], command="open-tasks", timeout=None):
         from wc.mapreduce.on_cluster import job_of
 
         inputs = chaining.resolve(self.inputs)
-        job = job_of(self.tasks, {})
+        job = job_of(self.tasks, splits={})
         if self.publishes:
             output_directory.require_available(self.tasks.output)
 
@@ -82,7 +82,8 @@ class OpenTasks(TaskRequest[OpenReply], command="open-tasks", timeout=None):
         if not existed:
             job.make_folder()
         elif not (job.folder / "notes").is_dir():
-            # The job deletes its directory at the end, so it must not take over someone else's.
+            # Every job directory has `notes`, so this one is someone else's. We must not take it
+            # over, because the job deletes its directory at the end.
             raise FileExistsError(
                 f"{job.folder} already exists and is not a job directory. "
                 "Choose a different --name or --folder."
@@ -126,7 +127,7 @@ class CheckApp(TaskRequest[AppReply], command="check-app", timeout=None):
                 "choose a directory that all hosts share."
             )
         with discard_output():
-            app = job_of(self.tasks, {}).app
+            app = job_of(self.tasks, splits={}).app
         return {
             "reader": app.reader,
             "splittable": app.reader in SPLITTABLE,
@@ -203,9 +204,13 @@ class EndTasks(TaskRequest[EndReply], command="end-tasks", timeout=None):
         from wc.mapreduce.formats import contents, output_directory
         from wc.mapreduce.on_cluster import job_of, splits_of
 
-        job = job_of(self.tasks, {})
-        counters = _task_counters(host, self.tasks.maps)
-        counters.update(_task_counters(host, self.job))
+        job = job_of(self.tasks, splits={})
+
+        # The map phase and the reduce phase each ran as a job of its own.
+        map_phase = self.tasks.maps
+        reduce_phase = self.job
+        counters = _task_counters(host, map_phase)
+        counters.update(_task_counters(host, reduce_phase))
         figures = job_summary.figures(counters, job.notes())
 
         if self.publishes:
@@ -213,7 +218,7 @@ class EndTasks(TaskRequest[EndReply], command="end-tasks", timeout=None):
                 contents.record(job.output, escapes=self.escapes)
             output_directory.publish(job.output, self.tasks.output)
 
-        map_tasks = splits_of(self.tasks.maps, host.replicas)
+        map_tasks = splits_of(map_phase, host.replicas)
         return {**figures, "maps": len(map_tasks)}
 
 
@@ -224,7 +229,8 @@ def _task_counters(host: LocalHost, job: str) -> Counter[str]:
 
     replica, spec = find_spec(job, host.replicas)
     store = host.replicas.by_name[replica].job(job)
-    return Counter(dict(top(store, spec, 0)["words"]))
+    all_counts = top(store, spec, limit=0)
+    return Counter(dict(all_counts["words"]))
 
 
 class ClearTasks(TaskRequest[NoReply], command="clear-tasks", timeout=None):

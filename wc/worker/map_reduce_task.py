@@ -56,6 +56,7 @@ class Task:
         self._replicas = replicas
         self._split = claim.split
         self._name = map_task(claim.origin, claim.seq)
+        # A failed task moves on to the other hosts, so each gets an equal share of the attempts.
         self._attempts = math.ceil(config.max_deliveries / len(spec.origins))
         self._log = config.jobs / spec.name / f"task-{self._name}.log"
         self.path = claim.split.path if isinstance(claim.split, FileSplit) else ""
@@ -102,7 +103,7 @@ class Task:
             return False
 
         folder = JobFolder(self._log.parent)
-        outcome = folder.outcome() or folder.earlier_outcome(0)
+        outcome = folder.outcome() or folder.earlier_outcome(revision=0)
         return bool(outcome and outcome.get("complete"))
 
     def _run(self) -> Generator[bytes, None, None]:
@@ -158,12 +159,12 @@ class Task:
                 yield b""
 
             match self._receive(process, receiver):
-                case str(current_file):
+                case str(current_file):  # The task has moved on to another of its files.
                     self.path = current_file
-                case [counters]:
+                case [counters]:  # It has succeeded.
                     self._counters = counters
                     return
-                case [_, reason]:
+                case [_, reason]:  # It has failed.
                     raise TaskFailed(reason)
 
     def _check_deadline(self, deadline: float) -> None:

@@ -31,20 +31,26 @@ EXPECTED_ERRORS = (AppError, BadInput, InputChanged, DamagedRun)
 def run(job: MapReduceJob, task: str | int, log: str, sender: Connection) -> None:
     """Run a map task if ``task`` is a name, or a reduce task if it is a number.
 
-    The result is sent to the worker through ``sender``, as [counters] on success or [{}, reason] on
-    failure. If the split consists of several small files, each file's path is also sent just before
-    the file is read.
+    The worker receives these messages through ``sender``:
+
+    - A path, before each file is read, if the split consists of several small files.
+    - `[counters]`, if the task succeeds.
+    - `[{}, reason]`, if it fails.
     """
     _set_up_process(log)
     try:
-        counters = job.map(task, on_file=sender.send) if isinstance(task, str) else job.reduce(task)
+        if isinstance(task, str):  # noqa: SIM108 - clearer on several lines
+            counters = job.map(task, on_file=sender.send)
+        else:
+            counters = job.reduce(task)
         sender.send([dict(counters)])
     except EXPECTED_ERRORS as error:
         sender.send([{}, str(error)])
     except Exception as error:
         with suppress(OSError):  # The log's disk may be full.
             traceback.print_exc()
-        sender.send([{}, f"{printable(job.app_path)}: {type(error).__name__}: {error}"])
+        reason = f"{printable(job.app_path)}: {type(error).__name__}: {error}"
+        sender.send([{}, reason])
     finally:
         sys.stdout.flush()
         sys.stderr.flush()

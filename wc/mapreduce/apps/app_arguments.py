@@ -46,7 +46,7 @@ class Overrides:
     """
 
     def __init__(self, values: Mapping[str, str], module: ModuleType, warnings: set[str]) -> None:
-        self._values = dict(values)
+        self._overrides = dict(values)
         self._globals = vars(module)
         self._warnings = warnings
         self._applied: set[str] = set()
@@ -57,21 +57,21 @@ class Overrides:
 
         Set ``keep_changes`` after a statement such as `arguments["n"] = int(arguments["n"])`.
         """
-        arguments = self._globals.get(ARGUMENTS)
-        if not isinstance(arguments, MutableMapping):
+        app_dict = self._globals.get(ARGUMENTS)
+        if not isinstance(app_dict, MutableMapping):
             return
 
-        for name in self._values.keys() & arguments.keys():
-            if name not in self._applied:
-                self._values[name] = self._watched(name, default=arguments[name])
+        for name in self._overrides.keys() & app_dict.keys():
+            if name not in self._applied:  # The app's dict still has the default.
+                self._overrides[name] = self._watched(name, default=app_dict[name])
                 self._applied.add(name)
-            elif keep_changes:
-                self._values[name] = arguments[name]
-            arguments[name] = self._values[name]
+            elif keep_changes:  # From now on, use the value as the app has converted it.
+                self._overrides[name] = app_dict[name]
+            app_dict[name] = self._overrides[name]
 
     def _watched(self, name: str, default: object) -> str:
         """Return an argument's value, which warns if the app uses it like a non-string default."""
-        text = self._values[name]
+        text = self._overrides[name]
         if not isinstance(default, int | float):  # This includes bools.
             return text
 
@@ -90,7 +90,7 @@ def _watched_text(text: str, is_bool: bool, warn: Callable[[str], None]) -> str:
     intended_number = None if is_bool else _as_number(text)
 
     class Text(str):
-        __hash__ = str.__hash__
+        __hash__ = str.__hash__  # Defining __eq__() would otherwise make it unhashable.
 
         def __bool__(self) -> bool:
             if means_false:

@@ -11,7 +11,7 @@ import os
 import shlex
 import site
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import chdir, contextmanager, suppress
 from dataclasses import dataclass
 from importlib.machinery import ModuleSpec, PathFinder
@@ -149,25 +149,26 @@ def _is_installed(text: str, parents: tuple[str, ...] = ()) -> bool:
     except metadata.PackageNotFoundError:
         return False
 
+    dependencies = set(installed.requires or ()) - set(parents)
     for extra in requirement.extras:
-        dependencies = set(installed.requires or ()) - set(parents)
         for dependency in dependencies:
+            # An extra's dependency has a marker, as in `PySocks; extra == "socks"`.
             marker = Requirement(dependency).marker
-            is_needed = marker is not None and marker.evaluate({"extra": extra})
-            if is_needed and not _is_installed(dependency, (*parents, dependency)):
+            belongs_to_extra = marker is not None and marker.evaluate({"extra": extra})
+            if belongs_to_extra and not _is_installed(dependency, (*parents, dependency)):
                 return False
 
     return requirement.specifier.contains(installed.version, prereleases=True)
 
 
 @contextmanager
-def redirected(target: int, *descriptors: int) -> Iterator[None]:
-    """Temporarily redirect file descriptors to ``target``. New subprocesses inherit the change."""
+def redirected(descriptors: Sequence[int], *, to: int) -> Iterator[None]:
+    """Temporarily redirect file descriptors to another one. New subprocesses inherit the change."""
     _flush()
     saved = {descriptor: os.dup(descriptor) for descriptor in descriptors}
     try:
         for descriptor in descriptors:
-            os.dup2(target, descriptor)
+            os.dup2(to, descriptor)
         yield
     finally:
         _flush()
@@ -179,7 +180,7 @@ def redirected(target: int, *descriptors: int) -> Iterator[None]:
 @contextmanager
 def discard_output() -> Iterator[None]:
     """Discard an app's output, and give it no input, so that it cannot wait at a hidden prompt."""
-    with open(os.devnull, "r+") as null, redirected(null.fileno(), STDIN, STDOUT, STDERR):
+    with open(os.devnull, "r+") as null, redirected([STDIN, STDOUT, STDERR], to=null.fileno()):
         yield
 
 

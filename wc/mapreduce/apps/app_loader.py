@@ -94,16 +94,15 @@ def _run(
 def _new_module(file: str) -> ModuleType:
     """Create an empty module for the app in ``file``, and add it to sys.modules."""
     name = Path(file).stem
-
-    # Dataclasses look up their module in sys.modules. The prefix avoids shadowing a real module.
-    module = ModuleType(f"app_{name}")
+    module = ModuleType(f"app_{name}")  # The prefix avoids shadowing a real module.
     module.__file__ = file
-    sys.modules[module.__name__] = module
+    sys.modules[module.__name__] = module  # Dataclasses look up their module there.
+
+    # If this process has loaded the app before, forget that copy.
+    if getattr(sys.modules.get(name), "__file__", None) == file:
+        del sys.modules[name]
 
     # If one of the app's modules imports the app, it must get this copy, with the --arg values.
-    earlier_copy = sys.modules.get(name)
-    if getattr(earlier_copy, "__file__", None) == file:
-        del sys.modules[name]
     if _would_import(name, file):
         sys.modules[name] = module
     return module

@@ -50,7 +50,9 @@ class AppSource:
             raise CannotRunJob(
                 f"Cannot decode --app {path}: {error}. Save the file as UTF-8."
             ) from None
-        _ = source.files, source.pip  # Report invalid declarations right away.
+
+        # Reading these properties validates them, so that a mistake is reported right away.
+        _ = source.files, source.pip
         return source
 
     @cached_property
@@ -139,7 +141,10 @@ class AppSource:
     def _declared(
         self, name: str, example: str, check: Callable[[tuple[str, ...]], None]
     ) -> tuple[str, ...]:
-        """Return the list that the app assigns to ``name``. Raises AppError if it is invalid."""
+        """Return the list that the app declares as ``name``. Raises AppError if it is invalid.
+
+        ``check`` must raise ValueError or OSError if there is a problem with the list's items.
+        """
         node = _assigned(self._tree, name)
         if node is None:
             return ()
@@ -150,9 +155,10 @@ class AppSource:
                 raise ValueError(f"`{name}` must be a literal list of strings, such as {example}.")
             check(strings)
         except (ValueError, OSError) as error:
+            # If the app reads the variable itself, it only happens to have the same name.
             module_scope = symtable.symtable(self.text, self.path, "exec")
-            if _is_used(module_scope, name):
-                return ()  # This is an ordinary variable that happens to have the same name.
+            if _reads_global(module_scope, name):
+                return ()
             raise AppError(f"{printable(self.path)}, line {node.lineno}: {error}") from None
         return strings
 
@@ -164,9 +170,9 @@ class AppSource:
         app = Path(self.path)
         reserved_names = {"wc", *sys.stdlib_module_names}
         for path in archive.members(names, app.parent, "app"):
-            if path == app or path.name not in names:
-                continue  # Only the files that are listed by name can hide a module.
-            if path.suffix == ".py" and path.stem in reserved_names:
+            # The members include the contents of directories, which cannot hide a module.
+            is_listed_module = path.name in names and path.suffix == ".py" and path != app
+            if is_listed_module and path.stem in reserved_names:
                 raise ValueError(
                     f"{path.name} has the same name as a module in Python or faultline. Rename it."
                 )
@@ -205,10 +211,10 @@ def _literal_strings(node: ast.expr) -> tuple[str, ...] | None:
     return tuple(strings)
 
 
-def _is_used(scope: symtable.SymbolTable, name: str) -> bool:
+def _reads_global(scope: symtable.SymbolTable, name: str) -> bool:
     """Return True if any code in ``scope`` reads the global variable ``name``."""
     if name in scope.get_identifiers():
         symbol = scope.lookup(name)
         if symbol.is_global() and symbol.is_referenced():
             return True
-    return any(_is_used(child, name) for child in scope.get_children())
+    return any(_reads_global(child, name) for child in scope.get_children())

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, islice
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from faultline_common.files.redaction import printable
 from wc.errors import AppError
@@ -106,11 +106,14 @@ def _sample_groups(app: App, splits: Sequence[Split], encoding: str) -> _Groups:
     groups = _map_splits(app, splits, encoding, SMALL_SAMPLE)
 
     # It takes three values to expose a wrong average, so a key's first two do not count.
-    useful_values = sum(len(values[2:]) for values in groups.values())
+    useful_value_count = sum(max(0, len(values) - 2) for values in groups.values())
+    if useful_value_count >= MAX_KEYS:
+        return groups
+
+    # A larger sample cannot help if the input is too short to have reached the limit on pairs.
     input_bytes = sum(split.length for split in splits)
-    # An input with fewer bytes than the limit on pairs has already been sampled completely.
-    is_tiny_input = input_bytes < SMALL_SAMPLE.pairs // len(splits)
-    if useful_values >= MAX_KEYS or is_tiny_input:
+    pairs_per_split = SMALL_SAMPLE.pairs // len(splits)
+    if input_bytes < pairs_per_split:
         return groups
 
     return _map_splits(app, splits, encoding, LARGE_SAMPLE)
@@ -207,10 +210,9 @@ class _Simulation:
         except (AppError, TypeError):
             return None
 
-    def _combine(self, values: list[Value]) -> list[Value]:
-        output: list[Value]
+    def _combine(self, values: list[Any]) -> list[Value]:
         if self._app.adds:
-            output = [sum(values)]  # type: ignore[arg-type]  # The caller handles a TypeError.
+            output = [sum(values)]  # The caller handles a TypeError.
         else:
             output = list(self._app.combine(self._key, sorted(values, key=encode)))
         self.combine_outputs.append(output)
@@ -245,13 +247,25 @@ class _Trial:
         uncombined = simulation.result([values], rounds=0)
         together = simulation.result([values], rounds=1)
         twice = simulation.result([values], rounds=2)
-        cuts = sorted({1, len(values) // 3, len(values) - 1})
-        divided = [simulation.result([values[:cut], values[cut:]]) for cut in cuts]
+        first_batch_sizes = sorted({1, len(values) // 3, len(values) - 1})
+        divided = [simulation.result([values[:size], values[size:]]) for size in first_batch_sizes]
 
         uses_random_numbers = random.getstate() != random_state
-        if uses_random_numbers or simulation.result([values]) != together:
+        if uses_random_numbers:
             return None
-        return cls(key, values, uncombined, together, twice, divided, simulation.combine_outputs)
+        is_repeatable = simulation.result([values], rounds=1) == together
+        if not is_repeatable:
+            return None
+
+        return cls(
+            key=key,
+            values=values,
+            uncombined=uncombined,
+            together=together,
+            twice=twice,
+            divided=divided,
+            combine_outputs=simulation.combine_outputs,
+        )
 
     @property
     def expected(self) -> _Result:

@@ -63,6 +63,8 @@ class Locations:
         for file, line in reversed(places):
             if self._is_user_code(file):
                 return self.format(file, line)
+
+        # The app was not running, but the error may name a line (see import_checks.py).
         return self.format(self.app, getattr(error, "lineno", None))
 
     def _is_user_code(self, file: str) -> bool:
@@ -136,18 +138,19 @@ class App:
 
     def _call(self, function: str, key: Value, values: Iterable[Value]) -> Iterator[Value]:
         """Yield the results of combine() or reduce(). Raises AppError if one cannot be encoded."""
-        if self.loops and function in self.rereads:
-            iterator: Iterator[Value] = Values(values, self.loops)
+        iterator: Iterator[Value]
+        if function in self.rereads and self.loops is not None:
+            iterator = Values(values, self.loops)  # This allows several passes over the values.
         else:
             iterator = iter(values)
 
         try:
             for result in self.functions[function](key, iterator):
-                # The surest check is to encode the result, but the common types do not need it.
+                # Try to encode the result, unless its type shows that this would succeed.
                 if type(result) not in PLAIN:
                     is_plain_tuple = type(result) is tuple and PLAIN.issuperset(map(type, result))
                     if not is_plain_tuple:
-                        encode_typed(result)
+                        encode_typed(result)  # This may raise NotEncodable.
                 yield result
         except AppError:
             raise

@@ -71,7 +71,7 @@ class Values:
         if self._passes == 0:
             self._begin_pass()
         elif self._starts_again():
-            if not self._has_ended():
+            if not self._has_ended():  # The app may have meant to continue the unfinished loop.
                 self._warn_about_latest_loop()
             self._begin_pass()
         else:

@@ -10,14 +10,13 @@ import ast
 import inspect
 import linecache
 import reprlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
 from wc.errors import AppError
 from wc.mapreduce.apps.loaded_app import Function, Locations
-from wc.mapreduce.ordered_encoding import Value
 
 #: Expressions that are always fine to return.
 SEQUENCES = (ast.List, ast.ListComp, ast.GeneratorExp)
@@ -54,15 +53,18 @@ class _Definition:
 
     def is_single_result(self, result: object) -> bool:
         """Return True if a return value looks like one result rather than a collection of them."""
-        if not isinstance(result, tuple):
-            is_text_or_dict = isinstance(result, str | bytes | bytearray | Mapping)
-            return is_text_or_dict or not isinstance(result, Iterable)
+        if isinstance(result, tuple):
+            if self.name == "map":
+                return self._is_single_pair(result)
+            return len(result) > 1  # For example, `return total, count`.
 
-        if self.name != "map":
-            return len(result) > 1
+        is_text_or_dict = isinstance(result, str | bytes | bytearray | Mapping)
+        return is_text_or_dict or not isinstance(result, Iterable)
 
-        contains_only_pairs = all(isinstance(element, tuple | list) for element in result)
-        if not contains_only_pairs:
+    def _is_single_pair(self, result: tuple[Any, ...]) -> bool:
+        """Return True if a tuple from map() looks like one pair rather than a tuple of pairs."""
+        could_hold_pairs = all(isinstance(element, tuple | list) for element in result)
+        if not could_hold_pairs:
             return True
         # Two pairs look the same as a key and a value that are both tuples, so go by the source.
         return len(result) == 2 and not self.always_calls_tuple
@@ -96,7 +98,7 @@ def must_yield(name: str, function: Function, source: str, locations: Locations)
 def _checked_function(function: Function, definition: _Definition) -> Function:
     """Wrap an ordinary function, so that returning a single result raises AppError."""
 
-    def checked(key: Value, value: Any) -> Iterable[Any]:
+    def checked(key: Any, value: Any) -> Iterable[Any]:
         result = function(key, value)
         if type(result) is not list and definition.is_single_result(result):
             raise definition.refusal(result)
@@ -105,11 +107,11 @@ def _checked_function(function: Function, definition: _Definition) -> Function:
     return checked
 
 
-def _checked_generator(function: Function, definition: _Definition) -> Function:
+def _checked_generator(function: Callable[..., Any], definition: _Definition) -> Function:
     """Wrap a generator function, so that returning a result raises AppError."""
 
-    def checked(key: Value, value: Any) -> Iterator[Any]:
-        result: object = yield from function(key, value)  # type: ignore[func-returns-value]
+    def checked(key: Any, value: Any) -> Iterator[Any]:
+        result = yield from function(key, value)
 
         # A generator may use `return`, `return False` or `return []` just to stop early.
         if result is None or isinstance(result, bool):

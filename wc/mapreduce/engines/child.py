@@ -32,11 +32,12 @@ class TaskRunner:
         _extend_import_path(unpacked, worker_path)
         self._missing_packages = _missing_requirements(unpacked) if unpacked else []
 
-    def run(self, request: Request) -> tuple[Outcome, bytes | str]:
+    def run(self, request: Request) -> tuple[Outcome, bytes | str]:  # noqa: PLR0911
         """Return a request's outcome, with its pickled result or an error message."""
         if self._missing_packages:
             return "unusable", _not_installed(self._missing_packages)
 
+        # These modules need the packages that we have just checked for.
         from wc.inputs.split_reader import BadInput  # noqa: PLC0415
         from wc.mapreduce.sorted_runs import DamagedRun  # noqa: PLC0415
 
@@ -46,9 +47,10 @@ class TaskRunner:
             return "unusable", _not_installed([str(error.name)])
         except (OSError, CannotRunJob) as error:
             return "os error", str(error)
-        except (AppError, BadInput, DamagedRun) as error:
-            outcome: Outcome = "damaged" if isinstance(error, DamagedRun) else "app error"
-            return outcome, str(error)
+        except DamagedRun as error:
+            return "damaged", str(error)
+        except (AppError, BadInput) as error:
+            return "app error", str(error)
         except BaseException as error:
             return "app error", f"A task failed with {error!r}."
 
@@ -58,7 +60,8 @@ class TaskRunner:
         if self._unpacked:
             job = job.unpacked_in(self._unpacked)
 
-        # `job.app` is a cached property. Carry it over, so that this process only loads it once.
+        # Each request brings a new copy of the job. Fill in its cached property `app`, so that
+        # this process only loads the app once.
         if self._loaded_app:
             vars(job)["app"] = self._loaded_app
 
@@ -69,7 +72,7 @@ class TaskRunner:
             runner = StoredJob(job)
 
         result = getattr(runner, method)(*arguments)
-        self._loaded_app = vars(job).get("app")
+        self._loaded_app = vars(job).get("app")  # Unlike `job.app`, this does not load it.
         return result
 
 

@@ -64,6 +64,8 @@ class Dask(PoolEngine):
     def install(self, code: str | bytes) -> None:
         """Give each worker a pool that runs ``code``, and have the scheduler clean up after us."""
         name = self._plugin_name
+
+        # The cluster may not have faultline, so it gets source code that builds these objects.
         pool_class = Remote("pool.py", "Pool")
         cleanup = RemoteSchedulerPlugin(PLUGINS, "Cleanup(*args)", args=(name, self._client.id))
         job_plugin = RemoteWorkerPlugin(PLUGINS, "JobPlugin(*args)", args=(name, pool_class, code))
@@ -114,13 +116,15 @@ class Dask(PoolEngine):
 
         Yields each scope's index and the expression's value, as they arrive.
         """
+        # The scheduler cannot unpickle a function of ours, but it does have eval().
+        evaluate = partial(eval, expression, {})
         prefix = f"faultline-{secrets.token_hex(8)}"
-        pending = {f"{prefix}-{index}": index for index in range(len(scopes))}
+        task_keys = [f"{prefix}-{index}" for index in range(len(scopes))]
+        pending = {key: index for index, key in enumerate(task_keys)}
         finished: SimpleQueue[Future] = SimpleQueue()
 
         with self._translate_errors():
-            evaluate = partial(eval, expression, {})
-            self._futures = self._client.map(evaluate, scopes, key=list(pending), retries=RETRIES)
+            self._futures = self._client.map(evaluate, scopes, key=task_keys, retries=RETRIES)
             for future in self._futures:
                 future.add_done_callback(finished.put)
 
@@ -139,7 +143,7 @@ class Dask(PoolEngine):
             except Empty:
                 self._watch.update(self._count_workers())
 
-    def _fetch(self, future: Future) -> object:
+    def _fetch(self, future: Future) -> Any:
         """Return a finished task's value, however long the transfer takes.
 
         If the value is lost with its worker, Dask runs the task again, which needs another worker.
@@ -153,7 +157,7 @@ class Dask(PoolEngine):
         finally:
             transfer.cancel()
 
-    async def _gather(self, future: Future) -> object:
+    async def _gather(self, future: Future) -> Any:
         return await self._client.gather(future, asynchronous=True)
 
     @contextmanager

@@ -57,13 +57,13 @@ class Child:
             fcntl.fcntl(child_lifeline, fcntl.F_SETOWN, -self.process.pid)
             fcntl.fcntl(child_lifeline, fcntl.F_SETFL, os.O_ASYNC)
 
-    def call(self, request: Request, unpacked: str) -> tuple[Outcome, bytes | str | int]:
+    def call(self, request: Request, archive_directory: str) -> tuple[Outcome, bytes | str | int]:
         """Return a request's outcome and payload, or "exited" and the status if the process dies.
 
-        ``unpacked`` is the directory with the job's archive, if there is one.
+        ``archive_directory`` is where the job's archive has been unpacked, or "" if it has none.
         """
         with suppress(EOFError, OSError):
-            self.connection.send((request, unpacked, sys.path))
+            self.connection.send((request, archive_directory, sys.path))
 
             # Watch the process too, because a fork of the app may keep the connection open.
             while self.process.poll() is None:
@@ -92,7 +92,8 @@ class Pool:
     def __init__(
         self, code: str | bytes, directory: str = "", worker: str = "", attempts: int = 3
     ) -> None:
-        if isinstance(code, bytes):
+        # Task processes import `wc` from the root directory.
+        if isinstance(code, bytes):  # The first call unpacks the archive there.
             self._archive = code
             self._root = os.path.abspath(directory)
         else:
@@ -112,14 +113,14 @@ class Pool:
             return self._worker, "unusable", f"{sys.executable} must be Python 3.11 or later."
 
         _, method, _ = request
+        archive_directory = self._root if self._archive else ""
         for _ in range(self._attempts):
             try:
                 child = self._acquire()
             except OSError as error:
                 return self._worker, "unusable", f"Starting a task process failed: {error}"
 
-            unpacked = self._root if self._archive else ""
-            outcome, payload = child.call(request, unpacked)
+            outcome, payload = child.call(request, archive_directory)
             self._release(child, method, outcome)
             if not _is_worth_retrying(method, outcome):
                 break

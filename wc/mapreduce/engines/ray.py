@@ -53,11 +53,13 @@ def _task_function(ray: ModuleType, code: str | bytes) -> Callable[[Request], Re
 
     def task(request: Request) -> Reply:
         # A worker process keeps the pool between tasks, in a module that only this job uses.
-        state = vars(sys.modules.setdefault(module_name, ModuleType(module_name)))
+        job_module = sys.modules.setdefault(module_name, ModuleType(module_name))
+        state = vars(job_module)
         if "pool" not in state:
-            pool_class, code = ray.get(shared)
+            pool_class, shared_code = ray.get(shared)
             directory = f"{tempfile.gettempdir()}/faultline-{secrets.token_hex(8)}"
-            state["pool"] = pool_class(code, directory, ray.get_runtime_context().get_node_id())
+            node = ray.get_runtime_context().get_node_id()
+            state["pool"] = pool_class(shared_code, directory, node)
             atexit.register(state["pool"].close)
 
         reply: Reply = state["pool"].call(request)

@@ -87,24 +87,24 @@ class Spark(PoolEngine):
         """
         # The last candidate is for clusters that have the same virtual environment everywhere.
         candidates = ["python3", f"python{PYTHON_VERSION}", sys.executable]
-        cannot_run_job = []
-        cannot_run_tasks = []
+        with_job_problems = []
+        with_unusable_workers = []
         for python in candidates:
             self._context.pythonExec = python
             try:
                 problems = self.ask_workers(job, "problem")
-            except UnusablePython:
+            except UnusablePython:  # Spark cannot even start it.
                 continue
-            except UnusableWorker:
-                cannot_run_tasks.append(python)
+            except UnusableWorker:  # It starts, but lacks something that every task needs.
+                with_unusable_workers.append(python)
                 continue
 
             if not any(problems.values()):
                 return python
-            cannot_run_job.append(python)
+            with_job_problems.append(python)
 
-        best_first = cannot_run_job + cannot_run_tasks + candidates
-        return best_first[0]
+        furthest_first = with_job_problems + with_unusable_workers + candidates
+        return furthest_first[0]
 
     def broadcast(self, request: Request) -> list[Reply]:
         """Run a request on every executor, and return the replies."""
@@ -125,6 +125,7 @@ class Spark(PoolEngine):
             spark_job, arrived = self._submit(requests)
             pending = set(range(len(requests)))
             while pending:
+                # Check this before reading the replies, or the job could end in between.
                 has_ended = bool(wait([spark_job], timeout=POLL_SECONDS).done)
                 for index, reply in list(arrived.value):
                     if index in pending:
@@ -268,7 +269,8 @@ def connect(master: str) -> Iterator[SparkContext]:
         stack.callback(_stop_driver, pyspark.SparkContext, gateway)
 
         context = _start_application(master, conf, gateway)
-        if _is_local(master):  # From here on, the driver's output is the app's.
+        if _is_local(master):
+            # The app prints to the driver's output. Tell our reader to show it from here on.
             gateway.jvm.System.err.println(STARTED)
         yield context
 

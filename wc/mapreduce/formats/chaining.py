@@ -59,20 +59,20 @@ def contents_of(path: str) -> Contents | None:
 def _is_output(directory: str) -> bool:
     """Return True if a directory holds a job's output. Raises InputError if it is incomplete."""
     names = _names_in(directory)
-    numbers = _part_numbers(names)
+    part_numbers = _part_numbers(names)
     contents = Contents.find(names)
-    if not numbers and not contents:
+    if not part_numbers and not contents:
         return False
 
-    part_count = len(set(numbers))
+    distinct_parts = len(set(part_numbers))
     if not contents:
         # An output without a record, such as Hadoop's, only needs consecutive parts and _SUCCESS.
-        contents = Contents(parts=part_count, size=0, escapes=True)
+        contents = Contents(parts=distinct_parts, size=0, escapes=True)
     _require_parts(directory, names, contents)
 
     if SUCCESS not in names:
         raise _incomplete(directory, f"{SUCCESS} is missing")
-    if len(numbers) > part_count:
+    if len(part_numbers) > distinct_parts:  # For example, part-00000 and part-00000.gz.
         raise InputError(
             f"{printable(directory)} has several files for the same part. Remove the copies, or "
             "select the files with a glob."

@@ -77,7 +77,7 @@ def _already_exists(output: str) -> FileExistsError:
 def _is_taken(url: str) -> bool:
     """Return True if the URL holds anything other than the parts of an interrupted upload."""
     if names := _remote_names(url):
-        return not all(PART_NAME.fullmatch(name) or _is_about_parts(name) for name in names)
+        return not all(PART_NAME.fullmatch(name) or _is_metadata(name) for name in names)
 
     # Nothing is stored under the URL, but it may be a file itself.
     system, path = storage.filesystem(url)
@@ -92,7 +92,8 @@ def _is_taken(url: str) -> bool:
         return False
 
 
-def _is_about_parts(name: str) -> bool:
+def _is_metadata(name: str) -> bool:
+    """Return True for the files that record an output's contents or its input."""
     return is_record(name) or name == INPUT_RECORD
 
 
@@ -125,16 +126,16 @@ def _upload(folder: Path, url: str) -> None:
     remote_names = _remote_names(url)
     missing_parts = _parts_to_upload(folder, url, remote_names)
 
-    records = {path.name for path in folder.iterdir() if _is_about_parts(path.name)}
-    remote_records = {name for name in remote_names if _is_about_parts(name)}
-    if foreign_records := remote_records - records:
-        raise _conflict(url, min(foreign_records))
-    if missing_parts and SUCCESS in remote_names:
+    our_metadata = {path.name for path in folder.iterdir() if _is_metadata(path.name)}
+    remote_metadata = {name for name in remote_names if _is_metadata(name)}
+    if from_another_job := remote_metadata - our_metadata:
+        raise _conflict(url, min(from_another_job))
+    if missing_parts and SUCCESS in remote_names:  # That output is complete without our parts.
         raise _conflict(url, SUCCESS)
 
     for part in missing_parts:
         _upload_part(part, f"{url}/{part.name}")
-    for name in records:
+    for name in our_metadata:
         storage.upload((folder / name).read_bytes(), f"{url}/{name}")
     storage.upload(b"", f"{url}/{SUCCESS}")
 

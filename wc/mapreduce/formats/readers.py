@@ -17,11 +17,11 @@ from __future__ import annotations
 import os
 import re
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cache, partial
 from io import BufferedReader, BytesIO
-from itertools import count, islice
+from itertools import chain, count
 from typing import BinaryIO, NamedTuple
 
 from faultline_common.files.redaction import printable, without_secret
@@ -107,7 +107,14 @@ def _shared_records(
     """Yield the records in each of a split's small files, after passing its path to ``on_file``."""
     for file in split.files:
         on_file(file.path)
-        whole_file = FileSplit(file.path, 0, file.size, file.size, file.mtime_ns, "none")
+        whole_file = FileSplit(
+            path=file.path,
+            offset=0,
+            length=file.size,
+            size=file.size,
+            mtime_ns=file.mtime_ns,
+            compression="none",
+        )
         yield from _file_records(whole_file, reader, encoding, options)
 
 
@@ -118,22 +125,31 @@ def _file_records(
     with open_split(split) as file:
         try:
             source = _source(file, split, encoding, options)
-            remaining = READERS[reader](source)
+            file_records = READERS[reader](source)
 
-            # Since version 3, the first line is at offset 0 even if it follows a byte order mark.
             keys_are_offsets = reader in SPLITTABLE
             if source.mark_bytes and keys_are_offsets and options.version >= 3:
-                for key, value in islice(remaining, 1):
-                    is_first_line = key == (source.name, source.mark_bytes)
-                    yield (source.name, 0) if is_first_line else key, value
-
-            yield from remaining
+                file_records = _with_first_line_at_zero(file_records, source)
+            yield from file_records
         except WrongEncoding as error:
             raise BadInput(str(error)) from None
 
 
+def _with_first_line_at_zero(file_records: Iterator[Record], source: _Source) -> Iterator[Record]:
+    """Give a file's first line the offset 0, although it follows a byte order mark."""
+    first_record = next(file_records, None)
+    if first_record is None:
+        return file_records
+
+    key, value = first_record
+    if key == (source.name, source.mark_bytes):
+        key = (source.name, 0)
+    return chain([(key, value)], file_records)
+
+
 def _source(file: BufferedReader, split: FileSplit, encoding: str, options: ReadOptions) -> _Source:
     """Determine a file's encoding, and move to the first line of the split."""
+    # Planning records "none" only for a file without a byte order mark, which saves a read here.
     may_have_mark = split.compression != "none"
     first_bytes = file.peek(encodings.MARK_BYTES) if may_have_mark else b""
     codec, mark_bytes = encodings.codec_of(first_bytes, encoding)
@@ -348,8 +364,10 @@ def _transcoded(source: _Source) -> Iterator[tuple[int, str]]:
 
     for piece in _divide(source.file, newline, source.end - offset):
         # If the file's first piece has no newline, it is the whole file, and lines end with "\r".
-        has_returns = offset <= encodings.MARK_BYTES and not piece.endswith(newline)
-        lines = _divide(BytesIO(piece), carriage_return, len(piece)) if has_returns else [piece]
+        uses_carriage_returns = offset <= encodings.MARK_BYTES and not piece.endswith(newline)
+        lines: Iterable[bytes] = [piece]
+        if uses_carriage_returns:
+            lines = _divide(BytesIO(piece), carriage_return, len(piece))
 
         for line in lines:
             try:
@@ -357,7 +375,9 @@ def _transcoded(source: _Source) -> Iterator[tuple[int, str]]:
             except WrongEncoding as error:
                 _skip_or_raise(error, source.options)
             else:
-                yield offset, text.replace("\r", "\n") if has_returns else text
+                if uses_carriage_returns:
+                    text = text.replace("\r", "\n")
+                yield offset, text
             offset += len(line)
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from itertools import chain
+from typing import Any
 
 from wc.mapreduce.ordered_encoding import Value
 
@@ -18,9 +19,13 @@ _CHARACTERS = {escape.encode(): character.encode() for character, escape in ESCA
 #: The characters to escape. Python reads invalid bytes as the surrogates DC80 to DCFF.
 _SPECIAL = re.compile("[\\\\\t\n\r\0\ufeff\udc80-\udcff]")
 _ESCAPE = re.compile(rb"\\(?:x([0-9a-f]{2})|.?)")
+IRREVERSIBLE_WARNING = (
+    r"The output has a newline or a key with a tab, which was written as \n or \t. With "
+    "`escape = False`, it cannot be read back. Remove the character or that setting."
+)
 
 
-def line(key: Value, value: Value) -> bytes:
+def line(key: Value, value: Any) -> bytes:
     """Format a line of output. Raises UnicodeEncodeError if a string is not valid Unicode."""
     # The first two cases are only shortcuts for the most common types.
     texts: tuple[str, ...]
@@ -29,7 +34,7 @@ def line(key: Value, value: Value) -> bytes:
             return f"{key}\t{value}\n".encode()
         texts = (key, str(value))
     elif type(key) is str and type(value) is tuple and set(map(type, value)) == {str}:
-        texts = (key, *value)  # type: ignore[arg-type]
+        texts = (key, *value)
     else:
         texts = fields(key) + fields(value)
 
@@ -50,17 +55,14 @@ def raw_line(key: Value, value: Value, warn: Callable[[str], object] = lambda _:
     """
     key_fields = fields(key)
     value_fields = fields(value)
-    row = "\t".join(key_fields + value_fields)
+    if value_fields and "\t" in "".join(key_fields):
+        warn(IRREVERSIBLE_WARNING)
+        key_fields = tuple(text.replace("\t", r"\t") for text in key_fields)
 
-    has_ambiguous_tab = value_fields and "\t" in "".join(key_fields)
-    if has_ambiguous_tab or "\n" in row:
-        warn(
-            r"The output has a newline or a key with a tab, which was written as \n or \t. With "
-            "`escape = False`, it cannot be read back. Remove the character or that setting."
-        )
-        if has_ambiguous_tab:
-            key_fields = tuple(text.replace("\t", r"\t") for text in key_fields)
-        row = "\t".join(key_fields + value_fields).replace("\n", r"\n")
+    row = "\t".join(key_fields + value_fields)
+    if "\n" in row:
+        warn(IRREVERSIBLE_WARNING)
+        row = row.replace("\n", r"\n")
     return row.encode("utf-8", "surrogateescape") + b"\n"
 
 

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -139,19 +140,19 @@ def _add_job_option(parser: argparse.ArgumentParser, name: str, option: Option) 
     flag = f"--{name.replace('_', '-')}"
     help_text = HELP.get(name, MAP_REDUCE_OPTIONS.help[name])
     metavar = PLACEHOLDERS.get(name, option.placeholder or None)
+    add_flag = partial(parser.add_argument, flag, help=help_text)
 
+    # As with `fab`, the type of the default determines how the value is parsed.
     if option.default is False:
-        parser.add_argument(flag, help=help_text, action="store_true")
+        add_flag(action="store_true")
     elif option.choices:
-        parser.add_argument(flag, help=help_text, choices=option.choices, default=option.default)
+        add_flag(choices=option.choices, default=option.default)
     elif option.placeholder == "PATH":
-        parser.add_argument(flag, help=help_text, type=absolute, metavar=metavar)
+        add_flag(type=absolute, metavar=metavar)
+    elif type(option.default) is int:
+        add_flag(type=_positive, default=option.default, metavar=metavar)
     else:
-        value_type = type(option.default)
-        parse = _positive if value_type is int else value_type
-        parser.add_argument(
-            flag, help=help_text, type=parse, default=option.default, metavar=metavar
-        )
+        add_flag(type=type(option.default), default=option.default, metavar=metavar)
 
 
 def _positive(text: str) -> int:
@@ -171,9 +172,9 @@ def main(words: list[str] | None = None, out: Callable[..., None] = print) -> in
         return exit_code
 
     # With --json, send whatever the app prints to stderr, to keep it out of the JSON.
-    descriptors = [STDOUT] if options.json else []
+    reserved_for_json = [STDOUT] if options.json else []
     try:
-        with redirected(STDERR, *descriptors):
+        with redirected(reserved_for_json, to=STDERR):
             summary = _run(options)
     except (CannotRunJob, InputError, OSError) as error:
         return fail(str(error), EXIT_USAGE_ERROR)
@@ -274,9 +275,11 @@ def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Pla
     globs = _input_globs(options)
     job = _job_without_input(options, source, folder, cleanup)
 
+    # Loading the app changes our working directory and imports, so undo that right away.
     with app_environment.restored():
         app = job.app
-    cleanup.enter_context(app_environment.restored())  # The sequential engine loads the app again.
+    # The sequential engine will load it again to run the tasks. Undo that when the job ends.
+    cleanup.enter_context(app_environment.restored())
 
     findings = Findings()
     files = _input_files(globs, job, findings, in_process=options.engine == "sequential")
