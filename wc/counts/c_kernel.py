@@ -112,8 +112,9 @@ def _pack_composed(table: _kernel.Table, name: str) -> bytes:
 
     `name` selects the tokenizer whose rules apply, such as `whitespace-2`.
     """
-    packed, unusual = table.pack_with_unusual()
-    replacements = changed_words(unusual, name)
+    # While it packs, the C code also picks out the few words that may need normalizing.
+    packed, candidates = table.pack_with_unusual()
+    replacements = changed_words(candidates, name)
     if not replacements:
         return packed
 
@@ -148,32 +149,32 @@ def _count_spaced(table: _kernel.Table, pieces: Iterable[bytes], _: str) -> None
 
 
 def _count_letters(table: _kernel.Table, pieces: Iterable[bytes], name: str) -> None:
-    """Count runs of letters. C leaves those that are not ASCII in `wide`, for Python to split."""
-    wide = new_table()
+    """Count runs of letters. C sets aside those that are not ASCII, for Python to split."""
+    non_ascii = new_table()
     for piece in pieces:
-        table.feed(piece, wide)
-        if wide.memory > WIDE_BYTES:
-            _cut_runs(table, wide, name)
-            wide = new_table()
-    table.finish(wide)
-    _cut_runs(table, wide, name)
+        table.feed(piece, non_ascii)
+        if non_ascii.memory > WIDE_BYTES:
+            _count_non_ascii(table, non_ascii, name)
+            non_ascii = new_table()
+    table.finish(non_ascii)
+    _count_non_ascii(table, non_ascii, name)
 
 
-def _cut_runs(table: _kernel.Table, wide: _kernel.Table, name: str) -> None:
-    """Split the non-ASCII strings in `wide` into words, and add the words to `table`.
+def _count_non_ascii(table: _kernel.Table, non_ascii: _kernel.Table, tokenizer_name: str) -> None:
+    """Split the strings in `non_ascii` into words, and add the words to `table`.
 
     If a string occurred n times, each of its words is counted n times.
     """
-    may_have_long_word = wide.memory > LONGEST_WORD
-    for rows in pages(wide):
+    may_have_long_word = non_ascii.memory > LONGEST_WORD
+    for rows in pages(non_ascii):
         # Strings with the same count are split in one go, which is much faster.
-        runs_by_count = defaultdict(list)
-        for run, times in rows:
-            runs_by_count[times].append(run)
+        strings_by_count = defaultdict(list)
+        for string, times in rows:
+            strings_by_count[times].append(string)
 
-        for times, runs in runs_by_count.items():
-            stream = tokenizer(name).start()
-            new_words = stream.feed("\n".join(runs)) + stream.finish()
+        for times, strings in strings_by_count.items():
+            stream = tokenizer(tokenizer_name).start()
+            new_words = stream.feed("\n".join(strings)) + stream.finish()
             if may_have_long_word and any(is_too_long(word) for word in new_words):
                 raise WordTooLong
             table.count(new_words, times)

@@ -78,15 +78,18 @@ def _count_whitespace(pieces: Iterable[bytes], errors: str) -> Counter[bytes]:
         counts.update(words.feed(piece))
     counts.update(words.finish())
 
-    all_words = b"".join(counts).decode()
-    has_unicode_whitespace = all_words.split() != [all_words]
-    if has_unicode_whitespace:
-        # Every whitespace character except the space is unprintable. This test also catches a few
-        # other words, but splitting them is harmless.
-        for word in b" ".join(counts).decode().split(" "):
+    if _has_whitespace(b"".join(counts).decode()):
+        distinct_words = b" ".join(counts).decode().split(" ")
+        for word in distinct_words:
+            # Every whitespace character except the space is unprintable. This test also catches a
+            # few other words, but splitting them is harmless.
             if not word.isprintable():
                 _replace_word(counts, word, word.split())
     return counts
+
+
+def _has_whitespace(text: str) -> bool:
+    return bool(text) and text.split() != [text]
 
 
 def divide(packed: bytes, parts: int) -> list[bytes]:

@@ -45,7 +45,7 @@ class Lookup:
             self._change(_whole(packed_delta), 1)
 
     def prepare(self, *packed: bytes) -> Callable[[], None]:
-        """Return a function that adds the deltas, as wc.counts.kernel.Tally.prepare does."""
+        """Return a function that adds the deltas, as wc.counts.tally.Tally.prepare does."""
         return lambda: self.add(*packed)
 
     def add_parts(self, size: int, read: Read) -> None:
@@ -72,6 +72,7 @@ class Lookup:
             if index < words.number and words.at(index) == key:
                 counts[key.word] = words.count(index)
 
+        # Change the totals last, so that an error while reading leaves them as they were.
         for word, count in counts.items():
             self._counts[word] += sign * count
 

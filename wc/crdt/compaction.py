@@ -148,14 +148,15 @@ def agreed_digest(counter: AnyCounter, origin: str, through: int) -> str | None:
     Returns None if a replica has lost some of them, or has compacted them together with later dots.
     Raises Disputed if the replicas' digests differ.
     """
-    # Replicas with the same full digest have the same partial one, so it is only computed once.
-    partial_digests: dict[str, str | None] = {}
+    # Replicas with the same full digest have the same partial one, so reuse it once it is known.
+    partial_by_full: dict[str, str | None] = {}
     for store in counter.stores.values():
         dots, full_digest = store.digest(origin)
-        if partial_digests.get(full_digest) is None:
-            partial_digests[full_digest] = _digest_up_to(store, origin, dots, full_digest, through)
+        is_known = partial_by_full.get(full_digest) is not None
+        if not is_known:
+            partial_by_full[full_digest] = _digest_up_to(store, origin, dots, full_digest, through)
 
-    digests = set(partial_digests.values())
+    digests = set(partial_by_full.values())
     if None in digests:
         return None
     if len(digests) > 1:
@@ -166,9 +167,10 @@ def agreed_digest(counter: AnyCounter, origin: str, through: int) -> str | None:
 def _digest_up_to(
     store: CounterStore, origin: str, dots: DotSets, digest: str, through: int
 ) -> str | None:
-    """Turn a replica's full ``digest`` into that of dots 1 to ``through``, or return None.
+    """Return the digest of a replica's deltas 1 to ``through``, or None if it cannot be known.
 
-    A digest is the XOR of its entries, so XORing an entry a second time takes it out.
+    The replica's full ``digest`` is the XOR of all its deltas and retractions. XORing the later
+    deltas and the retractions a second time takes them out.
     """
     if not dots.through <= through <= bitmap.prefix(dots.applied):
         return None  # the base already covers later dots, or an earlier dot is missing
@@ -205,7 +207,7 @@ class NextBase:
         self.through, self.excluded, self.digest = dots.base
         if self.through:
             if base is None:
-                raise BaseChanged
+                raise BaseChanged  # the replica lists a base, but has lost its counts
             self._tally.add(base)
 
     def advance(self, through: int, excluded: bytes) -> None:
@@ -217,13 +219,13 @@ class NextBase:
         corrupt. Errors from the archive or the replica are propagated.
         """
         if through < self.through or not bitmap.is_subset(self.excluded, excluded):
-            raise BaseChanged
+            raise BaseChanged  # a base can only grow, and cannot take back an excluded split
 
         new_seqs = range(self.through + 1, through + 1)
         added = self._add(new_seqs, excluded)
 
         newly_excluded = bitmap.difference(excluded, self.excluded)
-        seqs_to_subtract = list(bitmap.members(bitmap.truncated(newly_excluded, self.through)))
+        seqs_to_subtract = [seq for seq in bitmap.members(newly_excluded) if seq <= self.through]
         subtracted = self._subtract(seqs_to_subtract)
 
         if added < len(new_seqs) or subtracted < len(seqs_to_subtract):

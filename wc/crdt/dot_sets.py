@@ -84,14 +84,10 @@ def encode(origins: Mapping[str, DotSets]) -> dict[str, str]:
 
 
 def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
-    """Work out which splits are safe to compact.
+    """Work out which splits are safe to compact, and return ``(through, excluded)``.
 
-    Returns (n, bitmap), where splits 1 to n have been applied on every replica. The bitmap marks
-    which of these splits have also been retracted everywhere, so that their counts can be
-    discarded.
-
-    A base does not grow past a split that only some replicas have retracted. One of them may have
-    been exported before it had the split's counts, and that file could not be merged with the base.
+    Every replica has applied splits 1 to ``through``. ``excluded`` is a bitmap of those among them
+    that every replica has also retracted, so that their counts can be discarded.
     """
     applied_everywhere = bitmap.intersection([dots.applied for dots in replicas])
     through = bitmap.prefix(applied_everywhere)
@@ -100,6 +96,9 @@ def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
     retracted_anywhere = bitmap.union([dots.retracted for dots in replicas])
     partly_retracted = bitmap.difference(retracted_anywhere, retracted_everywhere)
 
+    # Stop before the first split that only some replicas have retracted. Such a replica may have
+    # been exported before it had the split's counts, and that file could not be merged with a base
+    # that includes the split.
     already_compacted = bitmap.union([dots.in_base for dots in replicas])
     obstacles = bitmap.difference(partly_retracted, already_compacted)
     if any(obstacles):

@@ -40,6 +40,14 @@ class _OriginIndex:
     retracted: bytearray = field(default_factory=bytearray)
     dead: dict[int, SplitError] = field(default_factory=dict)
 
+    def add_base(self, location: Location, base: state_file.Base) -> None:
+        """Keep the longest base. A file has several if compaction ran during the export."""
+        if base.through >= self.base_dots.through:
+            self.base = location
+            self.base_dots = DotSets(
+                through=base.through, excluded=base.excluded, base_digest=base.digest
+            )
+
     @cached_property
     def dots(self) -> DotSets:
         through, excluded, base_digest = self.base_dots.base
@@ -56,7 +64,7 @@ class _OriginIndex:
             total=self.seal.total if self.seal else None,
             revision=self.seal.revision if self.seal else 0,
             retracted_total=self.seal.retracted if self.seal else 0,
-            high=0,
+            high=0,  # the highest enqueued split, but a file has no queue
             copied_revision=self.manifest_revision,
             applied=bitmap.count(dots.applied),
             retracted=bitmap.count(dots.retracted),
@@ -103,14 +111,11 @@ class FileReplica:
             case state_file.ManifestCopy():
                 index.manifest = location
                 index.manifest_revision = self._revision_of(record.packed)
-            case state_file.Base() if record.through >= index.base_dots.through:
-                index.base = location
-                index.base_dots = DotSets(
-                    through=record.through, excluded=record.excluded, base_digest=record.digest
-                )
+            case state_file.Base():
+                index.add_base(location, record)
             case state_file.Delta():
                 index.deltas[record.seq] = _StoredDelta(location, delta.checksum(record.packed))
-            case state_file.Negative():
+            case state_file.Negative():  # the delta of a retracted dot
                 index.deltas[record.seq] = _StoredDelta(location, delta.checksum(record.packed))
                 bitmap.add(index.retracted, record.seq)
             case state_file.RetractedDots():

@@ -58,9 +58,9 @@ class RunningSum(Generic[T]):
         self._new = new
         #: Origins whose counts were partly missing at the last refresh, leaving the sum incomplete.
         self.incomplete: set[str] = set()
-        self._begin()
+        self._reset()
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         self.tally = self._new()
         # Per-origin bitmaps of the dots that have been added, and of any subtracted since.
         self._added = {origin: bytearray() for origin in self._origins}
@@ -110,7 +110,7 @@ class RunningSum(Generic[T]):
             self._catch_up_all(store, dots, from_scratch=from_scratch)
             if all(self._matches(origin, dots[origin]) for origin in self._origins):
                 return True
-            self._begin()
+            self._reset()
         return False
 
     def _catch_up_all(
@@ -119,7 +119,7 @@ class RunningSum(Generic[T]):
         with self._batching():
             for origin in self._origins:
                 if from_scratch or not self._covers(origin, dots[origin]):
-                    self._rebuild(store, origin)
+                    self._restart_from_base(store, origin)
                 self._catch_up(store, origin, dots[origin])
             self._add_batch()
 
@@ -143,7 +143,7 @@ class RunningSum(Generic[T]):
         for _ in range(TRIES):
             dots = store.dot_sets(origin)
             if not self._covers(origin, dots):
-                dots = self._rebuild(store, origin)
+                dots = self._restart_from_base(store, origin)
             if self._catch_up(store, origin, dots):
                 return
 
@@ -191,13 +191,14 @@ class RunningSum(Generic[T]):
         return fetched
 
     def _start_adding(self, batch: list[_Split]) -> None:
-        """Add a batch in the second thread. Whichever thread is free checks the batch first."""
+        """Have the background thread add a batch to the sum."""
 
         def check_and_add() -> None:
             add = self._prepare(batch)
             add()
 
         if self._adding.is_running():
+            # It is still busy with the previous batch, so use the wait to check this one here.
             add = self._prepare(batch)
             self._adding.run(add)
         else:
@@ -236,17 +237,15 @@ class RunningSum(Generic[T]):
         cannot_be_subtracted = bitmap.union([dots.excluded, retracted_without_counts])
         return not any(bitmap.intersection([self._summed(origin), cannot_be_subtracted]))
 
-    def _rebuild(self, store: CounterStore, origin: str) -> DotSets:
-        """Add an origin's base to the sum.
+    def _restart_from_base(self, store: CounterStore, origin: str) -> DotSets:
+        """Make an origin's part of the sum consist of just its base, and return its current dots.
 
-        If the sum already includes splits from that origin, it is reset first to avoid counting
-        them twice.
+        The base may have changed since the caller read the dots, so they are read again with it.
         """
         self._adding.wait()
         if any(self._added[origin]):
-            self._begin()
+            self._reset()  # otherwise, the splits that were already added would count twice
 
-        # The base may have changed after the dot sets were read, so read both together.
         dots, has_base = self._add_base(store, origin)
         if has_base:
             self._added[origin] = bytearray(dots.in_base)
@@ -281,10 +280,15 @@ class WordsView(RunningSum[Lookup]):
         """Read only the parts of the base that have our words, or else fetch all of it."""
         dots = store.dot_sets(origin)
         size = store.base_bytes(origin)
-        if size:
-            with suppress(DeltaError):
-                self.tally.add_parts(size, partial(store.base_part, origin))
-                if store.dot_sets(origin).base == dots.base:
-                    return dots, True
-            self._begin()  # the base changed midway, so the sum may mix two bases
+        if not size:
+            return super()._add_base(store, origin)
+
+        with suppress(DeltaError):
+            self.tally.add_parts(size, partial(store.base_part, origin))
+            is_same_base = store.dot_sets(origin).base == dots.base
+            if is_same_base:
+                return dots, True
+
+        # The base changed midway, so the sum may mix two bases. Start again with a single read.
+        self._reset()
         return super()._add_base(store, origin)

@@ -11,12 +11,12 @@ store the following for each origin. None of it affects the counts, and the newe
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from operator import methodcaller
 
 from wc.crdt.replicated_counter import AnyCounter
-from wc.crdt.status import OriginStatus
+from wc.crdt.status import JobStatus, OriginStatus
+from wc.crdt.store import CounterStore
 from wc.errors import Unavailable
 from wc.protocol.replies import SplitError
 
@@ -36,46 +36,59 @@ def copy_metadata(
         by_replica = {name: status.origins[origin] for name, status in statuses.items()}
         _copy_seal(counter, origin, by_replica, targets)
         _copy_manifest(counter, origin, by_replica, targets)
-
-        latest_attempt = max(status.attempts.get(origin, 0) for status in statuses.values())
-        if latest_attempt:
-            # Update every target, because a failure does not always name its attempt.
-            counter.ask_all(methodcaller("retry_dead", origin, latest_attempt), targets)
+        _copy_attempt(counter, origin, statuses.values(), targets)
 
     for origin, errors in _dead_splits(counter, replicas).items():
         if origin in origins:
-            counter.ask_all(methodcaller("mark_dead", origin, errors), targets)
+            _mark_dead(counter, origin, errors, targets)
 
 
 def _copy_seal(counter: AnyCounter, origin: str, statuses: Statuses, targets: set[str]) -> None:
-    newest, stale = _compare({name: status.sealed_revision for name, status in statuses.items()})
-    latest = statuses[newest]
-    counter.ask_all(
-        lambda store: store.seal(
-            origin, latest.revision, latest.total or 0, latest.retracted_total
-        ),
-        stale & targets,
-    )
+    revisions = {replica: status.sealed_revision for replica, status in statuses.items()}
+    source, stale = _newest_and_stale(revisions)
+    newest = statuses[source]
+
+    def seal(store: CounterStore) -> None:
+        store.seal(origin, newest.revision, newest.total or 0, newest.retracted_total)
+
+    counter.ask_all(seal, stale & targets)
 
 
 def _copy_manifest(counter: AnyCounter, origin: str, statuses: Statuses, targets: set[str]) -> None:
-    newest, stale = _compare({name: status.copied_revision for name, status in statuses.items()})
+    revisions = {replica: status.copied_revision for replica, status in statuses.items()}
+    source, stale = _newest_and_stale(revisions)
     stale_targets = stale & targets
     if not stale_targets:
         return
 
     with suppress(Unavailable):
-        if manifest := counter.source(newest).manifest_copy(origin):
+        if manifest := counter.source(source).manifest_copy(origin):
             counter.ask_all(
                 lambda store: store.keep_manifest(origin, manifest.revision, manifest.packed),
                 stale_targets,
             )
 
 
-def _compare(revisions: dict[str, int]) -> tuple[str, set[str]]:
+def _newest_and_stale(revisions: dict[str, int]) -> tuple[str, set[str]]:
     """Return a replica that has the newest revision, and the replicas that have an older one."""
     newest = max(revisions, key=lambda name: revisions[name])
     return newest, {name for name in revisions if revisions[name] < revisions[newest]}
+
+
+def _copy_attempt(
+    counter: AnyCounter, origin: str, statuses: Iterable[JobStatus], targets: set[str]
+) -> None:
+    """Tell the targets about the latest retry, so that they clear the failures from before it."""
+    latest_attempt = max(status.attempts.get(origin, 0) for status in statuses)
+    if latest_attempt:
+        # Update every target, because a failure does not always name its attempt.
+        counter.ask_all(lambda store: store.retry_dead(origin, latest_attempt), targets)
+
+
+def _mark_dead(
+    counter: AnyCounter, origin: str, errors: dict[int, SplitError], targets: set[str]
+) -> None:
+    counter.ask_all(lambda store: store.mark_dead(origin, errors), targets)
 
 
 def _dead_splits(counter: AnyCounter, replicas: set[str]) -> dict[str, dict[int, SplitError]]:

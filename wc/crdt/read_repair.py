@@ -190,7 +190,7 @@ class Repairer:
             self._report_disputes(state, check)
             return
         if not self.copies:
-            return
+            return  # the caller only looks for lost and disputed counts
 
         self._report.missing += missing
         if not check:
@@ -210,13 +210,13 @@ class Repairer:
         """Copy the longest base to each target that needs it. Return True if any accepted it."""
         was_accepted = False
         for target, missing in state.missing_applied.items():
-            compacted = state.only_in_bases(missing)
+            needs_base = state.only_in_bases(missing)
             if not self._allowed_bytes():
-                self._report.dropped += len(compacted)
-            elif compacted:
-                source = state.source_of_longest_base()
-                if self._copy_base(state.origin, source, target):
-                    was_accepted = True
+                self._report.dropped += len(needs_base)  # postponed by the rate limit
+                continue
+
+            if needs_base and self._copy_base(state.origin, state.source_of_longest_base(), target):
+                was_accepted = True
         return was_accepted
 
     def _copy_base(self, origin: str, source: str, target: str) -> bool:
@@ -231,25 +231,25 @@ class Repairer:
             return False  # the next repair tries again
 
     def _install_base(
-        self, origin: str, base: bytes, dots: DotSets, source: str, target: str
+        self, origin: str, base: bytes, source_dots: DotSets, source: str, target: str
     ) -> bool:
-        """Give the target a base, which ``dots`` describes. Return True if it was accepted."""
+        """Write the source's base to the target, and return True if the target accepted it."""
+        through, excluded, digest = source_dots.base
         store = self._stores[target]
         target_dots = store.dot_sets(origin)
 
         # The base may include dots that only the target has retracted. The target needs their
         # deltas in order to subtract them.
-        retracted = target_dots.retracted_in(dots.through, dots.excluded)
-        negatives = self._negatives(origin, retracted)
-        if len(negatives) < len(retracted):
+        to_subtract = target_dots.retracted_in(through, excluded)
+        negatives = self._negatives(origin, to_subtract)
+        if len(negatives) < len(to_subtract):
             return False  # another host's archive may have the rest
 
-        if not store.rebase(origin, base, *dots.base, negatives.items()):
-            return False
-
-        dots_in_base = DotSets(applied=bitmap.bits_up_to(dots.through), retracted=dots.excluded)
-        self._report.add_copied(source, target, dots_in_base.missing_from(target_dots))
-        return True
+        was_accepted = store.rebase(origin, base, through, excluded, digest, negatives.items())
+        if was_accepted:
+            dots_in_base = DotSets(applied=source_dots.in_base, retracted=excluded)
+            self._report.add_copied(source, target, dots_in_base.missing_from(target_dots))
+        return was_accepted
 
     # Step 2: dots whose deltas are still available.
 
@@ -282,11 +282,14 @@ class Repairer:
             received.update(deltas)
             self._apply(deltas, source, state)
 
-        # The batches stop early when the rate limit is reached.
-        postponed = set(seqs) - requested
-        for missing in state.missing_applied.values():
-            self._report.dropped += len(missing & postponed)
+        # The batches stop early at the rate limit, so some dots may not have been requested.
+        self._report_postponed(set(seqs) - requested, state)
         return requested - received
+
+    def _report_postponed(self, seqs: set[int], state: _OriginState) -> None:
+        """Count each of these dots as dropped, once for each target that lacks it."""
+        for missing in state.missing_applied.values():
+            self._report.dropped += len(missing & seqs)
 
     def _apply(self, deltas: dict[int, bytes], source: str, state: _OriginState) -> None:
         """Write deltas from ``source`` to the targets that lack them."""
@@ -306,43 +309,54 @@ class Repairer:
     # Step 3: retractions.
 
     def _copy_retractions(self, state: _OriginState) -> None:
-        """Copy the missing retractions. A target that has compacted a dot also needs its delta."""
+        """Copy the missing retractions to each target."""
         missing = state.missing_retracted
         if not any(missing.values()):
             return
         if not self._allowed_bytes():
-            self._report.dropped += _count(missing)
+            self._report.dropped += _count(missing)  # postponed by the rate limit
             return
 
-        compacted = {target: state.dots[target].compacted(seqs) for target, seqs in missing.items()}
-        needs_delta = _union(compacted)
+        # To retract a dot that it has compacted, a target must subtract that dot's delta.
+        needs_delta = {name: state.dots[name].compacted(seqs) for name, seqs in missing.items()}
+        not_found = self._send_retractions(_union(missing), _union(needs_delta), state)
+
+        for target, seqs in needs_delta.items():
+            self._copy_base_without(seqs & not_found, target, state)
+
+    def _send_retractions(
+        self, seqs: set[int], needs_delta: set[int], state: _OriginState
+    ) -> set[int]:
+        """Retract ``seqs`` on the targets, sending along the deltas of those in ``needs_delta``.
+
+        Returns the dots whose deltas were needed, but could not be found.
+        """
+        not_found = set(needs_delta)
 
         def fetch(batch: list[int]) -> list[bytes]:
-            negatives = self._negatives(state.origin, [seq for seq in batch if seq in needs_delta])
-            needs_delta.difference_update(negatives)
-            return [negatives.get(seq, b"") for seq in batch]
+            deltas = self._negatives(state.origin, [seq for seq in batch if seq in needs_delta])
+            not_found.difference_update(deltas)
+            return [deltas.get(seq, b"") for seq in batch]  # b"" retracts without a delta
 
-        for retractions in batches(sorted(_union(missing)), fetch):
-            self._retract(dict(retractions), state)
-
-        # The dots that still need a delta could not be retracted one by one.
-        for target, seqs in compacted.items():
-            self._copy_base_without(seqs & needs_delta, target, state)
+        for batch in batches(sorted(seqs), fetch):
+            self._retract(dict(batch), state)
+        return not_found
 
     def _retract(self, negatives: dict[int, bytes], state: _OriginState) -> None:
         """Retract the dots in ``negatives`` on the targets that have not retracted them yet."""
 
-        def write(target: str) -> list[int]:
+        def retract_on(target: str) -> dict[int, int]:
             missing = _select(negatives, state.missing_retracted[target])
             if not missing:
-                return []
+                return {}
             results = self._stores[target].retract(state.origin, missing.items())
-            result_of = dict(zip(missing, results, strict=True))
-            return [seq for seq in missing if result_of[seq] == NEWLY_RETRACTED]
+            return dict(zip(missing, results, strict=True))
 
-        for target, retracted in self.counter.ask_each(write, state.targets).items():
-            for seq in retracted:
-                self._report.add_copied(state.source_of_retraction(seq), target, 1)
+        results_by_target = self.counter.ask_each(retract_on, state.targets)
+        for target, results in results_by_target.items():
+            for seq, result in results.items():
+                if result == NEWLY_RETRACTED:
+                    self._report.add_copied(state.source_of_retraction(seq), target, 1)
 
     def _copy_base_without(self, seqs: set[int], target: str, state: _OriginState) -> None:
         """Retract dots whose deltas this host cannot find, by copying a base that excludes them."""
@@ -398,11 +412,14 @@ class Repairer:
         origin = state.origin
         disputes = find_disputes(self.counter, origin, state.dots)
         if disputes.is_unexplained and not check:
-            # A replica may just have lost the key with its digest, which this rebuilds.
+            # A replica may only have lost its digest. Dropping lost dots also rebuilds the digest,
+            # so do that and compare again.
             self._report.lost += self._drop_lost_dots(origin, state.dots)
             disputes = find_disputes(self.counter, origin, state.dots)
 
         self._report.disputed += [f"{origin}/{seq}" for seq in disputes.seqs]
+
+        # If the digests differ although the deltas agree, suspect the base, if there is one.
         has_base = any(dots.through for dots in state.dots.values())
         if disputes.is_unexplained and has_base:
             self._report.disputed_bases.append(origin)

@@ -42,6 +42,14 @@ class _Goal:
     #: The digest of the dots that the keeper has archived, or None if there is no keeper.
     keeper_digest: str | None
 
+    def missing_on(self, all_dots: dict[str, DotSets]) -> list[str]:
+        """Return the names of the replicas that do not have this base yet."""
+        return [
+            replica
+            for replica, dots in all_dots.items()
+            if not dots.has_base(self.through, self.excluded)
+        ]
+
 
 class SharedCompaction:
     """One host's share of the compaction. ``host`` names both its replica and its origin.
@@ -64,22 +72,24 @@ class SharedCompaction:
         self.kept = origins[position - 1]
 
     def keep(self) -> None:
-        """As keeper, archive the deltas of ``self.kept`` that have reached every replica."""
-        if self.kept == self._origin:
-            return
-        all_dots = on_all_replicas(self._counter, self.kept)
+        """Archive the previous host's deltas, as far as they have reached every replica."""
+        previous_host = self.kept
+        if previous_host == self._origin:
+            return  # there is only one host
+        all_dots = on_all_replicas(self._counter, previous_host)
         if not all_dots:
             return
 
-        last_archived, digest = self._store.archived(self.kept)
+        last_archived, old_digest = self._store.archived(previous_host)
         through, _ = foldable(all_dots.values())
         new_seqs = range(last_archived + 1, through + 1)
-        dot_digests = self._archive_kept(new_seqs)
+        intact_digests = self._archive_kept(new_seqs)
 
-        if len(dot_digests) < len(new_seqs):
-            remove_damaged(self._store, [self.kept])  # try again after they have been repaired
+        if len(intact_digests) < len(new_seqs):
+            remove_damaged(self._store, [previous_host])  # try again once they have been repaired
         elif new_seqs:
-            self._store.note_archived(self.kept, through, reduce(xor, dot_digests, digest))
+            new_digest = reduce(xor, intact_digests, old_digest)
+            self._store.note_archived(previous_host, through, new_digest)
 
     def _archive_kept(self, seqs: Sequence[int]) -> list[str]:
         """Archive splits of ``self.kept``, and return the digest of each that was intact."""
@@ -114,14 +124,10 @@ class SharedCompaction:
             return None  # the keeper's replica has rolled back to a checkpoint
         archive_covered(self._store, self._origin, last_compacted, self._archive)
 
-        outdated_replicas = [
-            name
-            for name, dots in all_dots.items()
-            if not dots.has_base(goal.through, goal.excluded)
-        ]
-        if outdated_replicas:
+        if outdated_replicas := goal.missing_on(all_dots):
             base = self._advance(goal)
-            if least is not None and new_splits < least:
+            is_worth_writing = least is None or new_splits >= least
+            if not is_worth_writing:
                 return None  # the sum is kept for the next call
             self._install(base, outdated_replicas, is_last=is_last)
             hold_points.at("before-trim")
@@ -154,8 +160,9 @@ class SharedCompaction:
 
     def _advance(self, goal: _Goal) -> NextBase:
         """Extend the base as far as the goal, and check it against the keeper's digest."""
+        # Continue from the previous call's base. It is only put back if extending it succeeds.
         base = self._next
-        self._next = None  # a base cannot be used again if extending it fails
+        self._next = None
 
         try:
             if base is None:
@@ -166,30 +173,29 @@ class SharedCompaction:
             raise
         except DeltaError as error:
             if remove_damaged(self._store, [self._origin]):
-                raise BaseChanged from error
+                raise BaseChanged from error  # try again once the corrupt splits are repaired
             raise
 
         if goal.keeper_digest is not None and goal.keeper_digest != base.digest:
-            self._restart()
+            self._raise_and_start_over()
         self._next = base
         return base
 
     def _install(self, base: NextBase, names: list[str], *, is_last: bool) -> None:
         """Write the base to the named replicas.
 
-        If ``is_last`` is true, the sum is freed first, to leave memory for the replicas' copies.
-
         Raises Disputed if any replica has different counts for the same splits.
         """
         stores = self._counter.stores
         digest = agreed_digest(self._counter, self._origin, base.through)
         if digest is None:
-            raise BaseChanged
+            raise BaseChanged  # a replica has lost these splits, or has compacted past them
         if digest != base.digest:
-            self._restart()
+            self._raise_and_start_over()
 
         packed = base.pack()
         if is_last:
+            # The sum is no longer needed, so leave its memory for the replicas' copies.
             self.release()
             base.discard_sum()
 
@@ -200,7 +206,7 @@ class SharedCompaction:
         except Rejected as error:
             raise BaseChanged from error
 
-    def _restart(self) -> NoReturn:
+    def _raise_and_start_over(self) -> NoReturn:
         """Abandon the current compaction, reset the keeper's progress and raise BaseChanged.
 
         This is necessary when a split that was already archived or summed is recounted with a

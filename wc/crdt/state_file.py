@@ -224,9 +224,9 @@ class Reader:
     """
 
     def __init__(self, path: Path) -> None:
-        with path.open("rb") as file:
-            if file.read(TAR_AT + len(TAR)).endswith(TAR):
-                raise _other_format("1 (tar)")
+        if _is_tar_archive(path):
+            raise _other_format("1 (tar)")
+
         with _reading():
             self._db = _open(path)
             try:
@@ -269,6 +269,11 @@ def read_extra(path: Path, name: str) -> bytes:
     return bytes(row[0]) if row else b""
 
 
+def _is_tar_archive(path: Path) -> bool:
+    with path.open("rb") as file:
+        return file.read(TAR_AT + len(TAR)).endswith(TAR)
+
+
 def _open(path: Path) -> sqlite3.Connection:
     return sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&immutable=1", uri=True)
 
@@ -283,9 +288,11 @@ def _reading() -> Iterator[None]:
 
 def _check(record: Record) -> None:
     """Raise ValueError if a record is invalid."""
+    # A seal's numbers can be 0. All other numbers are sequence numbers, which start at 1.
     minimum = 0 if isinstance(record, Seal) else 1
-    for number in record:
-        if isinstance(number, int) and not minimum <= number <= MAX_DOTS:
+    numbers = [value for value in record if isinstance(value, int)]
+    for number in numbers:
+        if not minimum <= number <= MAX_DOTS:
             raise ValueError(f"Expected a number between {minimum} and {MAX_DOTS}, got {number}.")
 
     if isinstance(record, Delta | Negative | Base):

@@ -165,17 +165,17 @@ class JobStatus:
         return ",".join(parts)
 
 
-class _OriginReply(msgspec.Struct):
+class _OriginReply(msgspec.Struct, kw_only=True):
     """An origin's part of the reply. The fields are described in lua/metadata.lua."""
 
     total: int
     revision: int
-    due: int
+    retracted_total: int = msgspec.field(name="due")
     high: int
-    files: int
+    copied_revision: int = msgspec.field(name="files")
     applied: int
     retracted: int
-    voids: int
+    retracted_unapplied: int = msgspec.field(name="voids")
     dead: int
     through: int
     digest: str
@@ -209,12 +209,12 @@ def _origin_status(reply: _OriginReply) -> OriginStatus:
     return OriginStatus(
         total=reply.total if is_sealed else None,
         revision=reply.revision,
-        retracted_total=reply.due,
+        retracted_total=reply.retracted_total,
         high=reply.high,
-        copied_revision=reply.files,
+        copied_revision=reply.copied_revision,
         applied=reply.applied,
         retracted=reply.retracted,
-        retracted_unapplied=reply.voids,
+        retracted_unapplied=reply.retracted_unapplied,
         dead=reply.dead,
         through=reply.through,
         digest=reply.digest,

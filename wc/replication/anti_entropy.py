@@ -174,8 +174,9 @@ class AntiEntropy:
         for job, local_status in local.items():
             peer_statuses = [statuses[job] for statuses in peers.values()]
             origins[job] = _differing_origins(local_status, peer_statuses)
-            if not origins[job]:
-                self._note_outcome(job, Report())
+            is_in_sync = not origins[job]
+            if is_in_sync:
+                self._log_and_settle_disputes(job, Report())  # as if a repair had found nothing
         return origins
 
     def _repair(self, spec: JobSpec, origins: Sequence[str]) -> Report:
@@ -196,11 +197,11 @@ class AntiEntropy:
 
         has_reached_a_peer = not report.reached.isdisjoint(self._peers)
         if has_reached_a_peer:
-            self._note_outcome(spec.name, report)
+            self._log_and_settle_disputes(spec.name, report)
         return report
 
-    def _note_outcome(self, job: str, report: Report) -> None:
-        self._log(job, report)
+    def _log_and_settle_disputes(self, job: str, report: Report) -> None:
+        self._log_progress(job, report)
         self._settle_disputes(job, report)
 
     def _settle_disputes(self, job: str, report: Report) -> None:
@@ -222,7 +223,7 @@ class AntiEntropy:
             if has_finished:
                 folder.reopen()
 
-    def _log(self, job: str, report: Report) -> None:
+    def _log_progress(self, job: str, report: Report) -> None:
         """Log once when the local replica falls behind on a job, and again when it catches up."""
         if report.missing and job not in self._copied:
             self._copied[job] = 0
@@ -256,8 +257,8 @@ class AntiEntropy:
 
 
 def _differing_origins(local: JobStatus, peers: list[JobStatus]) -> list[str]:
-    """Return the origins on which a peer differs from the local replica, or it has lost counts."""
-    peer_summaries = [peer.comparable for peer in peers]
+    """Return the origins for which the local replica differs from a peer, or has lost counts."""
+    peer_summaries = [set(peer.comparable) for peer in peers]
     origins = []
     for summary in local.comparable:
         all_peers_agree = all(summary in summaries for summaries in peer_summaries)
@@ -297,12 +298,15 @@ class _RepairTotals:
         self._seconds += seconds
 
         figures = _figures(this_round, seconds)
-        if this_round.missing or not self.text:
-            totals = _figures(self._total, self._seconds)
-            now = round(time.time(), 3)
-            stats = RepairStats(at=now, rounds=self._rounds, **totals, last=figures)
-            self.text = json.dumps(stats)
+        is_first_round = not self.text
+        if is_first_round or this_round.missing:  # other rounds are not worth a write to Redis
+            self.text = self._to_json(last_round=figures)
         return figures
+
+    def _to_json(self, last_round: RepairFigures) -> str:
+        totals = _figures(self._total, self._seconds)
+        now = round(time.time(), 3)
+        return json.dumps(RepairStats(at=now, rounds=self._rounds, **totals, last=last_round))
 
 
 def _add_up(reports: list[Report]) -> Report:

@@ -41,7 +41,10 @@ KEPT = 360
 SHOWN = 20
 #: How far file timestamps can lag behind the system clock, in seconds.
 TICK_SECONDS = 0.02
-#: Captures the role (C for the saving child, M for the server) and message of a Redis log warning.
+#: How the Redis log marks lines from the child process that saves, and from the server itself.
+CHILD_ROLE = "C"
+SERVER_ROLE = "M"
+#: Captures the role and the message of a warning in the Redis log.
 #: Failed TLS handshakes are skipped, because they have nothing to do with saving.
 WARNING = re.compile(r"^\d+:([CM]) .{20,30} # (?!Error accepting a client)(.+)$", re.MULTILINE)
 #: What Redis logs when it is told to stop. That cuts a checkpoint short, but is not a failure.
@@ -102,6 +105,7 @@ class CheckpointLoop(threading.Thread):
         self._server.close()
 
     def _take_if_due(self) -> None:
+        """Take a checkpoint if changes have been unsaved for long enough to justify its cost."""
         now = time.monotonic()
         if not background_save.unsaved_changes(self._server.client):
             self._unsaved_since = None
@@ -114,7 +118,8 @@ class CheckpointLoop(threading.Thread):
         if unsaved_seconds < self._interval + postponement:
             return
 
-        memory = self._server.server().used_memory
+        redis_info = self._server.server()
+        memory = redis_info.used_memory
         if unsaved_seconds >= self._affordable_interval(memory):
             self._unsaved_since = now  # later changes may not make it into this checkpoint
             self._take(memory)
@@ -250,8 +255,8 @@ def _warning(redis_log: Path | None, start: int) -> str:
         return SHUTDOWN
 
     warnings = WARNING.findall(recent)
-    from_child: list[str] = [message for role, message in warnings if role == "C"]
-    from_server = [message for role, message in warnings if role == "M"]
+    from_child: list[str] = [message for role, message in warnings if role == CHILD_ROLE]
+    from_server = [message for role, message in warnings if role == SERVER_ROLE]
     messages = from_child + from_server
     return messages[0] if messages else ""
 

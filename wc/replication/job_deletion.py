@@ -19,7 +19,7 @@ from faultline_common.files import atomic_file
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
 from wc.errors import Unavailable
-from wc.jobs import tombstones as on_disk
+from wc.jobs import tombstones as tombstone_file
 from wc.jobs.spec import JobSpec
 from wc.jobs.tombstones import Tombstones
 from wc.protocol import holdings
@@ -38,17 +38,17 @@ def delete(replica: Replica, jobs: Path, tombstones: Tombstones) -> None:
     deletion later.
     """
     try:
-        on_disk.add(jobs, tombstones)
+        tombstone_file.add(jobs, tombstones)
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise
         # Free up space for the tombstones. Without them, the driver would restore the jobs.
         for name in tombstones:
             _remove(jobs, name)
-        on_disk.add(jobs, tombstones)
+        tombstone_file.add(jobs, tombstones)
 
+    # Remove the files first, because the driver stops retrying once the replica has the tombstones.
     for name in tombstones:
-        # Do this first, because the driver only retries while the replica has no tombstone.
         _remove(jobs, name)
     replica.registry.delete(tombstones)
 
@@ -88,14 +88,14 @@ class JobDeletion:
     def run(self) -> None:
         """Apply the tombstones on this host's disk and on the reachable replicas."""
         on_replicas = self._replicas.ask_all(lambda replica: replica.registry.deleted())
-        on_this_disk = on_disk.read(self._replicas.jobs)
-        tombstones = dict(on_this_disk)
+        on_disk = tombstone_file.read(self._replicas.jobs)
+        tombstones = dict(on_disk)
         for replica_tombstones in on_replicas.values():
             tombstones.update(replica_tombstones)
 
         # A deletion is complete once the disk and the local replica both have its tombstone. While
         # the replica is unreachable, only the disk counts.
-        completed = set(on_this_disk)
+        completed = set(on_disk)
         if self._local.name in on_replicas:
             completed.intersection_update(on_replicas[self._local.name])
         pending = {name: origins for name, origins in tombstones.items() if name not in completed}

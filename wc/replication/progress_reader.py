@@ -43,7 +43,8 @@ class ProgressReader:
         self._add_sizes_of_new_splits()
 
         is_publishing = status.settled and store.is_publishing(self._origin)
-        return self.size | {
+        return {
+            **self.size,
             "phase": "publishing" if is_publishing else _phase(status),
             "applied": bitmap.count(self.applied),
             "dead": status.dead,

@@ -50,7 +50,9 @@ def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> OutcomeNot
     for dot in live_dots:
         if dot in stored:
             combined.add(_DECODER.decode(stored[dot]))
-        elif spec.by_field:  # other jobs only store warnings
+        elif spec.by_field:
+            # A job that counts one field has notes for every split, so the totals are unknown.
+            # Other jobs only have notes for the splits with warnings.
             return {}
     return {"notes": msgspec.to_builtins(combined)}
 

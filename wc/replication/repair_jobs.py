@@ -177,9 +177,10 @@ class _JobRepair:
         if check_found_losses or any(status.lost for status in statuses):
             return False
 
+        have_same_splits = len({status.digest for status in statuses}) == 1
         # Digests do not cover the published totals, which a non-atomic commit can get wrong.
-        digests = {status.digest for status in statuses}
-        return len(digests) == 1 and len(self._sample_counts(replicas)) <= 1
+        sample_counts_differ = len(self._sample_counts(replicas)) > 1
+        return have_same_splits and not sample_counts_differ
 
     def _sample_counts(self, replicas: set[str]) -> set[int]:
         """Return the distinct counts that these replicas have for the sample word."""

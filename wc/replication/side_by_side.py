@@ -123,16 +123,16 @@ class SideBySide:
             common_splits[origin] = on_all_replicas
             newer += bitmap.count(on_any_replica) - bitmap.count(on_all_replicas)
 
-        limited = self._limit_all(readings, common_splits)
-        all_responded = limited.keys() == readings.keys()
-        if all_responded and _have_same_digest(limited):
-            return self.summarize(limited, newer)
+        restricted = self._restrict_all(readings, common_splits)
+        all_responded = restricted.keys() == readings.keys()
+        if all_responded and _have_same_digest(restricted):
+            return self.summarize(restricted, newer)
         return None
 
-    def _limit_all(self, readings: Readings, kept: Mapping[str, bytes]) -> Readings:
+    def _restrict_all(self, readings: Readings, kept: Mapping[str, bytes]) -> Readings:
         replicas = [self._replicas.by_name[name] for name in readings]
         return self._replicas.ask_all(
-            lambda replica: _limit(self._store(replica), readings[replica.name], kept), replicas
+            lambda replica: _restrict(self._store(replica), readings[replica.name], kept), replicas
         )
 
     # The sample word.
@@ -148,7 +148,8 @@ class SideBySide:
     def _count_word(self, replica: str, reading: ReplicaReading) -> int | None:
         """Return the sample word's count, or None if it is too costly or too late to find."""
         if self._word is None:
-            return None if reading.status.applied else 0
+            is_empty = not reading.status.applied
+            return 0 if is_empty else None  # an empty replica has a count of 0 for any word
 
         if replica not in self._word_counts:
             self._word_counts[replica] = WordCount(self._word)
@@ -156,7 +157,8 @@ class SideBySide:
         is_published = reading.status.is_published and self._word in reading.published
 
         with suppress(Unavailable):
-            if is_published or self._is_small(store):
+            is_cheap = is_published or self._is_small(store)
+            if is_cheap:
                 return self._word_counts[replica].of(store, self._spec, reading)
         return None
 
@@ -201,7 +203,7 @@ def _sample_counts(store: ResultStore, origin: str) -> bytes | None:
     return first_split
 
 
-def _limit(
+def _restrict(
     store: ResultStore, reading: ReplicaReading, kept: Mapping[str, bytes]
 ) -> ReplicaReading:
     """Return a reading with only the splits in ``kept``, which has a bitmap for each origin."""
@@ -215,7 +217,8 @@ def _limit(
 
     status = replace(reading.status, origins=statuses)
     if status == reading.status:
-        return reading
+        return reading  # nothing was left out
+
     # The published counts belong to the full reading, so they no longer apply.
     return ReplicaReading(status, dots, extent=None, published={})
 

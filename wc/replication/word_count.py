@@ -52,7 +52,8 @@ class WordCount:
     def of(self, store: ResultStore, spec: JobSpec, reading: ReplicaReading) -> int | None:
         """Return the word's count in the splits of ``reading``.
 
-        Returns None if the replica no longer has those counts, or if a paced count is still behind.
+        Returns None if the replica no longer has those counts, or if the work is being spread over
+        several calls (see ``is_paced``) and has not caught up yet.
         """
         if not reading.status.applied:
             return 0
@@ -86,15 +87,20 @@ class WordCount:
         delta_bytes = store.delta_bytes(list(dots))
         step = {}
         for origin, origin_dots in dots.items():
-            uncompacted = bitmap.difference(origin_dots.live, origin_dots.in_base)
-            limit = _splits_per_step(bitmap.count(uncompacted), delta_bytes[origin], len(dots))
-
-            not_summed = bitmap.difference(uncompacted, self._summed[origin])
-            postponed = _without_first(not_summed, limit)
-
-            self._summed[origin] = bitmap.difference(origin_dots.applied, postponed)
-            step[origin] = replace(origin_dots, applied=self._summed[origin])
+            postponed = self._postponed(origin, origin_dots, delta_bytes[origin], len(dots))
+            included = bitmap.difference(origin_dots.applied, postponed)
+            step[origin] = replace(origin_dots, applied=included)
+            self._summed[origin] = included
         return step
+
+    def _postponed(self, origin: str, dots: DotSets, delta_bytes: int, origins: int) -> bytes:
+        """Return a bitmap of an origin's new splits that do not fit in its share of this step."""
+        uncompacted = bitmap.difference(dots.live, dots.in_base)
+        share = _splits_per_step(bitmap.count(uncompacted), delta_bytes, origins)
+
+        new_splits = bitmap.difference(uncompacted, self._summed[origin])
+        in_this_step = bitmap.from_members(islice(bitmap.members(new_splits), share))
+        return bitmap.difference(new_splits, in_this_step)
 
 
 def _has_published_count(reading: ReplicaReading, word: str) -> bool:
@@ -107,8 +113,3 @@ def _splits_per_step(splits: int, size: int, origins: int) -> int:
     """Return one origin's share of a step, given the number and total size of its splits."""
     splits_that_fit = STEP_BYTES * splits // max(1, size)
     return max(1, min(STEP_SPLITS, splits_that_fit) // origins)
-
-
-def _without_first(splits: bytes, number: int) -> bytes:
-    first_splits = bitmap.from_members(islice(bitmap.members(splits), number))
-    return bitmap.difference(splits, first_splits)

@@ -26,7 +26,7 @@ from wc.jobs.spec import JobSpec
 from wc.protocol import holdings
 from wc.protocol.holdings import Holdings, Versions
 from wc.replication.job_deletion import distinct_jobs, known_jobs
-from wc.transfer.saved_result import is_saved, saved_jobs, version_of
+from wc.transfer.saved_result import is_saved, result_version, saved_jobs, version_of
 
 
 def report(config: Config, replica: Replica | None) -> Holdings:
@@ -34,9 +34,11 @@ def report(config: Config, replica: Replica | None) -> Holdings:
     held = holdings.empty()
     held["deleted"] = tombstones.read(config.jobs)
     _read_saved_results(config, held)
+    damaged = _damaged_files(config, held)
+    finished = _read_folders(config, held)
 
-    # If the replica cannot be read, the disk must show which results it may have.
-    presumed = _damaged_files(config, held) | _read_folders(config, held)
+    # Unless the replica can be read, presume that it has every result that the disk has traces of.
+    presumed = damaged | finished
     if replica:
         try:
             _read_replica(config, replica, held)
@@ -88,26 +90,35 @@ def _damaged_files(config: Config, held: Holdings) -> Versions:
 
 def _read_folders(config: Config, held: Holdings) -> Versions:
     """Add the jobs that have a directory to ``held``, and return those that have finished."""
-    ended = {}
+    finished = {}
     for folder in job_folder.folders(config.jobs):
         with suppress(FileNotFoundError, ManifestError):  # deleted meanwhile, or never usable
-            if folder.is_active():
-                revision = manifest_file.revision(folder.manifest_path)
-                held["jobs"][folder.name] = max(revision, held["jobs"].get(folder.name, 0))
-                if outcome := folder.outcome() or folder.earlier_outcome(revision):
-                    # The outcome can also list problems that the replicas know nothing about.
-                    ended[folder.name] = [revision, -len(outcome.get("dead", ()))]
-    return ended
+            if not folder.is_active():
+                continue
+            revision = manifest_file.revision(folder.manifest_path)
+            _note_revision(held, folder.name, revision)
+
+            if outcome := folder.outcome() or folder.earlier_outcome(revision):
+                # The outcome can also list problems that the replicas know nothing about.
+                failed_splits = len(outcome.get("dead", ()))
+                finished[folder.name] = result_version(revision, failed_splits)
+    return finished
+
+
+def _note_revision(held: Holdings, job: str, revision: int) -> None:
+    """Add a job to ``held``, which keeps the latest revision of each job."""
+    held["jobs"][job] = max(revision, held["jobs"].get(job, 0))
 
 
 def _read_replica(config: Config, replica: Replica, held: Holdings) -> None:
+    """Add the replica's tombstones, jobs and complete results to ``held``."""
     held["deleted"] |= replica.registry.deleted()
     for name in replica.registry.unreadable():
         held["jobs"].setdefault(name, 0)
 
     for spec, status in _job_statuses(replica):
         revision = max(origin.revision for origin in status.origins.values())
-        held["jobs"][spec.name] = max(revision, held["jobs"].get(spec.name, 0))
+        _note_revision(held, spec.name, revision)
         if not spec.has_deltas:
             held["unmergeable"].append(spec.name)
 
@@ -125,7 +136,7 @@ def _job_statuses(replica: Replica) -> Iterator[tuple[JobSpec, JobStatus]]:
 
 
 def _is_unpublished(config: Config, spec: JobSpec, status: JobStatus) -> bool:
-    """Return True if this host's driver has yet to publish a complete result, or to end its job."""
+    """Return True if this host's driver has yet to publish a result or to record its outcome."""
     has_driver = config.host in config.origins
     if not has_driver:
         return False
@@ -135,7 +146,8 @@ def _is_unpublished(config: Config, spec: JobSpec, status: JobStatus) -> bool:
         return False  # this host took no part in the job, so it has no outcome to record
 
     outcome = JobFolder(config.jobs / spec.name).outcome()
-    return not outcome or outcome.get("state") != status.digest
+    recorded_digest = outcome.get("state") if outcome else None
+    return recorded_digest != status.digest
 
 
 def check_unsaved(config: Config, replica: Replica) -> None:
@@ -170,6 +182,7 @@ def copy_from_peers(config: Config, replicas: ReplicaSet, *, running: bool) -> N
 def _copy_jobs(
     config: Config, replicas: ReplicaSet, specs: Sequence[JobSpec], *, running: bool
 ) -> None:
+    """Copy these jobs to the local replica. Unfinished ones are skipped unless ``running``."""
     local = replicas.all[0]
     answers = replicas.ask_all(lambda replica: replica.statuses(specs))
     if local.name not in answers:
@@ -179,12 +192,12 @@ def _copy_jobs(
         statuses = {replica: jobs[spec.name] for replica, jobs in answers.items()}
         local_summary = statuses[local.name].comparable
         differing = [status for status in statuses.values() if status.comparable != local_summary]
-        if not running:
-            differing = [status for status in differing if version_of(spec, status)]
+        has_finished_elsewhere = any(version_of(spec, status) is not None for status in differing)
 
-        if differing:
+        if differing and (running or has_finished_elsewhere):
             repairer = Repairer(replicas.counter(spec.name), spec.origins, targets=[local.name])
-            repair_logs.note_repair(config.jobs / spec.name, "provision", repairer.run().copies)
+            copies = repairer.run().copies
+            repair_logs.note_repair(config.jobs / spec.name, "provision", copies)
         if spec.stream and spec.stream.window:
             _copy_windows(replicas, spec)
 

@@ -198,14 +198,15 @@ class _Merge:
         return absent
 
     def _has_diverged(self) -> bool:
-        """Return True if the job was updated in one way here, and in another way in the file."""
+        """Return True if the replica and the file have conflicting splits or counts."""
         on_replica = self._store.status(self._origins).origins
         for origin, status in on_replica.items():
             if self._has_different_splits(origin, status):
                 return True
 
         report = self._repair.run(check=True)
-        if report.disputed_bases:  # the replica may only have lost its digests
+        if report.disputed_bases:
+            # The replica may only have lost its digests, so rebuild them and compare again.
             for origin in report.disputed_bases:
                 self._store.recheck(origin)
             report = self._repair.run(check=True)

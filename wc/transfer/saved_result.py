@@ -76,6 +76,10 @@ def version_of(spec: JobSpec, status: JobStatus) -> Version | None:
 
     (revision,) = {origin.revision for origin in status.origins.values()}
     failed_splits = sum(origin.dead for origin in status.origins.values())
+    return result_version(revision, failed_splits)
+
+
+def result_version(revision: int, failed_splits: int) -> Version:
     return [revision, -failed_splits]  # negated, so that fewer failures compare as newer
 
 
@@ -92,18 +96,19 @@ def saved_jobs(jobs: Path, only: str = "") -> dict[str, Summary]:
 def verified_summary(jobs: Path, job: str) -> Summary | None:
     """Like `summary_of`, but verify the whole file, and set it aside if it is corrupt.
 
-    A process reads each version of a file only once.
+    The check is cached, and only repeated once the file has changed.
     """
     path = holdings.saved_path(jobs, job)
     try:
-        file = path.stat()
-        _verify(path, file.st_ino, file.st_ctime_ns)
+        stat = path.stat()
+        _verify(path, stat.st_ino, stat.st_ctime_ns)
     except OSError:
         return None
     except StateError as error:
         log.error("%s: %s", path, error)
         with suppress(OSError):
-            if path.stat().st_ino == file.st_ino:  # otherwise, it has just been saved again
+            was_saved_again = path.stat().st_ino != stat.st_ino
+            if not was_saved_again:
                 _set_aside(path)
         return None
     return summary_of(jobs, job)
@@ -119,8 +124,8 @@ def summary_of(jobs: Path, job: str) -> Summary | None:
     """Describe a job's saved result without reading its counts. Returns None if there is none."""
     path = holdings.saved_path(jobs, job)
     with suppress(OSError, sqlite3.Error, msgspec.DecodeError):
-        file = path.stat()
-        return _read_summary(path, file.st_ino, file.st_ctime_ns)
+        stat = path.stat()
+        return _read_summary(path, stat.st_ino, stat.st_ctime_ns)
     return None
 
 
@@ -217,7 +222,7 @@ class SavedResult:
             partial.touch(0o600)  # inputs may include signed URLs
             written_splits = self._write(partial, status, version)
             if written_splits != status.applied:
-                return
+                return  # the replica has changed
 
             atomic_file.sync(partial)
             status_now = self._store.status(self._spec.origins)
@@ -231,20 +236,24 @@ class SavedResult:
 
     def _is_current(self, saved: Summary, status: JobStatus) -> bool:
         """Return False if the result has changed since it was saved."""
-        return is_saved(self._jobs, self._spec, status) and saved.windows >= self._windows()
+        return is_saved(self._jobs, self._spec, status) and saved.windows >= self._window_count()
 
     def _is_behind(self, saved: Summary, status: JobStatus) -> bool:
         """Return True if the replica is missing anything that the file has."""
-        has_older_revision = any(
-            origin.sealed_revision < saved.revision for origin in status.origins.values()
-        )
-        if status.lost or has_older_revision or self._windows() < saved.windows:
+        if status.lost:
+            return True
+        if any(origin.sealed_revision < saved.revision for origin in status.origins.values()):
+            return True
+        if self._window_count() < saved.windows:
             return True
 
-        if status.digest != saved.state:
+        has_same_splits = status.digest == saved.state
+        if not has_same_splits:
             return self._lacks_dots(saved)
-        # The splits are the same. For a job without deltas, the counts are the published totals.
-        return not self._spec.has_deltas and not status.is_published
+
+        # A job without deltas keeps its counts only in the published totals.
+        has_counts = self._spec.has_deltas or status.is_published
+        return not has_counts
 
     def _lacks_dots(self, saved: Summary) -> bool:
         """Return True if the file has a split or a retraction that the replica lacks."""
@@ -256,7 +265,7 @@ class SavedResult:
                 return True
         return False
 
-    def _windows(self) -> int:
+    def _window_count(self) -> int:
         stream = self._spec.stream
         return len(self._store.window_numbers()) if stream and stream.window else 0
 
@@ -275,14 +284,14 @@ class SavedResult:
         dots = {origin: self._store.dot_sets(origin) for origin in self._spec.origins}
         windows = self._store.windows()
         notes = {dot: text.decode() for dot, text in self._store.notes().items()}
+
+        is_compacted = all(origin.through == origin.applied for origin in status.origins.values())
         summary = Summary(
             spec=self._spec.to_json(),
             version=version,
             state=status.digest,
             dots={origin: (sets.applied, sets.retracted) for origin, sets in dots.items()},
-            is_compacted=all(
-                origin.through == origin.applied for origin in status.origins.values()
-            ),
+            is_compacted=is_compacted,
             recounted=status.recounted,
             windows=len(windows),
         )

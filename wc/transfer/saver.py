@@ -97,7 +97,7 @@ class Saver:
         }
         self._is_waiting = False
 
-        # Only the time spent on comparing affects how often rounds run, so saving is timed apart.
+        # `serve` spaces out the rounds by the CPU time of comparing, which must not include saving.
         saving_seconds = 0.0
         for batch in slices(specs, BATCH_JOBS):
             statuses = self._local.statuses(batch)
@@ -120,17 +120,20 @@ class Saver:
             result.save(status)
 
     def _specs(self, job: str) -> list[JobSpec]:
-        """Return the jobs that are registered or saved, and remove the files of any others."""
+        """Return the jobs that are registered or saved, and clean up leftover files.
+
+        If ``job`` is given, the saved results of other jobs are not read.
+        """
         jobs_folder = self._config.jobs
         registry = self._local.registry
         deleted = tombstones.read(jobs_folder).keys() | registry.deleted().keys()
         specs = {spec.name: spec for spec in registry.jobs()}
 
         for name, saved in saved_jobs(jobs_folder, only=job).items():
-            if name in deleted:  # it was being saved while it was deleted
+            if name in deleted:  # the job was deleted while it was being saved
                 holdings.saved_path(jobs_folder, name).unlink(missing_ok=True)
             elif name not in specs:
-                with suppress(SpecError):  # it needs a newer version
+                with suppress(SpecError):  # the job needs a newer version of faultline
                     specs[name] = JobSpec.from_json(saved.spec)
 
         self._remove_abandoned_files()
