@@ -111,7 +111,8 @@ def merged(parts: Iterable[Counts]) -> Counts:
 
 def _combined(first: ErrorCount, second: ErrorCount) -> ErrorCount:
     latest = max(first, second, key=lambda errors: float(errors["at"]))
-    return {**latest, "count": first["count"] + second["count"]}
+    count = first["count"] + second["count"]
+    return ErrorCount(count=count, text=latest["text"], at=latest["at"])
 
 
 def _read(path: Path) -> Counts:
