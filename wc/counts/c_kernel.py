@@ -60,9 +60,9 @@ def count(
         for some_words in words(pieces, tokenizer_name, errors):
             table.count(some_words)
 
-    # Only the first version of these tokenizers, whose name has no suffix, keeps words as they are.
-    normalizes = tokenizer_name.startswith(("whitespace-", "tweets-csv-"))
-    packed = _pack_composed(table, tokenizer_name) if normalizes else table.pack()
+    # Later versions such as "whitespace-2" normalize words. The original "whitespace" does not.
+    needs_normalizing = tokenizer_name.startswith(("whitespace-", "tweets-csv-"))
+    packed = _pack_composed(table, tokenizer_name) if needs_normalizing else table.pack()
     _recycle(table)
     return packed
 
@@ -165,6 +165,7 @@ def _count_non_ascii(table: _kernel.Table, non_ascii: _kernel.Table, tokenizer_n
 
     If a string occurred n times, each of its words is counted n times.
     """
+    # No word can be longer than the whole table, so a small table needs no length checks.
     may_have_long_word = non_ascii.memory > LONGEST_WORD
     for rows in pages(non_ascii):
         # Strings with the same count are split in one go, which is much faster.

@@ -112,7 +112,8 @@ class _Words:
     def find(self, target: _Key, low: int, low_hash: int) -> int:
         """Return the index where ``target`` belongs in the sorted words, like `bisect_left`.
 
-        The search starts at index ``low``, and ``low_hash`` is a hash from just before that index.
+        This is an interpolation search from index ``low``. ``low_hash`` is a lower bound for the
+        hashes from that index on.
         """
         high = self.number
         high_hash = HASHES

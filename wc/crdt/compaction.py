@@ -56,9 +56,10 @@ class BaseTooLarge(Exception):
 def compact(
     counter: AnyCounter, replica: str, origins: Sequence[str], *, fills_gaps: bool = False
 ) -> int | None:
-    """Compact one replica. Return the number of dots, or None if any replica is unreachable.
+    """Compact one replica. Return the number of dots that were compacted.
 
-    Set ``fills_gaps`` if dots are often retracted without ever being counted.
+    Returns None if any replica is unreachable. Set ``fills_gaps`` if dots are often retracted
+    without ever being counted.
 
     Raises Unavailable, Disputed, BaseTooLarge, sqlite3.Error, OSError or DeltaError.
     """
@@ -67,16 +68,17 @@ def compact(
         if fills_gaps:
             _fill_gaps(counter, origin)
 
-        try:
-            compacted = _compact_origin(counter, replica, origin)
-        except DeltaError:
-            if not remove_damaged(counter.stores[replica], [origin]):
-                raise
-            continue  # the corrupt splits will be compacted once they have been repaired
-
-        if compacted is None:
+        dots_by_replica = on_all_replicas(counter, origin)
+        if not dots_by_replica:
             return None
-        total += compacted
+
+        try:
+            total += _compact_origin(counter, replica, origin, dots_by_replica)
+        except DeltaError:
+            # Corrupt splits are removed now, and compacted once repair has replaced them.
+            removed_count = remove_damaged(counter.stores[replica], [origin])
+            if not removed_count:
+                raise
     return total
 
 
@@ -96,29 +98,39 @@ def _fill_gaps(counter: AnyCounter, origin: str) -> None:
         counter.apply(origin, dict.fromkeys(seqs, pack({})))
 
 
-def _compact_origin(counter: AnyCounter, replica: str, origin: str) -> int | None:
-    """Compact an origin's dots on one replica. The result is the same as for `compact`."""
-    all_dots = on_all_replicas(counter, origin)
-    if not all_dots:
-        return None
-
-    through, excluded = foldable(all_dots.values())
-    local_dots = all_dots[replica]
-    longest_base = max(dots.through for dots in all_dots.values())
-    if through < longest_base or not bitmap.is_subset(local_dots.excluded, excluded):
-        return 0  # the base would shrink, because a replica has rolled back to a checkpoint
+def _compact_origin(
+    counter: AnyCounter, replica: str, origin: str, dots_by_replica: dict[str, DotSets]
+) -> int:
+    """Compact an origin's dots on one replica, and return how many dots the base gained."""
+    through, excluded = foldable(dots_by_replica.values())
+    if _would_shrink_base(dots_by_replica, replica, through, excluded):
+        return 0
 
     store = counter.stores[replica]
-    stored_seqs = store.delta_seqs(origin)
-    archive_covered(store, origin, local_dots.through, counter.archive)
+    old_dots = dots_by_replica[replica]
+    compacted_seqs = [seq for seq in store.delta_seqs(origin) if seq <= through]
+    archive_covered(store, origin, old_dots.through, counter.archive)
 
-    if not local_dots.has_base(through, excluded):
-        if not _replace_base(counter, store, origin, through, excluded):
+    if not old_dots.has_base(through, excluded):
+        was_replaced = _replace_base(counter, store, origin, through, excluded)
+        if not was_replaced:
             return 0
         hold_points.at("before-trim")
 
-    store.trim(origin, [seq for seq in stored_seqs if seq <= through])
-    return through - local_dots.through
+    store.trim(origin, compacted_seqs)
+    return through - old_dots.through
+
+
+def _would_shrink_base(
+    dots_by_replica: dict[str, DotSets], replica: str, through: int, excluded: bytes
+) -> bool:
+    """Return True if the proposed base for ``replica`` would undo part of an earlier compaction.
+
+    This happens after a replica has rolled back to a checkpoint.
+    """
+    is_shorter = any(through < dots.through for dots in dots_by_replica.values())
+    keeps_exclusions = bitmap.is_subset(dots_by_replica[replica].excluded, excluded)
+    return is_shorter or not keeps_exclusions
 
 
 def _replace_base(
@@ -145,36 +157,45 @@ def _replace_base(
 def agreed_digest(counter: AnyCounter, origin: str, through: int) -> str | None:
     """Return the digest that every replica has for dots 1 to ``through``.
 
-    Returns None if a replica has lost some of them, or has compacted them together with later dots.
-    Raises Disputed if the replicas' digests differ.
+    Returns None if a replica has lost some of these dots, or has compacted them together with later
+    dots. Raises Disputed if the replicas' digests differ.
     """
-    # Replicas with the same full digest have the same partial one, so reuse it once it is known.
-    partial_by_full: dict[str, str | None] = {}
+    # A full digest covers all of a replica's dots, and a prefix digest stops at `through`.
+    full_digests = set()
+    prefix_digests: dict[str, str] = {}  # by full digest
     for store in counter.stores.values():
         dots, full_digest = store.digest(origin)
-        is_known = partial_by_full.get(full_digest) is not None
-        if not is_known:
-            partial_by_full[full_digest] = _digest_up_to(store, origin, dots, full_digest, through)
+        full_digests.add(full_digest)
+        if full_digest in prefix_digests:
+            continue  # an identical replica has already answered
 
-    digests = set(partial_by_full.values())
-    if None in digests:
+        prefix_digest = _digest_up_to(store, origin, dots, full_digest, through)
+        if prefix_digest is not None:
+            prefix_digests[full_digest] = prefix_digest
+
+    if len(prefix_digests) < len(full_digests):
         return None
-    if len(digests) > 1:
+    distinct_digests = set(prefix_digests.values())
+    if len(distinct_digests) > 1:
         raise Disputed
-    return digests.pop()
+    return distinct_digests.pop()
 
 
 def _digest_up_to(
-    store: CounterStore, origin: str, dots: DotSets, digest: str, through: int
+    store: CounterStore, origin: str, dots: DotSets, full_digest: str, through: int
 ) -> str | None:
     """Return the digest of a replica's deltas 1 to ``through``, or None if it cannot be known.
 
-    The replica's full ``digest`` is the XOR of all its deltas and retractions. XORing the later
-    deltas and the retractions a second time takes them out.
+    ``full_digest`` is the XOR of all the replica's deltas and retractions. XORing an entry a second
+    time removes the entry from the digest.
     """
-    if not dots.through <= through <= bitmap.prefix(dots.applied):
-        return None  # the base already covers later dots, or an earlier dot is missing
+    if dots.through > through:
+        return None  # the base has merged these deltas with later ones
+    if bitmap.prefix(dots.applied) < through:
+        return None  # one of these deltas is missing
 
+    # Remove the later deltas.
+    digest = full_digest
     later_dots = bitmap.difference(dots.applied, bitmap.bits_up_to(through))
     later_seqs = list(bitmap.members(later_dots))
     checksums = store.checksums(origin, later_seqs)
@@ -184,6 +205,7 @@ def _digest_up_to(
             return None
         digest = xor(digest, checksum_digest(origin, seq, checksum))
 
+    # Remove the retractions.
     for seq in bitmap.members(dots.retracted):
         digest = xor(digest, mark_digest(origin, seq))
     return digest
@@ -218,17 +240,19 @@ class NextBase:
         Raises BaseChanged if the replica changed during compaction, or DeltaError if a delta is
         corrupt. Errors from the archive or the replica are propagated.
         """
-        if through < self.through or not bitmap.is_subset(self.excluded, excluded):
-            raise BaseChanged  # a base can only grow, and cannot take back an excluded split
+        if through < self.through:
+            raise BaseChanged  # a base can only grow
+        if not bitmap.is_subset(self.excluded, excluded):
+            raise BaseChanged  # an excluded split must stay excluded
 
-        new_seqs = range(self.through + 1, through + 1)
-        added = self._add(new_seqs, excluded)
+        seqs_to_add = range(self.through + 1, through + 1)
+        added_count = self._add(seqs_to_add, excluded)
 
         newly_excluded = bitmap.difference(excluded, self.excluded)
         seqs_to_subtract = [seq for seq in bitmap.members(newly_excluded) if seq <= self.through]
-        subtracted = self._subtract(seqs_to_subtract)
+        subtracted_count = self._subtract(seqs_to_subtract)
 
-        if added < len(new_seqs) or subtracted < len(seqs_to_subtract):
+        if added_count < len(seqs_to_add) or subtracted_count < len(seqs_to_subtract):
             raise BaseChanged  # the replica no longer has all of the deltas
         self.through = through
         self.excluded = excluded

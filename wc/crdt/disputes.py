@@ -40,10 +40,12 @@ def find_disputes(counter: AnyCounter, origin: str, replicas: dict[str, DotSets]
     if seqs := _dots_with_different_checksums(counter, origin, replicas):
         return Disputes(seqs)
 
-    # The digests could also differ because of a concurrent commit or retraction.
-    current_dots = counter.dot_sets(origin, replicas)
-    is_quiet = _have_same_dots([*replicas.values(), *current_dots.values()])
-    return Disputes(is_unexplained=is_quiet)
+    # A commit or a retraction during the comparison would also explain the different digests.
+    dots_before = replicas.values()
+    dots_now = counter.dot_sets(origin, replicas).values()
+    if _have_same_dots([*dots_before, *dots_now]):
+        return Disputes(is_unexplained=True)
+    return Disputes()
 
 
 def _dots_with_different_checksums(

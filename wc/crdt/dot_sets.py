@@ -86,26 +86,34 @@ def encode(origins: Mapping[str, DotSets]) -> dict[str, str]:
 def foldable(replicas: Collection[DotSets]) -> tuple[int, bytes]:
     """Work out which splits are safe to compact, and return ``(through, excluded)``.
 
-    Every replica has applied splits 1 to ``through``. ``excluded`` is a bitmap of those among them
-    that every replica has also retracted, so that their counts can be discarded.
+    Splits 1 to ``through`` can be compacted. ``excluded`` is a bitmap of the splits in that range
+    that every replica has retracted. Their counts can be discarded.
     """
     applied_everywhere = bitmap.intersection([dots.applied for dots in replicas])
     through = bitmap.prefix(applied_everywhere)
 
+    first_blocked = next(bitmap.members(_blocked_by_retractions(replicas)), None)
+    if first_blocked is not None:
+        through = min(through, first_blocked - 1)
+
     retracted_everywhere = bitmap.intersection([dots.retracted for dots in replicas])
+    excluded = bitmap.truncated(retracted_everywhere, through)
+    return through, excluded
+
+
+def _blocked_by_retractions(replicas: Collection[DotSets]) -> bytes:
+    """Return a bitmap of the splits that must stay out of a base until all replicas retract them.
+
+    Suppose that h1 retracts a split before receiving its counts, and is then exported to a file.
+    The file has no counts to subtract, so it cannot be merged with a base that includes the split.
+    """
     retracted_anywhere = bitmap.union([dots.retracted for dots in replicas])
+    retracted_everywhere = bitmap.intersection([dots.retracted for dots in replicas])
     partly_retracted = bitmap.difference(retracted_anywhere, retracted_everywhere)
 
-    # Stop before the first split that only some replicas have retracted. Such a replica may have
-    # been exported before it had the split's counts, and that file could not be merged with a base
-    # that includes the split.
+    # Once a split is in a base, it is too late to keep the split out.
     already_compacted = bitmap.union([dots.in_base for dots in replicas])
-    obstacles = bitmap.difference(partly_retracted, already_compacted)
-    if any(obstacles):
-        first_obstacle = next(bitmap.members(obstacles))
-        through = min(through, first_obstacle - 1)
-
-    return through, bitmap.truncated(retracted_everywhere, through)
+    return bitmap.difference(partly_retracted, already_compacted)
 
 
 def dot_digest(origin: str, seq: int, packed: bytes) -> str:

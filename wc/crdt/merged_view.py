@@ -77,10 +77,12 @@ class RunningSum(Generic[T]):
                     self._refresh(store, origin)
                 self._add_batch()
 
-                # If an origin had to reset the sum, it now lacks the origins that came before.
+                # A reset replaces the tally, and so discards the origins that were already summed.
                 was_reset = self.tally is not tally_at_start
                 if not was_reset:
                     return
+
+            # Every try was interrupted by a reset.
             self.incomplete.update(self._origins)
 
     def read(self, store: CounterStore) -> JobStatus:
@@ -191,14 +193,14 @@ class RunningSum(Generic[T]):
         return fetched
 
     def _start_adding(self, batch: list[_Split]) -> None:
-        """Have the background thread add a batch to the sum."""
+        """Have the background thread add a batch to the sum, once the batch has been checked."""
 
         def check_and_add() -> None:
             add = self._prepare(batch)
             add()
 
         if self._adding.is_running():
-            # It is still busy with the previous batch, so use the wait to check this one here.
+            # This thread would have to wait for the previous batch, so let it do the checking.
             add = self._prepare(batch)
             self._adding.run(add)
         else:
@@ -238,13 +240,13 @@ class RunningSum(Generic[T]):
         return not any(bitmap.intersection([self._summed(origin), cannot_be_subtracted]))
 
     def _restart_from_base(self, store: CounterStore, origin: str) -> DotSets:
-        """Make an origin's part of the sum consist of just its base, and return its current dots.
+        """Start an origin's part of the sum again from its base.
 
-        The base may have changed since the caller read the dots, so they are read again with it.
+        Returns the dots that go with that base, which may be newer than the caller's dots.
         """
         self._adding.wait()
         if any(self._added[origin]):
-            self._reset()  # otherwise, the splits that were already added would count twice
+            self._reset()  # the base would count the splits in the sum a second time
 
         dots, has_base = self._add_base(store, origin)
         if has_base:
@@ -277,7 +279,10 @@ class WordsView(RunningSum[Lookup]):
         super().__init__(origins, partial(Lookup, words))
 
     def _add_base(self, store: CounterStore, origin: str) -> tuple[DotSets, bool]:
-        """Read only the parts of the base that have our words, or else fetch all of it."""
+        """Add the selected words from an origin's base, reading as little of the base as possible.
+
+        Returns the origin's dots, and whether there was a base.
+        """
         dots = store.dot_sets(origin)
         size = store.base_bytes(origin)
         if not size:
@@ -289,6 +294,6 @@ class WordsView(RunningSum[Lookup]):
             if is_same_base:
                 return dots, True
 
-        # The base changed midway, so the sum may mix two bases. Start again with a single read.
+        # The base changed between reads, so the sum may mix two bases. Fetch the whole base.
         self._reset()
         return super()._add_base(store, origin)

@@ -52,7 +52,7 @@ class Report:
     - ``compared``: the number of splits compared.
     - ``missing``, ``copied``: the numbers of missing and copied splits, summed over all replicas. A
       split and its retraction are counted separately.
-    - ``dropped``: the number of missing splits postponed because of the rate limit.
+    - ``postponed``: the number of missing splits left for later because of the rate limit.
     - ``bytes``: the number of bytes fetched.
     - ``lost``: the number of splits that a replica listed even though their counts were gone.
     - ``disputed``: the splits with conflicting counts, as ORIGIN/seq.
@@ -64,7 +64,7 @@ class Report:
     compared: int = 0
     missing: int = 0
     copied: int = 0
-    dropped: int = 0
+    postponed: int = 0
     bytes: int = 0
     lost: int = 0
     disputed: list[str] = field(default_factory=list)
@@ -207,17 +207,20 @@ class Repairer:
     # Step 1: dots that only exist as part of a base.
 
     def _copy_bases(self, state: _OriginState) -> bool:
-        """Copy the longest base to each target that needs it. Return True if any accepted it."""
-        was_accepted = False
-        for target, missing in state.missing_applied.items():
-            needs_base = state.only_in_bases(missing)
-            if not self._allowed_bytes():
-                self._report.dropped += len(needs_base)  # postponed by the rate limit
-                continue
+        """Copy the longest base to each target that lacks dots which only exist in a base.
 
-            if needs_base and self._copy_base(state.origin, state.source_of_longest_base(), target):
-                was_accepted = True
-        return was_accepted
+        Returns True if any target accepted the base.
+        """
+        any_accepted = False
+        for target, missing_seqs in state.missing_applied.items():
+            compacted_seqs = state.only_in_bases(missing_seqs)
+            if self._is_rate_limited():
+                self._report.postponed += len(compacted_seqs)
+            elif compacted_seqs:
+                source = state.source_of_longest_base()
+                if self._copy_base(state.origin, source, target):
+                    any_accepted = True
+        return any_accepted
 
     def _copy_base(self, origin: str, source: str, target: str) -> bool:
         """Copy a base, and return True if the target accepted it."""
@@ -238,17 +241,17 @@ class Repairer:
         store = self._stores[target]
         target_dots = store.dot_sets(origin)
 
-        # The base may include dots that only the target has retracted. The target needs their
-        # deltas in order to subtract them.
-        to_subtract = target_dots.retracted_in(through, excluded)
-        negatives = self._negatives(origin, to_subtract)
-        if len(negatives) < len(to_subtract):
-            return False  # another host's archive may have the rest
+        # The target must subtract the dots that it has retracted, so send their deltas along.
+        retracted_seqs = target_dots.retracted_in(through, excluded)
+        deltas = self._negatives(origin, retracted_seqs)
+        if len(deltas) < len(retracted_seqs):
+            return False  # another host may find the missing deltas in its own archive
 
-        was_accepted = store.rebase(origin, base, through, excluded, digest, negatives.items())
+        was_accepted = store.rebase(origin, base, through, excluded, digest, deltas.items())
         if was_accepted:
             dots_in_base = DotSets(applied=source_dots.in_base, retracted=excluded)
-            self._report.add_copied(source, target, dots_in_base.missing_from(target_dots))
+            copied_count = dots_in_base.missing_from(target_dots)
+            self._report.add_copied(source, target, copied_count)
         return was_accepted
 
     # Step 2: dots whose deltas are still available.
@@ -257,14 +260,14 @@ class Repairer:
         """Copy each missing delta from the first source that has it, or else from the archive."""
         remaining = _union(state.missing_applied)
         for source in state.sources:
-            available = state.dots[source].available_deltas(remaining)
-            remaining -= available
-            with suppress(Unavailable):  # the next repair copies the rest
-                gone_from_source = self._copy_deltas_from(source, sorted(available), state)
-                remaining |= gone_from_source
+            listed_by_source = state.dots[source].available_deltas(remaining)
+            remaining -= listed_by_source
+            with suppress(Unavailable):  # the next repair retries this source's deltas
+                not_found = self._copy_deltas_from(source, sorted(listed_by_source), state)
+                remaining |= not_found  # try the next source for these
 
-        # Dots remain if they were compacted, and a target could not accept the base.
-        if remaining and self._allowed_bytes():
+        # The archive has compacted deltas. A target needs them if it could not accept the base.
+        if remaining and not self._is_rate_limited():
             archived = self.counter.archive.get(state.origin, sorted(remaining))
             self._apply(archived, ARCHIVE, state)
 
@@ -287,9 +290,9 @@ class Repairer:
         return requested - received
 
     def _report_postponed(self, seqs: set[int], state: _OriginState) -> None:
-        """Count each of these dots as dropped, once for each target that lacks it."""
+        """Count each of these dots as postponed, once for each target that lacks it."""
         for missing in state.missing_applied.values():
-            self._report.dropped += len(missing & seqs)
+            self._report.postponed += len(missing & seqs)
 
     def _apply(self, deltas: dict[int, bytes], source: str, state: _OriginState) -> None:
         """Write deltas from ``source`` to the targets that lack them."""
@@ -313,28 +316,32 @@ class Repairer:
         missing = state.missing_retracted
         if not any(missing.values()):
             return
-        if not self._allowed_bytes():
-            self._report.dropped += _count(missing)  # postponed by the rate limit
+        if self._is_rate_limited():
+            self._report.postponed += _count(missing)
             return
 
-        # To retract a dot that it has compacted, a target must subtract that dot's delta.
-        needs_delta = {name: state.dots[name].compacted(seqs) for name, seqs in missing.items()}
-        not_found = self._send_retractions(_union(missing), _union(needs_delta), state)
+        # A target can only retract a compacted dot by subtracting the dot's delta from its base.
+        compacted_by_target = {
+            target: state.dots[target].compacted(seqs) for target, seqs in missing.items()
+        }
+        without_delta = self._send_retractions(_union(missing), _union(compacted_by_target), state)
 
-        for target, seqs in needs_delta.items():
-            self._copy_base_without(seqs & not_found, target, state)
+        # Where a delta could not be found, fall back to a base that already leaves the dot out.
+        for target, compacted_seqs in compacted_by_target.items():
+            self._copy_base_without(compacted_seqs & without_delta, target, state)
 
     def _send_retractions(
-        self, seqs: set[int], needs_delta: set[int], state: _OriginState
+        self, seqs: set[int], compacted_seqs: set[int], state: _OriginState
     ) -> set[int]:
-        """Retract ``seqs`` on the targets, sending along the deltas of those in ``needs_delta``.
+        """Retract ``seqs`` on the targets. Dots in ``compacted_seqs`` are sent with their deltas.
 
-        Returns the dots whose deltas were needed, but could not be found.
+        Returns the compacted dots whose deltas could not be found.
         """
-        not_found = set(needs_delta)
+        not_found = set(compacted_seqs)
 
         def fetch(batch: list[int]) -> list[bytes]:
-            deltas = self._negatives(state.origin, [seq for seq in batch if seq in needs_delta])
+            compacted_in_batch = [seq for seq in batch if seq in compacted_seqs]
+            deltas = self._negatives(state.origin, compacted_in_batch)
             not_found.difference_update(deltas)
             return [deltas.get(seq, b"") for seq in batch]  # b"" retracts without a delta
 
@@ -377,15 +384,18 @@ class Repairer:
     # Damage: counts that are lost, or that differ between replicas.
 
     def _find_lost(self, check: bool) -> None:
-        """Find dots that a target lists without having their counts, and treat them as missing."""
-        lost_by_target = self.counter.ask_all(self._count_lost, self._targets)
-        for target, lost_by_origin in lost_by_target.items():
-            for origin, lost in lost_by_origin.items():
+        """Report the lost dots, which a target still lists although their counts are gone.
+
+        Unless ``check`` is true, the target also drops these dots, so that they get copied again.
+        """
+        counts_by_target = self.counter.ask_all(self._count_lost, self._targets)
+        for target, counts_by_origin in counts_by_target.items():
+            for origin, lost_count in counts_by_origin.items():
                 if check:
-                    self._report.lost += lost
-                    self._report.missing += lost
-                elif lost:
-                    # Once the target has dropped these dots, the comparison finds them missing.
+                    # The comparison only notices dropped dots, so count these as missing here.
+                    self._report.lost += lost_count
+                    self._report.missing += lost_count
+                elif lost_count:
                     self._report.lost += self._drop_lost_dots(origin, [target])
 
     def _count_lost(self, store: CounterStore) -> dict[str, int]:
@@ -412,14 +422,14 @@ class Repairer:
         origin = state.origin
         disputes = find_disputes(self.counter, origin, state.dots)
         if disputes.is_unexplained and not check:
-            # A replica may only have lost its digest. Dropping lost dots also rebuilds the digest,
-            # so do that and compare again.
+            # The deltas agree but the digests differ, so a replica may have lost its digest.
+            # Dropping lost dots rebuilds the digests as a side effect.
             self._report.lost += self._drop_lost_dots(origin, state.dots)
             disputes = find_disputes(self.counter, origin, state.dots)
 
         self._report.disputed += [f"{origin}/{seq}" for seq in disputes.seqs]
 
-        # If the digests differ although the deltas agree, suspect the base, if there is one.
+        # If no separate delta explains the different digests, the bases must be suspected.
         has_base = any(dots.through for dots in state.dots.values())
         if disputes.is_unexplained and has_base:
             self._report.disputed_bases.append(origin)
@@ -429,6 +439,9 @@ class Repairer:
     def _allowed_bytes(self) -> int:
         """Return how many bytes can be copied now, or 0 if the rate limit has been reached."""
         return BATCH_BYTES if self.bucket is None else self.bucket.left()
+
+    def _is_rate_limited(self) -> bool:
+        return not self._allowed_bytes()
 
     def _note_fetched(self, size: int) -> None:
         self._report.bytes += size

@@ -81,15 +81,18 @@ class SharedCompaction:
             return
 
         last_archived, old_digest = self._store.archived(previous_host)
-        through, _ = foldable(all_dots.values())
-        new_seqs = range(last_archived + 1, through + 1)
-        intact_digests = self._archive_kept(new_seqs)
+        last_to_archive, _ = foldable(all_dots.values())
+        new_seqs = range(last_archived + 1, last_to_archive + 1)
+        if not new_seqs:
+            return
 
-        if len(intact_digests) < len(new_seqs):
-            remove_damaged(self._store, [previous_host])  # try again once they have been repaired
-        elif new_seqs:
-            new_digest = reduce(xor, intact_digests, old_digest)
-            self._store.note_archived(previous_host, through, new_digest)
+        delta_digests = self._archive_kept(new_seqs)  # one for each intact delta
+        if len(delta_digests) < len(new_seqs):
+            remove_damaged(self._store, [previous_host])
+            return  # try again once repair has replaced the damaged deltas
+
+        new_digest = reduce(xor, delta_digests, old_digest)
+        self._store.note_archived(previous_host, last_to_archive, new_digest)
 
     def _archive_kept(self, seqs: Sequence[int]) -> list[str]:
         """Archive splits of ``self.kept``, and return the digest of each that was intact."""
@@ -101,16 +104,16 @@ class SharedCompaction:
                     digests.append(dot_digest(self.kept, seq, stored))
         return digests
 
-    def fold(self, least: int | None = None) -> int | None:
-        """Compact this host's splits once the keeper has archived them.
+    def fold(self, min_splits: int | None = None) -> int | None:
+        """Compact this host's splits once its keeper (the next host) has archived them.
 
-        ``least`` is the minimum number of new splits needed before the result is written to the
-        replicas. Pass None for the last compaction, which waits until the keeper has caught up.
+        The new base is only written to the replicas if it gains at least ``min_splits`` splits.
+        Omit ``min_splits`` for a job's last compaction, which needs every split to be archived.
 
-        Returns the number of splits compacted, or None if the result was not written. Raises
+        Returns the number of splits compacted, or None if the caller should try again later. Raises
         BaseChanged if the replicas must be repaired first.
         """
-        is_last = least is None
+        is_last = min_splits is None
         all_dots = on_all_replicas(self._counter, self._origin)
         if not all_dots:
             return None
@@ -119,33 +122,36 @@ class SharedCompaction:
             return None
 
         last_compacted = all_dots[self._origin].through
-        new_splits = goal.through - last_compacted
-        if new_splits < 0:
+        if goal.through < last_compacted:
             return None  # the keeper's replica has rolled back to a checkpoint
+        new_split_count = goal.through - last_compacted
         archive_covered(self._store, self._origin, last_compacted, self._archive)
 
         if outdated_replicas := goal.missing_on(all_dots):
             base = self._advance(goal)
-            is_worth_writing = least is None or new_splits >= least
-            if not is_worth_writing:
-                return None  # the sum is kept for the next call
+            if min_splits is not None and new_split_count < min_splits:
+                return None  # the next call goes on building this base
             self._install(base, outdated_replicas, is_last=is_last)
             hold_points.at("before-trim")
 
         self._trim(goal.through)
-        return new_splits
+        return new_split_count
 
     def _goal(self, replicas: Collection[DotSets], *, is_last: bool) -> _Goal | None:
-        """Decide what the next base must cover, or return None if it is too early to build one."""
-        through, excluded = foldable(replicas)
-        if self._keeper is self._store:  # there is only one host
-            return _Goal(through, excluded, keeper_digest=None)
+        """Decide what the next base must cover, or return None if it is too early to build one.
+
+        The base stops at the last split that the keeper (the next host) has archived.
+        """
+        last_compactable, excluded = foldable(replicas)
+        is_only_host = self._keeper is self._store
+        if is_only_host:
+            return _Goal(last_compactable, excluded, keeper_digest=None)
 
         last_archived, keeper_digest = self._keeper.archived(self._origin)
-        if last_archived > through:
+        if last_archived > last_compactable:
             return None  # a replica lacks splits that the keeper has archived
-        if last_archived < through and is_last:
-            return None  # the keeper has not caught up yet
+        if is_last and last_archived < last_compactable:
+            return None  # the last compaction waits for the keeper to catch up
         return _Goal(last_archived, bitmap.truncated(excluded, last_archived), keeper_digest)
 
     def _trim(self, through: int) -> None:
@@ -160,7 +166,7 @@ class SharedCompaction:
 
     def _advance(self, goal: _Goal) -> NextBase:
         """Extend the base as far as the goal, and check it against the keeper's digest."""
-        # Continue from the previous call's base. It is only put back if extending it succeeds.
+        # Resume the previous call's base. Clear the attribute, so that an error discards the base.
         base = self._next
         self._next = None
 

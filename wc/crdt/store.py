@@ -164,29 +164,33 @@ class CounterStore:
         digest: str,
         negatives: Deltas = (),
     ) -> bool:
-        """Replace an origin's base. Return False if the current one is the same or longer.
+        """Replace an origin's base. Return False if the current base is the same or longer.
 
-        ``base`` is the sum of dots 1 to ``through``, except those in the bitmap ``excluded``.
-        ``digest`` covers the whole range.
+        - ``base``: the summed counts of dots 1 to ``through``.
+        - ``excluded``: a bitmap of the dots whose counts were left out of that sum.
+        - ``digest``: the digest of dots 1 to ``through``, including the excluded dots.
+        - ``negatives``: the (seq, delta) pairs to subtract from the sum. The replica needs a delta
+          for each dot in the sum that it has retracted.
 
-        If the base includes dots that this replica has retracted, the replica needs their deltas to
-        subtract them. Raises Rejected with the code BEHIND if one of these deltas is neither in
-        ``negatives`` nor on the replica.
+        Raises Rejected with the code BEHIND if a needed delta is neither passed nor already stored.
         """
-        staged = self.keys.staged(origin)
-        names = [*self.keys.results(origin), staged]
-        args = [origin, through, excluded, digest, *chain(*negatives)]
+        staging_key = self.keys.staged(origin)
+        keys = [*self.keys.results(origin), staging_key]
+        args: list[str | int | bytes] = [origin, through, excluded, digest]
+        for seq, delta in negatives:
+            args += [seq, delta]
+
         try:
-            # Stage the base in a key to avoid copying it into Lua. The transaction prevents another
-            # client from overwriting it before it is installed.
+            # Pass the base in a key, to avoid copying it into Lua. The transaction stops other
+            # clients from overwriting the key before wc_rebase runs.
             pipe = self._redis.pipeline(transaction=True)
-            pipe.set(staged, base)
-            pipe.fcall("wc_rebase", len(names), *names, *args)
+            pipe.set(staging_key, base)
+            pipe.fcall("wc_rebase", len(keys), *keys, *args)
             _, was_replaced = pipe.execute()
             return bool(was_replaced)
         except (Rejected, redis.ResponseError):
             with suppress(Unavailable):
-                self._redis.unlink(staged)
+                self._redis.unlink(staging_key)
             raise
 
     def delta_seqs(self, origin: str) -> list[int]:

@@ -162,21 +162,22 @@ class AntiEntropy:
     def _origins_to_repair(self, specs: Sequence[JobSpec]) -> dict[str, Sequence[str]]:
         """Compare the reachable replicas to find out which parts of each job need repair.
 
-        Returns {job: hosts whose splits need repair}. If the replicas cannot be compared, every
-        host in the job is listed. Jobs that are back in sync are logged.
+        Returns {job: origins whose splits need repair}. If the replicas cannot be compared, every
+        origin in the job is listed. Jobs that are back in sync are logged.
         """
-        peers = self.replicas.ask_all(lambda replica: replica.statuses(specs))
-        local = peers.pop(self._local.name, None)
-        if not local or not peers:
+        statuses_by_peer = self.replicas.ask_all(lambda replica: replica.statuses(specs))
+        local_statuses = statuses_by_peer.pop(self._local.name, None)
+        if not local_statuses or not statuses_by_peer:
             return {spec.name: spec.origins for spec in specs}
 
         origins: dict[str, Sequence[str]] = {}
-        for job, local_status in local.items():
-            peer_statuses = [statuses[job] for statuses in peers.values()]
+        for job, local_status in local_statuses.items():
+            peer_statuses = [statuses[job] for statuses in statuses_by_peer.values()]
             origins[job] = _differing_origins(local_status, peer_statuses)
             is_in_sync = not origins[job]
             if is_in_sync:
-                self._log_and_settle_disputes(job, Report())  # as if a repair had found nothing
+                nothing_to_repair = Report()
+                self._log_and_settle_disputes(job, nothing_to_repair)
         return origins
 
     def _repair(self, spec: JobSpec, origins: Sequence[str]) -> Report:
@@ -315,7 +316,7 @@ def _add_up(reports: list[Report]) -> Report:
         compared=sum(report.compared for report in reports),
         missing=sum(report.missing for report in reports),
         copied=sum(report.copied for report in reports),
-        dropped=sum(report.dropped for report in reports),
+        postponed=sum(report.postponed for report in reports),
         bytes=sum(report.bytes for report in reports),
     )
 
@@ -325,7 +326,7 @@ def _figures(report: Report, seconds: float) -> RepairFigures:
         compared=report.compared,
         missing=report.missing,
         copied=report.copied,
-        dropped=report.dropped,
+        dropped=report.postponed,
         bytes=report.bytes,
         seconds=round(seconds, 3),
     )

@@ -47,7 +47,7 @@ def delete(replica: Replica, jobs: Path, tombstones: Tombstones) -> None:
             _remove(jobs, name)
         tombstone_file.add(jobs, tombstones)
 
-    # Remove the files first, because the driver stops retrying once the replica has the tombstones.
+    # Tell the replica last. Once the replica has the tombstones, the driver stops retrying.
     for name in tombstones:
         _remove(jobs, name)
     replica.registry.delete(tombstones)
@@ -93,11 +93,8 @@ class JobDeletion:
         for replica_tombstones in on_replicas.values():
             tombstones.update(replica_tombstones)
 
-        # A deletion is complete once the disk and the local replica both have its tombstone. While
-        # the replica is unreachable, only the disk counts.
-        completed = set(on_disk)
-        if self._local.name in on_replicas:
-            completed.intersection_update(on_replicas[self._local.name])
+        local_tombstones = on_replicas.get(self._local.name)
+        completed = _completed_deletions(on_disk, local_tombstones)
         pending = {name: origins for name, origins in tombstones.items() if name not in completed}
 
         with suppress(Unavailable):
@@ -111,6 +108,16 @@ class JobDeletion:
         if time.monotonic() >= self._purge_at:
             self._local.registry.purge(tombstones)
             self._purge_at = time.monotonic() + PURGE_SECONDS
+
+
+def _completed_deletions(on_disk: Tombstones, on_replica: Tombstones | None) -> set[str]:
+    """Return the jobs that have a tombstone both on this host's disk and on its replica.
+
+    ``on_replica`` is None if the replica is unreachable. Only the disk counts in that case.
+    """
+    if on_replica is None:
+        return set(on_disk)
+    return on_disk.keys() & on_replica.keys()
 
 
 def _remove(jobs: Path, name: str) -> None:

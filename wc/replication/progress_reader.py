@@ -38,7 +38,8 @@ class ProgressReader:
         status = store.status([self._origin]).origins[self._origin]
         dots = store.dot_sets(self._origin)
 
-        # Splits dropped by a stream are retracted on the replica but not in the manifest.
+        # Leave out the retractions in the manifest as well as those on the replica (`live`).
+        # Only the replica knows about the splits that a stream has dropped.
         self.applied = bitmap.difference(dots.live, self._retracted)
         self._add_sizes_of_new_splits()
 

@@ -46,13 +46,15 @@ def total(spec: JobSpec, store: ResultStore, replicas: ReplicaSet) -> OutcomeNot
     if missing_dots := [dot for dot in live_dots if dot not in stored]:
         stored |= _copy_from_peers(missing_dots, store, replicas)
 
+    # A job that counts one field has notes for every split, so a gap makes the totals unknown.
+    # Other jobs only have notes for the splits with warnings.
+    needs_every_split = spec.by_field
+
     combined = RecordNotes()
     for dot in live_dots:
         if dot in stored:
             combined.add(_DECODER.decode(stored[dot]))
-        elif spec.by_field:
-            # A job that counts one field has notes for every split, so the totals are unknown.
-            # Other jobs only have notes for the splits with warnings.
+        elif needs_every_split:
             return {}
     return {"notes": msgspec.to_builtins(combined)}
 

@@ -106,27 +106,28 @@ class SideBySide:
     # Leaving out the splits that are still on their way to some replicas.
 
     def _without_newer(self, readings: Readings, earlier: Readings) -> Comparison | None:
-        """Compare only the splits that all replicas have, if that makes the replicas equal.
+        """Compare the replicas, ignoring new splits that have not reached all of them yet.
 
-        Returns None if a replica still lacks a split that any of them had in ``earlier``.
+        A split is new if no replica had it in ``earlier``. Returns None if the replicas also differ
+        in some other way.
         """
         common_splits = {}
-        newer = 0
+        ignored_count = 0
         for origin in self._spec.origins:
             applied = _applied(readings, origin)
             on_all_replicas = bitmap.intersection(applied)
             on_any_replica = bitmap.union(applied)
-            counted_earlier = bitmap.union(_applied(earlier, origin))
-            if not bitmap.is_subset(counted_earlier, on_all_replicas):
+            old_splits = bitmap.union(_applied(earlier, origin))
+            if not bitmap.is_subset(old_splits, on_all_replicas):
                 return None
 
             common_splits[origin] = on_all_replicas
-            newer += bitmap.count(on_any_replica) - bitmap.count(on_all_replicas)
+            ignored_count += bitmap.count(on_any_replica) - bitmap.count(on_all_replicas)
 
         restricted = self._restrict_all(readings, common_splits)
         all_responded = restricted.keys() == readings.keys()
         if all_responded and _have_same_digest(restricted):
-            return self.summarize(restricted, newer)
+            return self.summarize(restricted, newer=ignored_count)
         return None
 
     def _restrict_all(self, readings: Readings, kept: Mapping[str, bytes]) -> Readings:
@@ -146,20 +147,23 @@ class SideBySide:
         }
 
     def _count_word(self, replica: str, reading: ReplicaReading) -> int | None:
-        """Return the sample word's count, or None if it is too costly or too late to find."""
+        """Return the sample word's count in a reading, or None if the count is unknown.
+
+        The lookup is skipped for a large job, unless the word's count is already published.
+        """
         if self._word is None:
             is_empty = not reading.status.applied
             return 0 if is_empty else None  # an empty replica has a count of 0 for any word
 
         if replica not in self._word_counts:
             self._word_counts[replica] = WordCount(self._word)
+        word_count = self._word_counts[replica]
         store = self._store(self._replicas.by_name[replica])
-        is_published = reading.status.is_published and self._word in reading.published
+        has_published_count = reading.status.is_published and self._word in reading.published
 
         with suppress(Unavailable):
-            is_cheap = is_published or self._is_small(store)
-            if is_cheap:
-                return self._word_counts[replica].of(store, self._spec, reading)
+            if has_published_count or self._is_small(store):
+                return word_count.of(store, self._spec, reading)
         return None
 
     def _is_small(self, store: ResultStore) -> bool:

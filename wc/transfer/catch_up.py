@@ -37,38 +37,43 @@ def report(config: Config, replica: Replica | None) -> Holdings:
     damaged = _damaged_files(config, held)
     finished = _read_folders(config, held)
 
-    # Unless the replica can be read, presume that it has every result that the disk has traces of.
-    presumed = damaged | finished
+    # A damaged file or a finished job suggests that the replica has the job's result.
+    presumed_served = damaged | finished
     if replica:
         try:
             _read_replica(config, replica, held)
         except Unavailable as error:
             held["errors"].append(str(error))
         else:
-            presumed = {}  # the replica's own report is more accurate
+            presumed_served = {}  # the replica has answered, so there is no need to guess
 
-    _add_copies_and_risks(config, held, presumed)
+    held["copies"] = _dependable_copies(config, held)
+    held["at_risk"] = _results_at_risk(config, held, presumed_served)
     return held
 
 
-def _add_copies_and_risks(config: Config, held: Holdings, presumed: Versions) -> None:
-    """Record which results this host can be trusted to keep, and which would be lost with it.
+def _dependable_copies(config: Config, held: Holdings) -> Versions:
+    """Return the results that this host can be trusted to keep."""
+    # A server in the other modes can be made to replace its data with another server's.
+    server_keeps_its_data = config.replication in ("crdt", "single")
+    if _has_server(config) and server_keeps_its_data:
+        return holdings.newest([held["saved"], held["served"]])
+    return holdings.newest([held["saved"]])
 
-    ``presumed`` has the results that its replica may hold, although it could not be asked.
+
+def _results_at_risk(config: Config, held: Holdings, presumed_served: Versions) -> Versions:
+    """Return the results that would be lost with this host.
+
+    ``presumed_served`` has the results that the replica may hold, if it could not be asked.
     """
+    if _has_server(config):
+        return holdings.newest([held["saved"], held["served"], presumed_served])
+    return holdings.newest([held["saved"]])
+
+
+def _has_server(config: Config) -> bool:
     servers = config.servers or config.replicas
-    has_server = any(server.name == config.host for server in servers)
-
-    copies = [held["saved"]]
-    at_risk = [held["saved"]]
-    if has_server:
-        at_risk += [held["served"], presumed]
-        # A server in the other modes can be made to replace its data with another server's.
-        if config.replication in ("crdt", "single"):
-            copies.append(held["served"])
-
-    held["copies"] = holdings.newest(copies)
-    held["at_risk"] = holdings.newest(at_risk)
+    return any(server.name == config.host for server in servers)
 
 
 def _read_saved_results(config: Config, held: Holdings) -> None:
@@ -99,7 +104,7 @@ def _read_folders(config: Config, held: Holdings) -> Versions:
             _note_revision(held, folder.name, revision)
 
             if outcome := folder.outcome() or folder.earlier_outcome(revision):
-                # The outcome can also list problems that the replicas know nothing about.
+                # Count only the dead splits. Replicas do not know the outcome's other problems.
                 failed_splits = len(outcome.get("dead", ()))
                 finished[folder.name] = result_version(revision, failed_splits)
     return finished
@@ -189,17 +194,29 @@ def _copy_jobs(
         return
 
     for spec in specs:
-        statuses = {replica: jobs[spec.name] for replica, jobs in answers.items()}
-        local_summary = statuses[local.name].comparable
-        differing = [status for status in statuses.values() if status.comparable != local_summary]
-        has_finished_elsewhere = any(version_of(spec, status) is not None for status in differing)
-
-        if differing and (running or has_finished_elsewhere):
+        local_status = answers[local.name][spec.name]
+        all_statuses = [statuses[spec.name] for statuses in answers.values()]
+        if _needs_copying(spec, local_status, all_statuses, running=running):
             repairer = Repairer(replicas.counter(spec.name), spec.origins, targets=[local.name])
             copies = repairer.run().copies
             repair_logs.note_repair(config.jobs / spec.name, "provision", copies)
+
         if spec.stream and spec.stream.window:
             _copy_windows(replicas, spec)
+
+
+def _needs_copying(
+    spec: JobSpec, local_status: JobStatus, all_statuses: list[JobStatus], *, running: bool
+) -> bool:
+    """Return True if another replica has a different state of the job.
+
+    Unless ``running`` is true, the job must also have finished on that replica.
+    """
+    local_summary = local_status.comparable
+    differing = [status for status in all_statuses if status.comparable != local_summary]
+    if running:
+        return bool(differing)
+    return any(version_of(spec, status) is not None for status in differing)
 
 
 def _copy_windows(replicas: ReplicaSet, spec: JobSpec) -> None:

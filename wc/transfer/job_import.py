@@ -179,7 +179,7 @@ class _Merge:
                 "Import it into a cluster with its original hosts and replication mode."
             )
 
-        # In both of these cases, the same dots would stand for different text.
+        # Merging is only safe if each split stands for the same text in the file and the replica.
         replica = f"replica {self._target.name}"
         if registered and registered != spec:
             return f"{replica} already has a different job with the same name. {elsewhere}"
@@ -235,7 +235,7 @@ class _Merge:
         errors_before = self._target.errors.total
         copied = self._repair.run().copied
 
-        # Repair leaves a failed write for the next repair, but the file will be gone by then.
+        # Repair ignores failed writes and relies on a later retry. An import has no later retry.
         if self._target.errors.total > errors_before:
             reason = self._target.failure_reason() or "The merge was interrupted. Try again."
             raise Rejected(self._target.name, reason)

@@ -175,7 +175,7 @@ class SavedResult:
             return False
         if not self._is_behind(saved, status):
             return False
-        # Splits that were discarded because the replicas disagreed on them must be recounted.
+        # The file predates a recount, so restoring it would bring back the disputed counts.
         if status.recounted > saved.recounted:
             return False
 
@@ -247,13 +247,14 @@ class SavedResult:
         if self._window_count() < saved.windows:
             return True
 
-        has_same_splits = status.digest == saved.state
-        if not has_same_splits:
+        saved_digest = saved.state
+        if status.digest != saved_digest:
             return self._lacks_dots(saved)
+        if self._spec.has_deltas:
+            return False
 
         # A job without deltas keeps its counts only in the published totals.
-        has_counts = self._spec.has_deltas or status.is_published
-        return not has_counts
+        return not status.is_published
 
     def _lacks_dots(self, saved: Summary) -> bool:
         """Return True if the file has a split or a retraction that the replica lacks."""
@@ -308,11 +309,15 @@ class SavedResult:
 
     @contextmanager
     def _attempt(self, verb: str) -> Iterator[None]:
-        """Log a failure in the block, and postpone the next attempt."""
+        """Log a failure in the block, and postpone the next attempt.
+
+        If the replica is unreachable, the error is raised instead.
+        """
         self.error = ""
         try:
             yield
         except (OSError, sqlite3.Error, StateError, Unavailable) as error:
+            # Rejected is the subclass of Unavailable for a replica that did respond.
             is_unreachable = isinstance(error, Unavailable) and not isinstance(error, Rejected)
             if is_unreachable:
                 raise

@@ -47,9 +47,9 @@ class Saver:
         self._local = replicas.all[0]
         self._results: dict[str, SavedResult] = {}
         self._stop = threading.Event()
-        self._compared_seconds = 0.0
-        self._is_waiting = False  # the latest round left a job for later
-        # The state of the replica and of the files before the last round that left nothing to do.
+        self._comparing_seconds = 0.0
+        self._has_skipped_job = False  # in the latest round
+        # Rounds are skipped while (replica version, folder's change time) still has this value.
         self._settled_state: tuple[Hashable, int] | None = None
 
     @property
@@ -65,7 +65,7 @@ class Saver:
         deletion = JobDeletion(self._replicas)
         has_driver = self._config.host in self._config.origins
 
-        while not self._stop.wait(max(ROUND_SECONDS, self._compared_seconds / CPU_FRACTION)):
+        while not self._stop.wait(self._pause_seconds()):
             try:
                 if not has_driver:  # a driver would take care of deletions
                     deletion.run()
@@ -75,17 +75,21 @@ class Saver:
             except Exception:
                 log.exception("cannot compare the saved results with the replica")
 
+    def _pause_seconds(self) -> float:
+        """Return a pause that is long enough to keep comparing within CPU_FRACTION."""
+        return max(ROUND_SECONDS, self._comparing_seconds / CPU_FRACTION)
+
     def _round_if_changed(self) -> None:
         state = (self._local.version(), self._folder_changed_at())
         if state == self._settled_state:
             return
 
         self.round(save=self._config.saves_results)
-        has_more_to_do = self._is_waiting or self.errors
+        has_more_to_do = self._has_skipped_job or self.errors
         self._settled_state = None if has_more_to_do else state
 
     def round(self, *, save: bool, job: str = "") -> None:
-        """Restore what the replica has lost and, if ``save`` is true, save what it has finished.
+        """Restore the results that the replica has lost. If ``save`` is true, save new results too.
 
         ``job`` limits the round to one job. Raises Unavailable if the replica does not respond.
         """
@@ -95,9 +99,8 @@ class Saver:
             spec.name: self._results.get(spec.name) or SavedResult(self._replicas, spec)
             for spec in specs
         }
-        self._is_waiting = False
+        self._has_skipped_job = False
 
-        # `serve` spaces out the rounds by the CPU time of comparing, which must not include saving.
         saving_seconds = 0.0
         for batch in slices(specs, BATCH_JOBS):
             statuses = self._local.statuses(batch)
@@ -106,11 +109,12 @@ class Saver:
                 self._restore_and_save(spec, statuses[spec.name], save=save)
             saving_seconds += time.thread_time() - saving_started
 
-        self._compared_seconds = time.thread_time() - started - saving_seconds
+        # The pause before the next round depends only on the CPU time spent comparing.
+        self._comparing_seconds = time.thread_time() - started - saving_seconds
 
     def _restore_and_save(self, spec: JobSpec, status: JobStatus, *, save: bool) -> None:
         if spec.name in self._running or self._stop.is_set():
-            self._is_waiting = True
+            self._has_skipped_job = True
             return
 
         result = self._results[spec.name]
