@@ -78,10 +78,13 @@ def call(
 ) -> R:
     """Run a request on the host whose data directory is `folder`, and return the result.
 
-    If the installed agent is outdated, we send our own copy of the agent instead. If the host's
-    environment is broken, that copy needs another interpreter: pass a shell expression for it as
-    `python`. Set `is_damaged` to skip the installed agent altogether, and `outside` if the request
-    needs network access beyond the cluster.
+    The agent that is installed on the host normally runs the request. If the installed agent is
+    outdated or broken, we may send our own copy of the agent instead.
+
+    - `python`: a shell expression for the interpreter that runs our copy. It is required if the
+      host's Python environment is broken.
+    - `outside`: give the request network access beyond the cluster.
+    - `is_damaged`: send our copy without trying the installed agent.
 
     Raises AgentError if the request fails, or ConnectorError if the host is unreachable.
     """
@@ -94,7 +97,8 @@ def call(
     except AgentError as error:
         if not _own_copy_may_help(request, error, has_fallback_python=bool(python)):
             raise
-        command, stdin = with_own_copy(python or _python(folder), folder, request)
+        interpreter = python or _python(folder)
+        command, stdin = with_own_copy(interpreter, folder, request)
         return _send(connector, request, command, stdin, outside)
 
 

@@ -73,7 +73,7 @@ def _run_in_fork(connector: LoopbackConnector, folder: str, request: Request[R])
     except TimeoutError:
         raise CommandTimedOut(connector.host.name, name, seconds) from None
     finally:
-        if not reply:
+        if not reply:  # the wait timed out or was interrupted, or the agent died
             _kill_with_children(child)
         _, status = os.waitpid(child, 0)
 

@@ -125,8 +125,9 @@ class Lease:
         self._released = Event()
 
     def acquire(self, wait_seconds: float) -> Holder | None:
-        """Take the lock and keep renewing it. Return None, or the holder if the lock stays busy.
+        """Take the lock, and keep renewing it in the background.
 
+        Return None on success. If the lock is still busy after `wait_seconds`, return its holder.
         Raises ConnectionFailed if the host is unreachable, or ConnectorError if locking fails.
         """
         try:
@@ -157,8 +158,8 @@ class Lease:
                 return Holder(held["description"], seconds_left)
             output += line
 
-        # The shell exited without an answer. If the cause is a lost connection or a problem with
-        # sudo, any other command raises an error that explains it.
+        # The shell exited without an answer. Run a trivial command first, which raises a better
+        # error if the connection was lost or sudo does not work.
         self.connector.run("true")
         reason = sentence(output.strip()[-OUTPUT_CHARACTERS:] or "The shell exited")
         raise ConnectorError(

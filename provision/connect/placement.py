@@ -70,12 +70,17 @@ def placed(inventory: Inventory) -> Inventory:
     inventory = replace(inventory, cluster=cluster)
     if capabilities(inventory).has_namespace:
         return inventory
+    return _as_plain_processes(inventory, placement)
 
-    if not placement.existing_data:
+
+def _as_plain_processes(inventory: Inventory, placement: _Placement) -> Inventory:
+    """Return the inventory with the addresses and data directory of a plain-process cluster."""
+    is_new_cluster = not placement.existing_data
+    if is_new_cluster:
         return _on_loopback(inventory, _new_folder(inventory), placement.fallback)
 
     inventory = _on_loopback(inventory, placement.existing_data, placement.fallback)
-    data_link.create(inventory)  # restores the link if it has gone missing
+    data_link.create(inventory)  # restores the link to the data if it has gone missing
     return inventory
 
 
@@ -116,13 +121,13 @@ def namespace_problem() -> str:
     if is_root and (missing := missing_capabilities()):
         return f"This container is missing required capabilities ({', '.join(missing)})."
 
-    # Root in a user's own namespaces cannot install any tools that are missing.
+    # In rootless mode, an ordinary user appears to be root, but cannot install missing tools.
     is_real_root = is_root and not own_namespaces.is_only_user()
     error = system_programs.namespace_error(may_install=is_real_root)
     if not error:
         return ""
 
-    # A setting that forbids namespaces to ordinary users explains more than the error does.
+    # If a system setting forbids namespaces, naming the setting helps more than the error does.
     if not is_root and (setting := own_namespaces.forbidding_setting()):
         return setting
     return error
@@ -149,7 +154,7 @@ def note(inventory: Inventory) -> str:
 
 
 def data_note(inventory: Inventory) -> str:
-    """Tell the user if the hosts' data is behind a link or in /var/tmp. Return "" otherwise."""
+    """Return a notice if the hosts' data is behind a link or in /var/tmp, or else ""."""
     data = inventory.hosts[0].data
     if linked := inventory.cluster.linked_data:
         return f"Data is stored in {linked}, which the hosts reach through a link as {data}."
@@ -226,18 +231,23 @@ def _has_plain_processes(cluster_folder: Path) -> bool:
 def _new_folder(inventory: Inventory) -> str:
     """Choose the data directory for a new plain-process cluster. Raises UsageError if none fits."""
     for data in data_folders():
-        if data == DEFAULT_DATA:  # only offered to root, and only if it can be created
-            return data
-
-        # Hosts need a simple path, which a link provides if the directory does not have one.
-        has_usable_path = _is_behind_link(data) or _is_simple_path(data, inventory)
-        if has_usable_path and _can_create(data) and _is_ours(data):
+        if _is_usable(data, inventory):
             return data
 
     raise UsageError(
         f"Cannot find a usable data directory (tried {', '.join(data_folders())}). Set"
         " XDG_DATA_HOME to a directory that you own."
     )
+
+
+def _is_usable(data: str, inventory: Inventory) -> bool:
+    """Return True if a new cluster can use `data`, which must be one of `data_folders()`."""
+    if data == DEFAULT_DATA:  # `data_folders` has already checked that root can create it
+        return True
+
+    # Hosts need a simple path: either the path of a link, or the directory's own path.
+    has_simple_path = _is_behind_link(data) or _is_simple_path(data, inventory)
+    return has_simple_path and _can_create(data) and _is_ours(data)
 
 
 def _is_behind_link(data: str) -> bool:
@@ -280,6 +290,8 @@ def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
     `fallback` says why namespaces are unavailable, if they are.
     """
     cluster = inventory.cluster
+
+    # Hosts reach some data directories through a link with a shorter path.
     if _is_behind_link(data):
         linked_data = data
         hosts_data = data_link.short_path(data, cluster.name)
@@ -287,6 +299,7 @@ def _on_loopback(inventory: Inventory, data: str, fallback: str) -> Inventory:
         linked_data = ""
         hosts_data = data
 
+    # Keep the inventory's addresses if they are already loopback addresses.
     if cluster.subnet.is_loopback:
         subnet = cluster.subnet
         replaced_addresses = []
@@ -314,8 +327,9 @@ def _loopback_subnet(inventory: Inventory, data: str) -> IPv4Network:
 
     We divide 127.0.0.0/8 into equal blocks, and choose one by a hash of the cluster's identity.
     """
-    # A longer prefix means a smaller network. Huge subnets shrink, and tiny ones get a whole block.
+    # A subnet that is larger than the largest block shrinks to fit: a /8 becomes a /10.
     subnet_prefix = max(inventory.cluster.subnet.prefixlen, LARGEST_BLOCK_PREFIX)
+    # A tiny subnet still takes up a whole block: a /28 gets a /24 to itself.
     block_prefix = min(subnet_prefix, SMALLEST_BLOCK_PREFIX)
     block_size = 2 ** (32 - block_prefix)
     block_count = LOOPBACK_NETWORK.num_addresses // block_size

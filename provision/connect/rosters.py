@@ -104,7 +104,7 @@ def shared_settings(inventory: Inventory) -> dict[str, object]:
         settings["[redis] port"] = inventory.redis.port
 
     replicas = inventory.replicas or inventory.solution_replicas
-    # A single replica is named after the first host, so the order of the hosts then matters.
+    # A cluster's only replica takes the first host's name, so the first host must not change.
     if len(replicas) == 1:
         settings["The first host"] = replicas[0].name
     return settings
@@ -195,17 +195,20 @@ def _decode_host(inventory: Inventory, entry: Mapping[str, Any]) -> Host | None:
 
 
 def _validated_settings(inventory: Inventory, entry: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Check a roster's entry like a [[hosts]] table. Return its settings, or None if invalid."""
-    fields = LOCAL_HOST if capabilities(inventory).is_local else SSH_HOST
-    recorded = {key: entry[key] for key in PLACE if key in entry and key in fields}
+    """Return the host settings in a roster's entry, or None if they are invalid.
 
-    # Leave out the defaults, because an unset user ("") or port (0) would fail validation.
-    table = {key: value for key, value in recorded.items() if value != fields[key].default}
+    The settings must follow the same rules as a [[hosts]] table in an inventory.
+    """
+    schema = LOCAL_HOST if capabilities(inventory).is_local else SSH_HOST
+    keys = [key for key in PLACE if key in entry and key in schema]
+
+    # Leave out default values, because an unset user ("") or port (0) would fail validation.
+    table = {key: entry[key] for key in keys if entry[key] != schema[key].default}
     problems: list[str] = []
-    validated = read_table("", table, fields, problems)
+    settings = read_table("", table, schema, problems)  # fills the defaults back in
     if problems:
         return None
-    return {key: validated[key] for key in recorded}
+    return {key: settings[key] for key in keys}
 
 
 def current(inventory: Inventory, rosters: Mapping[str, Roster]) -> dict[str, Roster]:

@@ -383,8 +383,8 @@ class _Connection:
         self._log_reader = Thread(target=self._read_log, daemon=True)
         self._log_reader.start()
 
-        #: The command prefix for using this connection. The socket decides where it leads, so
-        #: "host" is a placeholder. If the socket is gone, ProxyCommand stops ssh from reconnecting.
+        #: The prefix for running a command over this connection. "host" is a placeholder, because
+        #: the socket is already connected. ProxyCommand makes ssh fail if the socket is gone.
         self.prefix = ["ssh", "-F", "/dev/null", socket_option, "-oProxyCommand=false", "host"]
         #: The host's OS name, if `wait_until_open` found that it is unsupported.
         self.unfit_system = ""
@@ -461,8 +461,8 @@ def _host_key_options(host: Host, known_hosts: Path | None, folder: Path) -> dic
     if known_hosts:
         options["UserKnownHostsFile"] = ssh_config.file_option(known_hosts)
 
-    # ssh rejects a revoked key only for the host names and ports that are listed with it, so give
-    # it one more file, which revokes the same keys for every host.
+    # A @revoked line applies only to the host names and ports on that line. Write an extra
+    # known_hosts file that revokes the same keys for every host.
     files = ssh_config.key_files(host, known_hosts)
     if revoked_keys := ssh_config.revoked_keys(files.all):
         extra_file = folder / "revoked"

@@ -29,9 +29,9 @@ def config() -> str:
         "User root",
     ]
     if _is_home_overridden():
-        # ssh ignores $HOME when it expands "~", so list that file ahead of ssh's own defaults.
-        in_home = file_option(Path.home() / ".ssh/known_hosts")
-        lines.append(f"UserKnownHostsFile {in_home} ~/.ssh/known_hosts ~/.ssh/known_hosts2")
+        # ssh ignores $HOME when it expands "~", so also give the full path to the file in $HOME.
+        known_hosts = file_option(Path.home() / ".ssh/known_hosts")
+        lines.append(f"UserKnownHostsFile {known_hosts} ~/.ssh/known_hosts ~/.ssh/known_hosts2")
     return "".join(f"{line}\n" for line in lines)
 
 

@@ -36,7 +36,7 @@ class Breaker:
         self._probe = probe
         self._longest_pause = longest_pause
         self._name = name
-        #: If set, failures from before this notice do not block calls.
+        #: Tells when `fab heal` last ran. Failures from before that time do not block calls.
         self.heal_notice: HealNotice | None = None
         self._error = ""
         self._attempted_at = 0.0  # the earliest Unix time at which the failed call can have begun
@@ -89,7 +89,7 @@ class Breaker:
                 self._error = ""
                 return
 
-            # This failure replaces the earlier one, even if there was a heal in between.
+            # `fab heal` cancels only failures from before the heal, so record the new time.
             self._attempted_at = probed_at
             self._error = error
             pause = min(self._longest_pause, pause * 2)

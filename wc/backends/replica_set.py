@@ -128,10 +128,11 @@ class ReplicaSet:
         for call in late_calls:
             calls[call].mark_slow()
 
-        finished_calls = [call for call in calls if call not in late_calls]
+        # Each call returns {name: result}, or {} if its replica was unavailable.
         results: dict[str, T] = {}
-        for call in finished_calls:
-            results |= call.result()  # this is empty if the replica was unavailable
+        for call in calls:
+            if call not in late_calls:
+                results.update(call.result())
         return results
 
     def _grace_seconds(self, replicas: Iterable[Replica]) -> float:

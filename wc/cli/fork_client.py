@@ -57,8 +57,8 @@ def begin(
     Closing the socket kills the command. Return None if the command was not started, for example
     because the server does not respond or does not match ``identity``.
 
-    To save a fork, pass the socket of a command that has just finished as ``used``. That command's
-    process then runs this one too, unless it has already exited.
+    To save a fork, pass the socket of a command that has just finished as ``used``. The finished
+    command's process then runs the new command, unless that process has already exited.
     """
     config_path = _config_option(words)
     if config_path is None:
@@ -87,11 +87,14 @@ def _config_option(words: list[str]) -> str | None:
 
 
 def _greet(server: socket.socket, path: str, *, is_connected: bool) -> bytes | None:
-    """Ask the server to take a command. Return its identity, or None if it does not respond."""
+    """Ask the server to take a command. Return the server's identity, or None if it is silent.
+
+    ``is_connected`` means that the socket still leads to the process that ran the last command.
+    """
     try:
         server.settimeout(host_speed.timeout(GREETING_SECONDS))
         if is_connected:
-            server.send(b".", socket.MSG_NOSIGNAL)  # any byte makes the process start over
+            server.send(b".", socket.MSG_NOSIGNAL)  # any byte announces another command
         else:
             server.connect(path)
         return server.recv(LONGEST)
@@ -110,7 +113,9 @@ def run(words: list[str]) -> int | None:
         return None
 
     with server, suppress(ConnectionError):
-        if exit_code := server.recv(1):
-            return ord(exit_code)
+        if exit_code_byte := server.recv(1):
+            return ord(exit_code_byte)
+
+    # The connection ended without an exit code.
     sys.stderr.write("The command was killed.\n")
     return 1

@@ -145,7 +145,7 @@ def _build_request(
     Raises ValueError if standard input is invalid.
     """
     if request_classes[0].many_files:
-        gc.disable()  # collections would dominate the time to handle a long list of files
+        gc.disable()  # with a long list of files, garbage collection would take most of the time
 
     stdin_values = _read_stdin(_all_fields(request_classes))
     arguments = {**options, **stdin_values}
@@ -184,17 +184,17 @@ def _read_stdin(fields: Mapping[str, Field]) -> dict[str, Any]:
 
 def _decode_stdin(text: str, fields: Mapping[str, Field]) -> dict[str, Any]:
     """Decode fields from standard input, and check their types. Missing keys are left out."""
-    is_plain_text = all(field.source is Stdin.TEXT for field in fields.values())
-    document = None if is_plain_text else json.loads(text)
+    has_json_fields = any(field.source is not Stdin.TEXT for field in fields.values())
+    document = json.loads(text) if has_json_fields else None
 
     values: dict[str, Any] = {}
     for name, field in fields.items():
         match field.source:
-            case Stdin.TEXT:
+            case Stdin.TEXT:  # the field is the whole text
                 values[name] = text
-            case Stdin.JSON:
+            case Stdin.JSON:  # the field is the whole JSON document
                 values[name] = msgspec.convert(document, field.type)
-            case Stdin.KEY:
+            case Stdin.KEY:  # the field is one key of a JSON object
                 json_object = msgspec.convert(document, dict)
                 if name in json_object:
                     values[name] = msgspec.convert(json_object[name], field.type)

@@ -123,14 +123,19 @@ def load(config: Config, wait_seconds: float) -> LoadReply:
                 _save(replica)
             return {"changed": changed, "library": replica.library.version}
         except Unavailable as error:
-            # Keep waiting for as long as Redis is loading its data, even past the deadline.
-            if time.monotonic() > deadline and "LOADING" not in error.reason:
+            if _should_give_up(error, deadline):
                 raise
-            if "READONLY" in error.reason:  # a later attempt will find the replicated library
-                changed |= _load_on_primary(config)
+            # The next attempt will find the library that the primary has replicated.
+            if "READONLY" in error.reason and _load_on_primary(config):
+                changed = True
         finally:
-            replica.close()  # otherwise, its circuit breaker would keep probing
+            replica.close()  # stops the circuit breaker's probes
         time.sleep(POLL_SECONDS)
+
+
+def _should_give_up(error: Unavailable, deadline: float) -> bool:
+    """Return True once the deadline has passed, unless Redis is still loading its data."""
+    return time.monotonic() > deadline and "LOADING" not in error.reason
 
 
 def _load_on_primary(config: Config) -> bool:
@@ -208,10 +213,10 @@ def keep(config: Config, durability: str, wait_seconds: float) -> KeepReply:
         else:
             _save(replica)
     except Unavailable:
-        # The failure only matters if Redis has been running all along. One that is down cannot
-        # save, and one that has only just started still has all of its data on disk.
-        if was_up and _is_up(config):
+        has_been_up_throughout = was_up and _is_up(config)
+        if has_been_up_throughout:
             raise
+        # Redis is down and cannot save, or it has just started and its data is still on disk.
         return {"kept": False}
     return {"kept": True}
 
@@ -253,7 +258,7 @@ def convert(
     if reply["kept"]:
         return reply
 
-    # If supervisord also starts Redis, both use the same configuration and one exits.
+    # supervisord may start Redis too. The two servers share a configuration, so one will exit.
     with _start_as(user, server) as process:
         try:
             if not wait_until(lambda: _is_up(config), wait_seconds, POLL_SECONDS):

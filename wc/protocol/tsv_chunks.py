@@ -30,7 +30,10 @@ class TsvChunk(TypedDict):
 
 
 def encode(chunks: Iterator[bytes], *, raw: bool = False) -> Iterator[TsvChunk | bytes]:
-    """Encode chunks that are not empty. A second thread produces each one ahead of time."""
+    """Yield a message for each chunk, and then an end marker. No chunk may be empty.
+
+    While one chunk is being sent, a second thread fetches the next chunk from ``chunks``.
+    """
     offset = 0
     with ThreadPoolExecutor(1) as pool:
         next_chunk = pool.submit(next, chunks, b"")

@@ -47,7 +47,8 @@ from wc.transfer.saved_result import is_saved
 def status(config: Config, replica: Replica, job: str, word: WordCount | None = None) -> HostState:
     """Return the state of this host and of the given job, which defaults to the latest.
 
-    If ``word`` is given, the state includes its count in exactly the splits that it lists.
+    If ``word`` is given, the state also has the word's count. The count covers exactly the splits
+    that the state lists as applied.
     """
     state: HostState = blank_state() | {
         "host": config.host,
@@ -83,21 +84,25 @@ def _find_job(config: Config, replica: Replica, name: str) -> JobSpec | None:
 def _add_job(
     state: HostState, config: Config, store: ResultStore, spec: JobSpec, counter: WordCount | None
 ) -> None:
-    """Add a job's details to a host's state, including its splits and the ``counter``'s word."""
-    # Redis 7.0 rejects all transactions when it is out of memory, even read-only ones. Only the
-    # job's status can be read without one.
-    if "maxmemory" in state["refuses"]:
+    """Fill in ``state["job"]`` with a job's status and splits.
+
+    If ``counter`` is given, also count its word in those splits.
+    """
+    is_out_of_memory = "maxmemory" in state["refuses"]
+    if is_out_of_memory:
+        # Redis 7.0 then rejects even read-only transactions. Only the status can be read without
+        # a transaction, so leave out the splits and the count.
         job_status = store.status(spec.origins)
         state["job"] = _detailed_job_facts(store, spec, config, job_status)
         return
 
-    words = [counter.stored_word(spec)] if counter else []
-    reading = store.read(spec.origins, words)
+    stored_words = [counter.stored_word(spec)] if counter else []
+    reading = store.read(spec.origins, stored_words)
     facts = _detailed_job_facts(store, spec, config, reading.status)
     facts["dots"] = dot_sets.encode(reading.dots)
     state["job"] = facts
 
-    # Count last, because that may need Redis again, and the rest is useful even if it fails.
+    # Counting may need Redis again. Count last, so that a failure keeps the facts above.
     is_map_reduce = bool(spec.tasks)
     if counter and not is_map_reduce:
         facts["counts"] = {counter.word: counter.of(store, spec, reading)}
@@ -193,10 +198,12 @@ def _extent(
     store: ResultStore, status: JobStatus, outcome: Outcome | None
 ) -> dict[str, int] | None:
     """Return how many of a job's words are published, or None if that is unknown."""
-    # Save a round trip if the outcome is about the counts that are published now. It has their
-    # extent under "published", unless an older version wrote it.
-    if outcome and "published" in outcome and outcome["state"] == status.published:
-        return outcome["published"]
+    # A finished job's outcome has the answer, which saves a round trip to Redis.
+    if outcome and "published" in outcome:  # older versions did not write this key
+        is_outcome_current = outcome["state"] == status.published
+        if is_outcome_current:
+            return outcome["published"]
+
     if not status.published:
         return None
 

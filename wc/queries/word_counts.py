@@ -68,20 +68,28 @@ def top_tsv(store: ResultStore, spec: JobSpec, limit: int) -> LongList[Iterator[
 
 
 def _long_list(store: ResultStore, spec: JobSpec, limit: int) -> LongList[Iterator[Group] | Tally]:
-    """Return the top words as groups, or the tally of all words if they had to be added up."""
-    reading = store.read(spec.origins)
+    """Return the ``limit`` most frequent words, or all words if ``limit`` is 0.
 
-    # Adding up the per-split counts is faster than reading a large sorted set.
-    is_short = 0 < limit <= PAGE_WORDS
-    prefers_sorted_set = is_short or not spec.has_deltas
-    if prefers_sorted_set and reading.extent and _has_top(reading, spec, limit):
-        rows = _limited(reading.extent.words, limit)
+    Published totals come as an iterator of groups. Added-up per-split counts come as a Tally.
+    """
+    reading = store.read(spec.origins)
+    extent = reading.extent
+    if extent and _should_read_pages(reading, spec, limit):
+        rows = _limited(extent.words, limit)
         pages = _pages(store, spec, rows, reading.status.digest)
         return LongList(_job_state(spec, reading.status), rows, pages)
 
     if spec.has_deltas:
         return _added_up(store, spec, limit)
     return _read_at_once(store, spec, limit)
+
+
+def _should_read_pages(reading: ReplicaReading, spec: JobSpec, limit: int) -> bool:
+    """Return True if the best way to get the top words is to page through the published totals."""
+    fits_on_one_page = 0 < limit <= PAGE_WORDS
+    if spec.has_deltas and not fits_on_one_page:
+        return False  # adding up the per-split counts is faster than reading a large sorted set
+    return _has_top(reading, spec, limit)
 
 
 def _added_up(store: ResultStore, spec: JobSpec, limit: int) -> LongList[Tally]:
@@ -132,29 +140,34 @@ def _look_up(
 ) -> tuple[dict[str, int], JobStatus]:
     """Return the counts of some words, and the status of the job at the time of those counts.
 
-    The published totals are used if they are up to date, or if the job does not store per-split
-    counts. These totals may cover only the most frequent words. Any remaining words are looked up
-    in the per-split counts.
+    Each count comes from the published totals if possible, or else from the per-split counts.
     """
     reading = store.read(spec.origins, words)
-    is_up_to_date = reading.status.published == reading.status.digest
-    can_use_totals = is_up_to_date or not spec.has_deltas
-    published = reading.published if can_use_totals else {}
+    published: dict[str, int] = {}
+    if _can_use_published_totals(reading.status, spec):
+        published = reading.published
+        if reading.lists_all(spec.publish):
+            return published, reading.status
 
-    remaining = [word for word in words if word not in published]
-    totals_are_complete = can_use_totals and reading.lists_all(spec.publish)
-    if totals_are_complete or not remaining:
+    # A job may publish only its most frequent words.
+    remaining_words = [word for word in words if word not in published]
+    if not remaining_words:
         return published, reading.status
 
-    view = _view_of(remaining, spec)
+    view = _view_of(remaining_words, spec)
     status = view.read(store)
-
-    # If the job has changed between the two reads, their counts do not belong together.
-    if published and status.digest != reading.status.digest:
+    has_job_changed = status.digest != reading.status.digest
+    if published and has_job_changed:  # start over, rather than mix counts from two moments
         return _look_up(store, spec, words)
 
-    added_up = {word: view.tally.get(word) for word in remaining}
+    added_up = {word: view.tally.get(word) for word in remaining_words}
     return published | added_up, status
+
+
+def _can_use_published_totals(status: JobStatus, spec: JobSpec) -> bool:
+    """Return True if the published totals are up to date, or are the only counts that exist."""
+    is_up_to_date = status.published == status.digest
+    return is_up_to_date or not spec.has_deltas
 
 
 def _view_of(words: list[str], spec: JobSpec) -> View | WordsView:

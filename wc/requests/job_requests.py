@@ -132,9 +132,10 @@ class ReadWork(WordCountRequest[WorkReply], command="work", timeout=10):
         pids = worker_files.live_workers(host.config.jobs)
         memory = {worker: worker_files.resident_bytes(pid) for worker, pid in pids.items()}
 
+        # The job's checkpoints, repairs and samples are sent as a single text.
         recorded = ""
-        for name in recorded_files(self.job):
-            recorded += _text_if_readable(host.config.jobs / name) + "\n"
+        for file_name in recorded_files(self.job):
+            recorded += _text_if_readable(host.config.jobs / file_name) + "\n"
 
         work = work_log.of_job(host.config.jobs, self.job)
         return {"work": dict(work), "memory": memory, "recorded": recorded}
@@ -242,16 +243,18 @@ class RetryFailedSplits(WordCountRequest[RetryReply], command="retry-dead"):
         from wc.errors import Unavailable
 
         _, spec = host.job(self.job)
-        counter = host.replicas.counter(spec.name)
+        job_replicas = host.replicas.counter(spec.name)
 
         # Start a new attempt, so that the replicas ignore the failures of earlier ones.
-        statuses = counter.ask_all(lambda store: store.status([host.name]))
+        statuses = job_replicas.ask_all(lambda store: store.status([host.name]))
         attempts = [status.attempts.get(host.name, 0) for status in statuses.values()]
         next_attempt = max(attempts, default=0) + 1
-        revived = counter.ask_all(lambda store: store.retry_dead(host.name, next_attempt))
+        requeued_by_replica = job_replicas.ask_all(
+            lambda store: store.retry_dead(host.name, next_attempt)
+        )
 
         has_replica = host.name in host.replicas.by_name
-        if has_replica and host.name not in revived:
+        if has_replica and host.name not in requeued_by_replica:
             raise Unavailable(
                 host.name, "Cannot requeue the failed splits because Redis is not responding."
             )
@@ -259,7 +262,7 @@ class RetryFailedSplits(WordCountRequest[RetryReply], command="retry-dead"):
         folder = host.folder(spec.name)
         if folder.outcome() is not None:
             folder.reopen()  # the published result is out of date, so every driver resumes the job
-        return {"job": spec.name, "revived": max(revived.values())}
+        return {"job": spec.name, "revived": max(requeued_by_replica.values())}
 
 
 class ReviseReply(JobReply):
@@ -295,7 +298,7 @@ class PrepareRevision(WordCountRequest[ReviseReply], command="revise", many_file
         revised = current.revise(self.revision, self.retracted, added)
         folder.prepare_revision(revised)
 
-        # If a stream had skipped any of the added files, stop listing them as left out.
+        # A stream may have skipped some of the added files. An empty reason clears that record.
         left_out = LeftOut(folder.path)
         for path, *_ in self.files:
             left_out.note(path, reason="")

@@ -90,10 +90,11 @@ class LocalHost:
         for _ in attempts(RESTORE_SECONDS, POLL_SECONDS):
             jobs = replica.registry.jobs()
             lost_jobs = job_folder.lost_jobs(self.config.jobs, jobs)
-            if select_job(lost_jobs, name) is None:
+            is_lost = select_job(lost_jobs, name) is not None
+            if not is_lost:
                 break
 
-        # Redis may have rolled back to before a deletion.
+        # After a rollback, Redis may list jobs that have since been deleted.
         deleted = tombstones.read(self.config.jobs)
         return [spec for spec in jobs if spec.name not in deleted]
 

@@ -162,13 +162,15 @@ class CatchUp(WordCountRequest[Holdings], command="catch-up", timeout=None):
         replica = host.replica
         saver = Saver(config, host.replicas)
 
-        # Apply deletions even if the replica is not in sync yet, but copy nothing to it.
         failure = replica.sync_error()
+        is_in_sync = not failure
         try:
+            # Apply deletions even if the replica is not in sync yet.
             missed_deletions = self.deleted.keys() - tombstones.read(config.jobs).keys()
             if missed_deletions:
                 delete(replica, config.jobs, self.deleted)
-            if not failure:
+
+            if is_in_sync:
                 catch_up.copy_from_peers(config, host.replicas, running=self.running)
                 saver.round(save=config.saves_results)
         except Unavailable as error:

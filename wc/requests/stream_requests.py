@@ -96,7 +96,7 @@ class ListDropped(WordCountRequest[DroppedReply], command="dropped"):
 
         # A stream drops an input by retracting its split.
         retracted = host.ready_replica.job(self.job).dot_sets(host.name).retracted
-        all_inputs = manifest.counted(without=b"")
+        all_inputs = manifest.counted(without=b"")  # a Counter, because inputs can repeat
         kept_inputs = manifest.counted(without=retracted)
         dropped = all_inputs - kept_inputs
 

@@ -180,7 +180,7 @@ class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
         """Return an origin's manifest from this host's disk, or else from its replica."""
         from wc.jobs.manifests import manifest_file
 
-        # A host that was replaced has its predecessor's name, but not its files.
+        # Our own manifest may be missing from disk, if this host replaced one of the same name.
         folder = host.folder(spec.name)
         if origin == host.name and folder.manifest_path.exists():
             return folder.manifest()
@@ -190,10 +190,10 @@ class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
             raise ValueError(f"This host has no copy of {origin}'s manifest.")
         manifest = manifest_file.unpack(copy.packed)
 
-        # With --sum, the controller falls back to asking each origin if our copy is outdated.
         status = store.status([origin]).origins[origin]
         is_current = copy.revision == status.revision and manifest.total == status.total
         if self.sum and not is_current:
+            # After this error, the controller asks each origin to count its own files.
             raise ValueError(f"This host's copy of {origin}'s manifest is out of date.")
         return manifest
 
@@ -215,9 +215,10 @@ class FindUncounted(WordCountRequest[UncountedReply], command="uncounted", timeo
         if listed_at := host.folder(spec.name).listed():
             return {"files": uncounted.find(spec.input, planned_paths, listed_at)}
 
-        # We do not know when the files were listed, so use the job's creation time. A file from
-        # before then may have arrived just after the listing, so we cannot say that it was missed.
+        # The time of the listing is unknown, so use the job's creation time instead.
         files = uncounted.find(spec.input, planned_paths, spec.created)
+
+        # The listing came earlier, so a "missed" file may have arrived in between.
         for path, verdict in files.items():
             if verdict == "missed":
                 files[path] = "unclear"
@@ -225,9 +226,9 @@ class FindUncounted(WordCountRequest[UncountedReply], command="uncounted", timeo
 
 
 def _planned_paths(host: "LocalHost", store: "ResultStore", spec: "JobSpec") -> list[str]:
-    """Return the files that this host can see and that are in any of a job's manifests.
+    """Return the paths in a job's manifests, except for files that are local to other hosts.
 
-    This includes the retracted files, which the user has left out on purpose.
+    Retracted files are included, because the user has left them out on purpose.
     """
     from wc.inputs.storage import is_url
     from wc.jobs.manifests import manifest_file

@@ -195,17 +195,17 @@ class Nodes:
     def _why_no_leader(self) -> str:
         """Ping the nodes, and return an error message that names those that are unreachable."""
         errors = {name: self._ping_error(address) for address, name in self._names.items()}
-        silent = [name for name, error in errors.items() if error]
-        if not silent:
+        unreachable = [name for name, error in errors.items() if error]
+        if not unreachable:
             return "no leader has been elected, although all nodes are reachable"
 
-        verb = "is" if len(silent) == 1 else "are"
+        verb = "is" if len(unreachable) == 1 else "are"
         message = (
-            f"the cluster has no leader, and {len(silent)} of {len(self._names)} nodes {verb}"
-            f" unreachable ({', '.join(silent)})"
+            f"the cluster has no leader, and {len(unreachable)} of {len(self._names)} nodes {verb}"
+            f" unreachable ({', '.join(unreachable)})"
         )
         for error in errors.values():
-            if isinstance(error, CertificateError):  # this one says how to fix it
+            if isinstance(error, CertificateError):  # a certificate error includes advice
                 return f"{message}. {error}"
         return message
 

@@ -331,7 +331,9 @@ class Replica:
             self._timed(self._write_nothing)
         except (redis.RedisError, OSError) as error:
             if functions.is_missing(error):
-                return ""  # let calls through, so that a driver can reload the library
+                # Redis has lost our Lua library. An error would keep the breaker open, and a
+                # driver could then not reload the library.
+                return ""
             if isinstance(error, redis.ResponseError):
                 self._rejections.add()
             return error_message(error)
@@ -376,13 +378,16 @@ class Replica:
         self._refused_at = time.monotonic()
         self.errors.add(error, message)
 
+        # Probe with a no-op write, to find out whether every write fails.
         if probe_error := self.write_error():
             self.breaker.failed(probe_error)
             return
 
-        # The probe can succeed while real writes fail for lack of memory or permissions. Count
-        # those failures, so that `unavailable_seconds` still reports the outage.
-        if "maxmemory" in message or USERS_CHANGED in message:
+        # The probe passed, but real writes can still lack memory or permissions.
+        # Count such a rejection, so that `unavailable_seconds` reports the outage.
+        is_out_of_memory = "maxmemory" in message
+        lacks_permission = USERS_CHANGED in message
+        if is_out_of_memory or lacks_permission:
             self._rejections.add()
 
     def _with_library(self, round_trip: Callable[[], T]) -> T:

@@ -140,7 +140,8 @@ class ResultStore(Publication):
             if words:
                 pipe.zmscore(self.keys.counts, list(words))
             elif top is not None:
-                pipe.zrevrange(self.keys.counts, 0, top - 1, withscores=True)
+                last_rank = top - 1  # if top is 0, Redis takes -1 to mean the last word
+                pipe.zrevrange(self.keys.counts, 0, last_rank, withscores=True)
 
         job_status, dots, replies = self.snapshot(origins, queue_published)
         extent = self._take_extent(replies)
@@ -155,7 +156,8 @@ class ResultStore(Publication):
 
     def settled(self, origin: str, seqs: Sequence[int]) -> list[tuple[bool, bool]]:
         """Return a pair of booleans, (applied, retracted), for each split."""
-        # Splits claimed together are adjacent, so only a small part of each bitmap is needed.
+        # The two bitmaps have one bit for each split. Splits that were claimed together are
+        # adjacent, so read only the bytes that cover these splits.
         first_byte = min(seqs) // 8
         last_byte = max(seqs) // 8
         pipe = self._redis.pipeline(transaction=False)
@@ -163,9 +165,12 @@ class ResultStore(Publication):
         pipe.getrange(self.keys.retracted(origin), first_byte, last_byte)
         applied, retracted = pipe.execute()
 
-        skipped_bits = 8 * first_byte
-        bits = [seq - skipped_bits for seq in seqs]  # the positions within the parts that we read
-        return [(bitmap.contains(applied, bit), bitmap.contains(retracted, bit)) for bit in bits]
+        first_bit = 8 * first_byte
+        offsets = [seq - first_bit for seq in seqs]
+        return [
+            (bitmap.contains(applied, offset), bitmap.contains(retracted, offset))
+            for offset in offsets
+        ]
 
     def delta_bytes(self, origins: Sequence[str]) -> dict[str, int]:
         """Estimate the memory used by each host's uncompacted splits, in bytes."""

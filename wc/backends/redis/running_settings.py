@@ -25,7 +25,7 @@ Transaction = Callable[[Sequence[Command]], list[Reply]]
 _Comparable = frozenset[str | bytes] | int | list["_Comparable"] | None
 
 #: A temporary user, created inside a transaction so that Redis normalizes the ACL file's rules.
-_SAMPLE = "faultline-sample"
+_TEMPORARY_USER = "faultline-sample"
 _UNITS = {"k": 1000, "kb": 1 << 10, "m": 10**6, "mb": 1 << 20, "g": 10**9, "gb": 1 << 30}
 
 
@@ -51,17 +51,17 @@ def changed(run: Transaction, path: Path) -> list[str]:
 def restore(client: redis.Redis, path: Path) -> list[str]:
     """Reset the server's settings and users to match its files, and return what was reset."""
     run = transaction_on(client)
-    changes = changed(run, path)
+    changed_names = changed(run, path)  # of both settings and users
 
-    settings = _changed_settings(run, path)
-    if settings:
-        names_and_values = chain.from_iterable(settings.items())
+    settings_to_reset = _changed_settings(run, path)
+    if settings_to_reset:
+        names_and_values = chain.from_iterable(settings_to_reset.items())
         client.config_set(*names_and_values)
 
-    # Any change that is not a setting is a user.
-    if len(changes) > len(settings):
+    changed_user_count = len(changed_names) - len(settings_to_reset)
+    if changed_user_count > 0:
         client.acl_load()
-    return changes
+    return changed_names
 
 
 def _changed_settings(run: Transaction, path: Path) -> dict[str, str]:
@@ -95,25 +95,38 @@ def _changed_users(run: Transaction) -> list[str]:
         return []
     rules_by_user = _read_rules(Path(acl_file))
 
-    # Redis rewrites rules, so we cannot compare them with the file's text. Instead, give the file's
-    # rules to a temporary user, and compare that user with the real one.
+    running_names, descriptions = _describe_users(run, rules_by_user)
+    added_users = running_names - rules_by_user.keys()
+    modified_users = {
+        name
+        for name, (running, wanted) in descriptions.items()
+        if _normalized(running) != _normalized(wanted)
+    }
+    return sorted(added_users | modified_users)
+
+
+def _describe_users(
+    run: Transaction, rules_by_user: dict[str, list[str]]
+) -> tuple[set[str], dict[str, tuple[Reply, Reply]]]:
+    """Return the names of the server's users, and (running, wanted) rules for each given user.
+
+    Redis rewrites the rules that it is given. To get the wanted rules in Redis's own form, we
+    give them to a temporary user and read them back.
+    """
     commands: list[Command] = [("ACL", "USERS")]
     for name, rules in rules_by_user.items():
         commands.append(("ACL", "GETUSER", name))
-        commands.append(("ACL", "SETUSER", _SAMPLE, "reset", *rules))
-        commands.append(("ACL", "GETUSER", _SAMPLE))
-    commands.append(("ACL", "DELUSER", _SAMPLE))
+        commands.append(("ACL", "SETUSER", _TEMPORARY_USER, "reset", *rules))
+        commands.append(("ACL", "GETUSER", _TEMPORARY_USER))
+    commands.append(("ACL", "DELUSER", _TEMPORARY_USER))
     replies = iter(run(commands))
 
-    running_users = set(_strings(next(replies)))
-    added_users = running_users - rules_by_user.keys()
-
-    modified_users = set()
+    running_names = set(_strings(next(replies)))
+    descriptions = {}
     for name in rules_by_user:
-        real_user, _ok, temporary_user = islice(replies, 3)
-        if _normalized(real_user) != _normalized(temporary_user):
-            modified_users.add(name)
-    return sorted(added_users | modified_users)
+        running, _ok, wanted = islice(replies, 3)  # the replies to this user's three commands
+        descriptions[name] = (running, wanted)
+    return running_names, descriptions
 
 
 def _read_rules(acl_file: Path) -> dict[str, list[str]]:

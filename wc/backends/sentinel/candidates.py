@@ -95,7 +95,11 @@ def _make_eligible(replica: ReplicaAddress, info: ServerInfo, login: Login) -> N
 
 
 def readmit(setup: Setup, login: Login) -> None:
-    """Nominate a replica if none is eligible and a majority of the servers can be compared."""
+    """If no replica is eligible for failover, make the most up-to-date replica eligible.
+
+    This is safe only if a majority of the servers are up and have data, because every commit has
+    reached a majority.
+    """
     infos = survey(setup.servers, login)
     states = sentinels.states(setup.sentinels, setup.service, login)
     if eligible(setup, infos, states):

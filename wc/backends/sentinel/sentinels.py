@@ -103,7 +103,9 @@ class Sentinels:
                     continue
 
                 if state and state.is_primary_up:
-                    self._clients.insert(0, self._clients.pop(index))  # ask it first next time
+                    # Ask this Sentinel first next time.
+                    del self._clients[index]
+                    self._clients.insert(0, client)
                     return state.primary
         raise redis.ConnectionError(reason)
 

@@ -116,14 +116,13 @@ class _WaitingLog:
 
 
 def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
-    """Wait until this server's role is known. Return its primary, or None if it is the primary."""
+    """Wait until this server can safely start, and return the primary that it should follow.
+
+    Return None if this server should be the primary itself.
+    """
     has_data = _has_data(setup)
     waiting_log = _WaitingLog()
-
-    # For a few seconds, the Sentinels could promote a restarted replica for data that it has lost.
-    safe_at = time.monotonic()
-    if _was_replica(setup):
-        safe_at += INFO_EXPIRY_SECONDS
+    safe_at = _safe_start_time(setup)
 
     while True:
         # Ask the Sentinels last, so that they know about any promotion that the servers show.
@@ -131,19 +130,31 @@ def choose_primary(setup: Setup, login: Login) -> ReplicaAddress | None:
         states = sentinels.states(setup.sentinels, setup.service, login)
         primary = _designated_primary(setup, states)
 
-        if primary != setup.local_server:
-            is_primary_up = primary in infos
-            if (has_data and is_primary_up) or time.monotonic() >= safe_at:
-                return primary
-            waiting_log.report("is waiting a few seconds, so that it cannot be promoted by mistake")
-        elif reason := obstacle(setup, has_data, infos, states):
+        if primary == setup.local_server:
+            reason_to_wait = obstacle(setup, has_data, infos, states)
+            if not reason_to_wait:
+                return None
             if not has_data:
                 _nominate_successor(setup, login, infos, states)
-            waiting_log.report(reason)
         else:
-            return None
+            is_primary_up = primary in infos
+            can_start_early = has_data and is_primary_up
+            if can_start_early or time.monotonic() >= safe_at:
+                return primary
+            reason_to_wait = "is waiting a few seconds, so that it cannot be promoted by mistake"
 
+        waiting_log.report(reason_to_wait)
         time.sleep(POLL_SECONDS)
+
+
+def _safe_start_time(setup: Setup) -> float:
+    """Return the monotonic time from which this server cannot be promoted by mistake.
+
+    For a few seconds after a replica restarts, the Sentinels still trust its last report. They
+    could promote the replica because of data that it has lost since.
+    """
+    now = time.monotonic()
+    return now + INFO_EXPIRY_SECONDS if _was_replica(setup) else now
 
 
 def _nominate_successor(setup: Setup, login: Login, infos: Infos, states: States) -> None:
@@ -161,9 +172,10 @@ def _nominate_successor(setup: Setup, login: Login, infos: Infos, states: States
 
 
 def obstacle(setup: Setup, has_data: bool, infos: Infos, states: States) -> str:
-    """Return why the designated primary cannot start in that role yet, or "" if it can.
+    """Return why this server cannot start as the primary yet, or "" if it can.
 
-    ``infos`` describes the other servers that have responded, and ``states`` the Sentinels.
+    The text continues a sentence that begins with "this server". ``infos`` has the replies of
+    the other servers, and ``states`` has the replies of the Sentinels.
     """
     if not has_data:
         return _obstacle_when_empty(setup, infos)
