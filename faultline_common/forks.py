@@ -41,18 +41,19 @@ def serve(
     clients: Iterable[socket.socket],
     run: Callable[[bytes], int],
     greeting: bytes,
-    stop: int,
+    stop_signal: int,
     linger_seconds: float = 0.0,
 ) -> None:
-    """Fork a child for each client and call ``run(request)`` in it.
+    """Fork a child for each client and call ``run(request)`` in the child.
 
-    The child closes ``listener`` and starts a new session so that it can outlive the server. It
-    sends ``greeting``, receives the request along with stdin, stdout and stderr, and finally sends
-    the exit code as a single byte. If the client disconnects early, the child receives the ``stop``
-    signal.
+    The child starts a new session, so that it can outlive the server. The protocol has three steps:
 
-    If the client sends a byte within ``linger_seconds`` of the exit code, the child starts over
-    with the greeting. A client that receives no greeting knows that its request has not started.
+    1. The child sends ``greeting``. Without a greeting, the request has certainly not started.
+    2. The client sends the request, along with its stdin, stdout and stderr.
+    3. The child runs the request, and sends the exit code as a single byte.
+
+    If the client disconnects early, the child receives ``stop_signal``. After step 3, the client
+    has ``linger_seconds`` to announce another request by sending a byte.
     """
     signal.signal(signal.SIGCHLD, _reap)
     for client in clients:
@@ -64,9 +65,10 @@ def serve(
 
             try:
                 _detach_from_server(listener)
-                has_request = True
-                while has_request:
-                    has_request = _answer(client, run, greeting, stop, linger_seconds)
+                if linger_seconds:
+                    _answer_many(client, run, greeting, stop_signal, linger_seconds)
+                else:
+                    _answer_one(client, run, greeting, stop_signal)
             finally:
                 os._exit(0)
 
@@ -90,29 +92,52 @@ def _reap(*_: object) -> None:
                 return
 
 
-def _answer(
+def _answer_one(
+    client: socket.socket, run: Callable[[bytes], int], greeting: bytes, stop_signal: int
+) -> None:
+    """Answer a single request."""
+    request, streams = _receive_request(client, greeting)
+    if not request:
+        return
+
+    _adopt_streams(streams)
+    start_new_thread(_stop_on_disconnect, (client, stop_signal))
+    exit_code = _exit_code_of(run, request)
+    client.send(bytes([exit_code]))
+
+
+def _answer_many(
     client: socket.socket,
     run: Callable[[bytes], int],
     greeting: bytes,
-    stop: int,
+    stop_signal: int,
     linger_seconds: float,
-) -> bool:
-    """Answer one request. Return True if the client has another."""
+) -> None:
+    """Answer requests until the client disconnects or is silent for `linger_seconds`."""
+    while True:
+        request, streams = _receive_request(client, greeting)
+        if not request:
+            return
+
+        _adopt_streams(streams)
+        next_request_announced = _Event()
+        start_new_thread(_watch_client, (client, stop_signal, next_request_announced))
+        exit_code = _exit_code_of(run, request)
+
+        _release_streams(len(streams))  # the client may be waiting for the end of our output
+        client.send(bytes([exit_code]))
+        if not next_request_announced.wait(linger_seconds):
+            return
+
+
+def _receive_request(client: socket.socket, greeting: bytes) -> tuple[bytes, list[int]]:
+    """Greet the client, and return its request and the descriptors of its standard streams.
+
+    The request is empty if the client has disconnected or rejected the greeting.
+    """
     client.send(greeting)
     request, streams, _flags, _address = socket.recv_fds(client, LONGEST, maxfds=3)
-    if not request:
-        return False  # the client disconnected or rejected the greeting
-
-    _adopt_streams(streams)
-    next_request = _Event()
-    start_new_thread(_watch_client, (client, stop, next_request if linger_seconds else None))
-    exit_code = _exit_code_of(run, request)
-
-    # A client that reads our output to the end must not have to wait while we linger.
-    if linger_seconds:
-        _release_streams(len(streams))
-    client.send(bytes([exit_code]))
-    return next_request.wait(linger_seconds)
+    return request, streams
 
 
 def _adopt_streams(streams: list[int]) -> None:
@@ -129,17 +154,26 @@ def _release_streams(count: int) -> None:
             os.dup2(null.fileno(), number)
 
 
-def _watch_client(client: socket.socket, stop: int, next_request: _Event | None) -> None:
-    """Wait for the client to disconnect, and then send this process the `stop` signal.
+def _stop_on_disconnect(client: socket.socket, stop_signal: int) -> None:
+    """Send this process `stop_signal` as soon as the client disconnects or sends anything."""
+    _receive_byte(client)
+    os.kill(os.getpid(), stop_signal)
 
-    If `next_request` is given and the client announces another request, set that event instead.
-    """
-    with suppress(OSError):
-        announcement = client.recv(1)  # empty if the client has disconnected
-        if announcement and next_request is not None:
-            next_request.set()
-            return
-    os.kill(os.getpid(), stop)
+
+def _watch_client(client: socket.socket, stop_signal: int, next_request_announced: _Event) -> None:
+    """Set the event if the client sends a byte, or stop this process if the client disconnects."""
+    if _receive_byte(client):
+        next_request_announced.set()
+    else:
+        os.kill(os.getpid(), stop_signal)
+
+
+def _receive_byte(client: socket.socket) -> bytes:
+    """Wait for a byte from the client. Return b"" if the client disconnects."""
+    try:
+        return client.recv(1)
+    except OSError:
+        return b""
 
 
 def _exit_code_of(run: Callable[[bytes], int], request: bytes) -> int:

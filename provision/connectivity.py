@@ -60,17 +60,12 @@ class _Obstacle(NamedTuple):
 def check_ports(
     cluster: Hosts, reached: Collection[str], reporter: Reporter, *, dry_run: bool
 ) -> None:
-    """Test the links to and from the reporter's hosts, and report blocked links as failures.
+    """Test the links to and from the hosts being provisioned. Report blocked links as failures.
 
-    `reached` names the hosts that have responded. If no host has failed, a note explains why any
-    links could not be tested.
+    `reached` names the hosts that have responded. Links that could not be tested are listed in a
+    note, unless a host has failed.
     """
-    starting = []  # the hosts whose servers may not have opened their ports yet
-    if not dry_run:
-        for name, counts in reporter.counts.items():
-            if counts.changed and not counts.failed:
-                starting.append(name)
-
+    starting = [] if dry_run else _starting_hosts(reporter)
     unavailable = [name for name in reporter.counts if name not in reached]
     survey = _Survey(cluster, unavailable)
     blocked = survey.blocked(_links_of(cluster.inventory, reached), starting)
@@ -79,6 +74,13 @@ def check_ports(
     has_failures = any(counts.failed for counts in reporter.counts.values())
     if survey.obstacles and not has_failures:
         reporter.note(_describe_obstacles(survey.obstacles))
+
+
+def _starting_hosts(reporter: Reporter) -> list[str]:
+    """Return the hosts that were just updated, whose servers may not have opened their ports."""
+    return [
+        name for name, counts in reporter.counts.items() if counts.changed and not counts.failed
+    ]
 
 
 def _programs_by_port(inventory: Inventory) -> dict[int, str]:
@@ -162,37 +164,51 @@ class _Survey:
         self._absent = dict.fromkeys(unavailable, "unavailable")
 
     def blocked(self, links: list[Link], starting: Collection[str]) -> dict[Link, str]:
-        """Return the errno name for each blocked link. Wait for servers on the `starting` hosts."""
-        suspects = self._probe(links, QUICK_SECONDS)
-        inspections_before = self._await_servers(suspects, starting)
+        """Return the errno name for each link that a firewall appears to block.
 
-        # Give the suspects a second chance, with a longer timeout.
-        unexplained = self._rule_out_faults(suspects, inspections_before)
-        errors = self._probe(unexplained, PATIENT_SECONDS)
+        `starting` names the hosts whose servers may need more time to open their ports.
+        """
+        failed_links = self._probe(links, QUICK_SECONDS)
+        inspections = self._await_servers(failed_links, starting)
+
+        links_to_retry = self._rule_out_faults(failed_links, inspections)
+        errors = self._probe(links_to_retry, PATIENT_SECONDS)
+        return self._rule_out_server_problems(errors, inspections)
+
+    def _rule_out_server_problems(
+        self, errors: Mapping[Link, str], earlier_inspections: Mapping[str, Inspection]
+    ) -> dict[Link, str]:
+        """Return the errors that are not due to a fault, an overloaded port or a closed port.
+
+        The causes of the other errors are added to `obstacles`.
+        """
         overloaded_ports = self._find_overloaded_ports(errors)
-        inspections_after = self._inspect(errors)
+        inspections = self._inspect(errors)
 
-        blocked = {}
-        for link in self._rule_out_faults(errors, inspections_after):
+        unexplained = {}
+        for link in self._rule_out_faults(errors, inspections):
             target = link.target.name
             is_refused = errors[link] in REFUSALS
             if link.port in overloaded_ports.get(target, ()):
                 self.obstacles.add(_Obstacle(target, f"port {link.port} is overloaded"))
-            elif is_refused and not _kept_listening(link, inspections_before, inspections_after):
+            elif is_refused and not _kept_listening(link, earlier_inspections, inspections):
                 self.obstacles.add(_Obstacle(target, f"not listening on port {link.port}"))
             else:
-                blocked[link] = errors[link]
-        return blocked
+                unexplained[link] = errors[link]
+        return unexplained
 
     def _await_servers(
         self, links: Collection[Link], starting: Collection[str]
     ) -> dict[str, Inspection]:
-        """Give the servers on the `starting` hosts time to listen. Return the last inspections."""
+        """Wait until the servers on the `starting` hosts listen. Return the last inspections.
+
+        Links with an active fault are not waited for.
+        """
         for _ in attempts(START_SECONDS, POLL_SECONDS):
             inspections = self._inspect(links)
-            unexplained = self._rule_out_faults(links, inspections)
-            awaited = [link for link in unexplained if link.target.name in starting]
-            if all(_listeners(link, inspections) for link in awaited):
+            fault_free_links = self._rule_out_faults(links, inspections)
+            awaited_links = [link for link in fault_free_links if link.target.name in starting]
+            if all(_listeners(link, inspections) for link in awaited_links):
                 break
         return inspections
 
@@ -206,10 +222,10 @@ class _Survey:
 
         sources = {link.source for link in self._testable(links)}
         replies = self._ask(probe, sources)
+        probed_links = self._testable(links)  # now without the sources that failed to reply
 
-        # A source that failed to reply now counts as absent, so fewer links may be testable.
         errors = {}
-        for link in self._testable(links):
+        for link in probed_links:
             errors_by_address = replies[link.source.name]
             if error := errors_by_address[link.address]:
                 errors[link] = error
@@ -270,14 +286,16 @@ class _Survey:
     def _faults_affecting(
         self, link: Link, inspections: Mapping[str, Inspection]
     ) -> list[_Obstacle]:
-        """Return any partition at either end of a link, and any fault of the link's server."""
-        server = self._programs[link.port]
+        """Return the faults that could break a link: partitions, and faults of its server."""
+        server_program = self._programs[link.port]
         obstacles = []
         for host in link.hosts:
+            is_server_host = host == link.target
             for fault in inspections[host.name]["faults"]:
-                targets_server = host == link.target and fault["target"] == server
-                if fault["fault"] == "partition" or targets_server:
-                    obstacles.append(_Obstacle(host.name, f"active {fault['fault']} fault"))
+                kind = fault["fault"]
+                affects_server = is_server_host and fault["target"] == server_program
+                if kind == "partition" or affects_server:
+                    obstacles.append(_Obstacle(host.name, f"active {kind} fault"))
         return obstacles
 
 

@@ -198,10 +198,13 @@ def destroy(
 ) -> None:
     """Remove `hosts`, or the orphaned hosts if it is empty, and report the changes and failures.
 
-    A failure on one host does not stop the others. If `hosts` covers the whole inventory, the
-    orphans are removed too, because there would be no way to find them afterward. Set `is_limited`
-    if the user named the hosts, so that no others are removed. `forget` drops unreachable orphans
-    from the list of members, instead of failing.
+    A failure on one host does not stop the others.
+
+    An orphan is a host that is no longer in the inventory. Removing all hosts also removes the
+    orphans, because there would be no way to find them afterward.
+
+    - `is_limited`: the user named the hosts, so no others may be removed.
+    - `forget`: drop unreachable orphans from the list of members, instead of failing.
 
     Raises ProvisionError if another `fab provision` or `fab destroy` is running. Unless `force` is
     true, raises LastCopy if a result would be lost. Raises NotRemoved if the cluster only exists
@@ -226,7 +229,11 @@ def destroy(
 
 
 def _scope(cluster: Hosts, hosts: list[Host], *, is_limited: bool) -> Scope:
-    """Decide what to remove. An empty list of `hosts` stands for the cluster's orphans."""
+    """Decide which hosts to remove. If `hosts` is empty, remove the orphans.
+
+    An orphan is a host that still exists but is no longer in the inventory. `is_limited` means that
+    the user named the hosts, so no others may be removed.
+    """
     inventory = cluster.inventory
     if not hosts:
         orphans = rosters.orphans(inventory, cluster.read_rosters())
@@ -236,33 +243,35 @@ def _scope(cluster: Hosts, hosts: list[Host], *, is_limited: bool) -> Scope:
     if remaining:
         return Scope(doomed=hosts, remaining=remaining)
 
-    # Every host in the inventory is doomed. The orphans go too, unless the user named the hosts.
+    # `hosts` covers the whole inventory.
     orphans = rosters.orphans(inventory, cluster.read_rosters())
     if not is_limited:
         return Scope(doomed=[*hosts, *orphans], remaining=[], is_everything=True)
-
-    # Someone who names a cluster's only host may just want to rebuild it.
-    is_everything = len(hosts) > 1 and not orphans
-    return Scope(doomed=hosts, remaining=orphans, is_everything=is_everything)
+    if orphans:
+        return Scope(doomed=hosts, remaining=orphans)
+    if len(hosts) == 1:  # the user may just want to rebuild the only host, and keep the results
+        return Scope(doomed=hosts, remaining=[])
+    return Scope(doomed=hosts, remaining=[], is_everything=True)
 
 
 def _report_other_clusters(cluster: Hosts, reporter: Reporter) -> None:
-    """Point out the inventory's clusters that have another name or belong to another user.
+    """Point out related clusters, which exist under another name or belong to another user.
 
-    Raises NotRemoved if there is one, and there was nothing to remove under the inventory's name.
+    Raises NotRemoved if there was nothing to remove, but this inventory created such a cluster.
     """
-    others = other_clusters.find(cluster)
-    ours = [other for other in others if other.is_ours]
+    related = other_clusters.find(cluster)
+    from_this_inventory = [other for other in related if other.is_ours]
 
     cluster_existed = any(counts.changed or counts.failed for counts in reporter.counts.values())
-    if ours and not cluster_existed:
-        descriptions = " ".join(other.description for other in ours)
+    if cluster_existed:
+        for other in from_this_inventory:
+            reporter.note(other.description)
+    elif from_this_inventory:
+        descriptions = " ".join(other.description for other in from_this_inventory)
         raise NotRemoved(f"Nothing was removed. {descriptions}")
-
-    # If there was nothing to remove, the user may have meant any of the others.
-    worth_noting = ours if cluster_existed else others
-    for other in worth_noting:
-        reporter.note(other.description)
+    else:  # the user may have meant any of the related clusters
+        for other in related:
+            reporter.note(other.description)
 
 
 def _remove_from_rosters(cluster: Hosts, names: list[str]) -> None:
@@ -281,7 +290,7 @@ def _clear_hosts(
     inventory: Inventory, scope: Scope, reporter: Reporter, *, force: bool, forget: bool
 ) -> list[Host]:
     """Remove the processes and files of the doomed hosts. Return the hosts where that worked."""
-    # So far, the reporter does not know the orphans.
+    # The reporter was created before the orphans were found, so update its list of hosts.
     reporter.counts = {host.name: StepCounts() for host in scope.doomed}
 
     orphans = rosters.unlisted(inventory, [*scope.doomed, *scope.remaining])
@@ -344,14 +353,16 @@ def _remove_guarded(
 ) -> dict[str, Exception]:
     """Remove the doomed hosts unless a result would be lost. Return the errors by host name."""
     with guarding(cluster, force=force, warn=reporter.note) as guard:
-        if force:  # skip the questions, because a broken host may never answer
+        if force:  # do not ask the hosts for their results, because a broken host may never answer
             return _remove_hosts(cluster, scope.doomed, reporter)
 
         removal = last_copies(cluster, scope.doomed, scope.remaining, remedy=remedy)
         guard.check(removal.risks, "Nothing was removed.")
 
-        reachable = [host for host in scope.doomed if host.name not in removal.unreachable]
-        return removal.unreachable | _remove_hosts(cluster, reachable, reporter)
+        connection_errors = removal.unreachable
+        reachable = [host for host in scope.doomed if host.name not in connection_errors]
+        removal_errors = _remove_hosts(cluster, reachable, reporter)
+        return connection_errors | removal_errors
 
 
 def _remove_hosts(cluster: Hosts, hosts: list[Host], reporter: Reporter) -> dict[str, Exception]:

@@ -280,9 +280,10 @@ def _root() -> Finding:
 
 
 def _plain_processes(inventory: Inventory) -> Finding:
-    """Report that the hosts are plain processes, with a warning if there is no alternative."""
+    """Report that the hosts are plain processes. Warn if namespaces are unavailable."""
     text = f"plain processes on {inventory.cluster.subnet}"
-    reason = inventory.cluster.fallback or placement.namespace_problem()
+    known_reason = inventory.cluster.fallback  # set if namespaces have already been tried
+    reason = known_reason or placement.namespace_problem()
     if not reason:
         return Finding(OK, "hosts", text)
 
@@ -354,18 +355,23 @@ def _missing_program(name: str, facts: Facts) -> Finding:
 
 
 def _redis(inventory: Inventory, facts: Facts) -> Iterator[Finding]:
-    """Report any unusable server or Python that the inventory names, or else Redis's version."""
+    """Report the version of Redis, or the problems with the configured Redis or Python."""
     if facts.server_problems:
         text = " ".join(facts.server_problems)
-        # A problem starts with its setting, such as "[cluster] python" or "[redis] server".
+        # Each problem starts with the name of a setting: "[cluster] python" or "[redis] server".
         subject = "python" if text.startswith("[cluster]") else "redis-server"
         yield Finding(PROBLEM, subject, text, TRY_AGAIN)
         return
 
-    brings_own_server = raft.SERVER in server_commands.copied_raft_files(inventory)
-    needs_server = inventory.cluster.counting and not brings_own_server
-    if needs_server and "redis-server" not in facts.missing:
+    if _uses_installed_redis(inventory) and "redis-server" not in facts.missing:
         yield _redis_version(facts)
+
+
+def _uses_installed_redis(inventory: Inventory) -> bool:
+    """Return True if the hosts run a Redis server that is already installed on them."""
+    if raft.SERVER in server_commands.copied_raft_files(inventory):
+        return False  # the controller supplies the server
+    return inventory.cluster.counting
 
 
 def _redis_version(facts: Facts) -> Finding:
@@ -563,44 +569,53 @@ def _fault(host: Host, fault: ActiveFault) -> Finding:
 def _local_logout_risks(inventory: Inventory) -> Iterator[Finding]:
     """Yield a warning if a logout would kill the local hosts."""
     try:
-        risks = [CheckLogout().run(inventory.folder(host)) for host in inventory.hosts]
-        # In rootless mode, PID 1 is the process that keeps the namespaces of all clusters alive.
-        kills_namespaces = own_namespaces.is_only_user() and killed_by(1)
+        reports = [CheckLogout().run(inventory.folder(host)) for host in inventory.hosts]
+        kills_namespaces = _would_logout_kill_namespaces()
     except OSError as error:
         yield Finding(WARNING, "logout", f"{UNKNOWN}: {error}", CHECK_LOGIND)
         return
 
-    session = risks[0]  # the user and the login session are the same for all local hosts
-    supervisord_pids = [risk["supervisord"] for risk in risks if risk["supervisord"]]
-    kills_new_processes = session["user"] != ""
-    if kills_new_processes:
-        yield _logout_kills_new_processes(session)
+    first_report = reports[0]  # all local hosts start their processes from the same login session
+    endangered_pids = [report["supervisord"] for report in reports if report["supervisord"]]
+    if _would_logout_kill_new_processes(first_report):
+        yield _new_processes_warning(first_report)
     elif kills_namespaces:
-        yield _logout_kills_namespaces()
-    elif supervisord_pids:
-        yield _logout_kills_supervisord(supervisord_pids)
+        yield _namespaces_warning()
+    elif endangered_pids:
+        yield _supervisord_warning(endangered_pids)
 
 
-def _logout_kills_new_processes(session: LogoutRisks) -> Finding:
-    user = session["user"]
+def _would_logout_kill_new_processes(report: LogoutRisks) -> bool:
+    """`CheckLogout` starts a trial process, and names a user only if a logout would kill it."""
+    return report["user"] != ""
+
+
+def _would_logout_kill_namespaces() -> bool:
+    """In rootless mode, the namespaces of all clusters last only as long as their PID 1."""
+    return own_namespaces.is_only_user() and killed_by(1) is not None
+
+
+def _new_processes_warning(report: LogoutRisks) -> Finding:
+    """Warn that a logout would kill any process that we start, and suggest a fix."""
+    user = report["user"]
     is_real_root = os.geteuid() == 0 and not own_namespaces.is_only_user()
     if is_real_root:
         fix = NO_SCOPE
-    elif session["lingers"]:
+    elif report["lingers"]:  # `loginctl enable-linger` has already been run
         fix = f"{NO_SCOPE} On Debian and Ubuntu, a user's scopes require dbus-user-session."
     else:
         fix = f"Run `sudo loginctl enable-linger {user}`, and then `fab doctor` again."
     return Finding(WARNING, "logout", f"the cluster will be killed when {user} logs out", fix)
 
 
-def _logout_kills_namespaces() -> Finding:
+def _namespaces_warning() -> Finding:
     holder_pid = (own_namespaces.folder() / "holder").read_text().strip()
     text = "your clusters will be killed with the login session that started the first one"
     fix = f"Run `kill -KILL {holder_pid}` to stop them all, and `fab provision` to restart each."
     return Finding(WARNING, "logout", text, fix)
 
 
-def _logout_kills_supervisord(pids: Sequence[int]) -> Finding:
+def _supervisord_warning(pids: Sequence[int]) -> Finding:
     arguments = " ".join(str(pid) for pid in pids)
     text = "the cluster will be killed with the login session that started it"
     fix = f"Run `fab exec 'kill {arguments}'` to stop it, and `fab provision` to restart it."
@@ -612,13 +627,12 @@ def _ssh_logout_risks(inventory: Inventory, connector: Connector) -> Iterator[Fi
     folder = inventory.folder(connector.host)
     python = server_commands.python(inventory)
     try:
-        risks = agent.call(connector, folder, CheckLogout(), python=python)
+        report = agent.call(connector, folder, CheckLogout(), python=python)
     except agent.AgentError as error:
         yield Finding(WARNING, "logout", f"{UNKNOWN}: {error.reason}", CHECK_LOGIND)
         return
 
-    kills_new_processes = risks["user"] != ""
-    if kills_new_processes:
+    if _would_logout_kill_new_processes(report):
         text = "faults may not expire, because their timers die with the SSH session"
         yield Finding(WARNING, "logout", text, NO_SCOPE)
 

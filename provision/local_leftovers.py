@@ -98,14 +98,20 @@ def _base_folder(inventory: Inventory) -> Path:
 
 
 def _users(inventory: Inventory, processes: Sequence[_Process]) -> Iterator[Leftover]:
-    # Single-user clusters create no system users and cannot see other users' processes.
-    if inventory.redis_user == "root":
+    """Yield the system users that faultline created for other clusters."""
+    is_single_user = inventory.redis_user == "root"
+    if is_single_user:  # this mode creates no system users, and cannot see their processes
         return
 
-    comment_prefix = user_comment("")  # the comment of our users ends with their cluster's name
+    # Each user that faultline creates has a comment: a fixed prefix, and then the cluster's name.
+    comment_prefix = user_comment("")
     for user in pwd.getpwall():
-        cluster = user.pw_gecos.removeprefix(comment_prefix)
-        if user.pw_gecos.startswith(comment_prefix) and cluster != inventory.cluster.name:
+        comment = user.pw_gecos
+        if not comment.startswith(comment_prefix):
+            continue
+
+        cluster = comment.removeprefix(comment_prefix)
+        if cluster != inventory.cluster.name:
             is_in_use = any(process.uid == user.pw_uid for process in processes)
             yield Leftover(cluster, f"user {user.pw_name}", is_in_use, f"userdel {user.pw_name}")
 

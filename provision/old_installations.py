@@ -25,17 +25,17 @@ def existing_redis_users(users: Iterable[str], acl_files: Iterable[frozenset[str
 
 
 def upgraded_roster(roster: Mapping[str, Any], config: Mapping[str, Any]) -> dict[str, Any]:
-    """Complete an old or missing roster (provision/connect/rosters.py) from the host's wc.json.
+    """Build a current roster (provision/connect/rosters.py) from an old one and the host's wc.json.
 
-    Old rosters do not tell members from orphans. If every member runs Redis, wc.json does.
-    Otherwise, all hosts count as members until the cluster is provisioned again.
+    An old roster lists hosts, but does not say which of them are still members of the cluster. If
+    every member runs Redis, the Redis servers in wc.json are the members. In any other cluster, all
+    listed hosts count as members until the next `fab provision`.
     """
-    # Older versions list the Redis servers only under "replicas".
-    servers = config.get("servers") or config.get("replicas") or []
+    servers = config.get("servers") or config.get("replicas") or []  # "replicas" is the old key
     replication = config.get("replication", "crdt")
     recorded_hosts = roster.get("hosts", [])
 
-    all_members_run_redis = servers and replication != "single"
+    all_members_run_redis = bool(servers) and replication != "single"
     if all_members_run_redis:
         members = [{"name": server["host"], "address": server["address"]} for server in servers]
     else:
@@ -47,7 +47,7 @@ def upgraded_roster(roster: Mapping[str, Any], config: Mapping[str, Any]) -> dic
         settings = {"[redis] replication": replication, "[redis] port": first_server["port"]}
 
     return {
-        "hosts": recorded_hosts if recorded_hosts else members,
+        "hosts": recorded_hosts or members,  # a host may have no old roster at all
         "members": [host["name"] for host in members],
         "settings": settings,
         "project": None,

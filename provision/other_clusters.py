@@ -84,9 +84,12 @@ def _remote_rosters(cluster: Hosts) -> dict[Path, Roster]:
 
 
 def _of_other_users(inventory: Inventory) -> Iterator[OtherCluster]:
-    """Yield root's cluster of the same name or, under sudo, that of the user who ran sudo."""
+    """Yield any cluster of the same name that was created with different privileges.
+
+    Without sudo, look for root's cluster. Under sudo, look for the invoking user's cluster.
+    """
     name = inventory.cluster.name
-    is_real_root = own_namespaces.owner() == ""
+    is_real_root = own_namespaces.owner() == ""  # the owner is "1000/" or similar for other users
     if not is_real_root:
         description = (
             f"Cluster {name} was created by root, and still exists. To remove it, run"

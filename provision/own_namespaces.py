@@ -236,9 +236,10 @@ def _create_data_folder(data: Path) -> None:
 
 
 def _holder(data: Path) -> int:
-    """Return the PID of the process that keeps the namespaces alive, starting it if necessary.
+    """Return the PID of the holder, the process that keeps the namespaces alive.
 
-    The holder writes its PID to a file once it is ready, and keeps that file locked until it exits.
+    A new holder is started if none is running. A holder keeps its PID file locked for as long as it
+    lives, but only writes its PID there once it is ready.
     """
     new_holder: subprocess.Popen[str] | None = None
     with (data / "holder").open("a+") as pid_file:

@@ -85,20 +85,24 @@ def require_ours(inventory: Inventory, host_rosters: Mapping[str, Roster]) -> No
 
 
 def _may_exist_elsewhere(project: Project, inventory: Inventory) -> bool:
-    """Return True if `project` may still exist, in another directory than that of `inventory`."""
+    """Return True if `project` may still exist on another machine or in another directory."""
     if project.machine != gethostname():
         return True
 
-    path = Path(project.inventory)
-    if path.parent == inventory.path.resolve().parent:
+    its_inventory = Path(project.inventory)
+    our_directory = inventory.path.resolve().parent
+    if its_inventory.parent == our_directory:
         return False
+    return _may_exist(its_inventory)
 
+
+def _may_exist(path: Path) -> bool:
     try:
         path.stat()
     except (FileNotFoundError, NotADirectoryError):
         return False
-    except OSError:
-        pass  # we cannot tell, for example because it is in another user's home directory
+    except OSError:  # we cannot tell, for example in another user's home directory
+        return True
     return True
 
 

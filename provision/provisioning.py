@@ -235,7 +235,7 @@ def _update_hosts(plan: Plan, selected: list[Host]) -> None:
         facts_outside_limit = _gather_outside_limit(plan, selected)
         secrets = _choose_secrets(plan, facts_outside_limit)
         _install_servers(plan, facts_outside_limit)
-    else:  # without Redis, the hosts have nothing to agree on
+    else:  # the cluster has no Redis, so the hosts share no passwords or certificates
         facts_outside_limit = {}
         secrets = _Secrets()
 
@@ -249,6 +249,7 @@ def _update_hosts(plan: Plan, selected: list[Host]) -> None:
     sites = _desired_states(plan, facts, secrets, orphans)
     plan.stages = {host.name: site.stages for host, site in sites.items()}
 
+    # New ports, passwords or certificates cut the links between updated hosts and the others.
     changes_links = any(sites[host].changes_links(facts[host]) for host in _provisioned(facts))
     _roll_out(plan, facts, orphans, changes_links)
 
@@ -310,6 +311,7 @@ def _install_redis(plan: Plan) -> None:
     hosts = [plan.inventory.host(name) for name, facts in plan.facts.items() if not facts.server]
     new_facts = plan.reporter.successes(plan.cluster.each(install, hosts))
 
+    # Only the hosts where the installation succeeded have new facts, and return to the plan.
     for host in hosts:
         del plan.facts[host.name]
     plan.facts |= new_facts
@@ -405,9 +407,9 @@ def _desired_states(
 def _roll_out(
     plan: Plan, facts: Mapping[Host, Facts], orphans: list[Host], changes_links: bool
 ) -> None:
-    """Update the hosts. Raises ProvisionError, before changing any, if results could be lost.
+    """Update the hosts. If results could be lost, raise ProvisionError and change nothing.
 
-    `changes_links` means that updated hosts cannot connect to those that are not updated yet.
+    `changes_links` means that ports, passwords or certificates change.
     """
     provisioned = _provisioned(facts)
     with _also_connected_to(orphans, plan.cluster) as all_hosts:

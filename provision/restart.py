@@ -39,12 +39,12 @@ def wait_ready(
     _require_processes_on(inventory, hosts, processes)
 
     with Hosts(inventory) as cluster:
-        # With `every`, the word count's programs are awaited as well as the user's.
+        # `every=True` includes faultline's own programs, such as Redis and the workers.
         not_ready, errors, advice = wait(cluster, hosts, timeout, every=True, only=processes)
         result = _report_readiness(not_ready, errors, advice, listener)
 
-    is_selection = processes or len(hosts) < len(inventory.hosts)
-    if result.answer["ready"] and is_selection:
+    is_subset = bool(processes) or len(hosts) < len(inventory.hosts)
+    if result.answer["ready"] and is_subset:
         return Result(result.answer, ["The selected programs are ready."])
     return result
 
@@ -89,11 +89,12 @@ def restart(
             _prepare_to_empty(cluster, programs)
         _, errors = split_results(cluster.each(restart_on, programs))
 
+        # Some programs are held back until earlier ones are ready. Let them start in order.
         starting = {host: names for host, names in programs.items() if host.name not in errors}
         errors |= start_order.release(cluster, starting, listener.warn)
 
-        released = [host for host in starting if host.name not in errors]
-        not_ready, unreachable, advice = wait(cluster, released)
+        started_hosts = [host for host in starting if host.name not in errors]
+        not_ready, unreachable, advice = wait(cluster, started_hosts)
         return _report_readiness(not_ready, errors | unreachable, advice, listener)
 
 
@@ -151,10 +152,10 @@ def _report_readiness(
         listener.warn(advice)
         program_summary = f"{advice} {program_summary}"
 
-    is_ready = not errors and not not_ready
-    answer = Readiness(ready=is_ready, not_ready=not_ready, errors=host_problems)
-    lines = ["All programs are ready."] if is_ready else []
-    return Result(answer, lines, program_summary, reasons(host_problems))
+    has_problems = bool(errors or not_ready)
+    answer = Readiness(ready=not has_problems, not_ready=not_ready, errors=host_problems)
+    lines = [] if has_problems else ["All programs are ready."]
+    return Result(answer, lines, failed=program_summary, unknown=reasons(host_problems))
 
 
 def _describe_not_ready(not_ready: Reasons) -> dict[str, str]:

@@ -35,26 +35,36 @@ ROUND_SECONDS = 2.0
 def batches(plan: Plan, *, has_jobs: bool, changes_links: bool) -> list[list[Host]]:
     """Divide the plan's hosts into batches, which are updated one after another.
 
-    The first batch has the hosts that need no rolling restart, and can be empty. `changes_links`
-    means that updated hosts cannot connect to the others.
+    The first batch has the hosts that need no rolling restart. It can be empty.
+
+    `changes_links` means that ports, passwords or certificates change. An updated host then cannot
+    connect to a host that has not been updated yet.
     """
     hosts = [host for host in plan.inventory.hosts if host.name in plan.facts]
+    single_batch = [hosts]
+
     running = [host for host in hosts if _is_running(plan.facts[host.name])]
-    rolling = _hosts_to_restart_in_turn(plan, running, has_jobs=has_jobs)
+    rolling = _hosts_for_rolling_restart(plan, running, has_jobs=has_jobs)
     if not rolling:
-        return [hosts]
+        return single_batch
 
     if _has_primary(plan.inventory):
-        # Taking turns only works if each restarted server can catch up from the primary.
+        # A rolling restart only works if each restarted server can catch up from the primary.
         if changes_links:
-            return [hosts]
+            return single_batch
         primary = _find_primary(plan.cluster, running)
         if not primary:
-            return [hosts]
-        rolling.sort(key=lambda host: host.name == primary)  # last, so there is only one failover
+            return single_batch
+        rolling = _with_primary_last(rolling, primary)
 
     first_batch = [host for host in hosts if host not in rolling]
-    return [first_batch, *_in_groups(rolling, size=plan.options.serial or 1)]
+    batch_size = plan.options.serial or 1
+    return [first_batch, *_in_groups(rolling, batch_size)]
+
+
+def _with_primary_last(hosts: list[Host], primary: str) -> list[Host]:
+    """Move the primary to the end, so that a rolling restart causes only one failover."""
+    return sorted(hosts, key=lambda host: host.name == primary)
 
 
 def _is_running(facts: Facts) -> bool:
@@ -62,22 +72,32 @@ def _is_running(facts: Facts) -> bool:
     return facts.programs is not None and facts.programs.get(REDIS) not in (*STOPPED, "BACKOFF")
 
 
-def _hosts_to_restart_in_turn(plan: Plan, running: list[Host], *, has_jobs: bool) -> list[Host]:
-    """Return the hosts whose programs will restart, or [] if they may all restart at once.
+def _hosts_for_rolling_restart(plan: Plan, running: list[Host], *, has_jobs: bool) -> list[Host]:
+    """Return the hosts that must be restarted in turn rather than all at once.
 
-    Hosts take turns if the user passed --serial, or if Redis must restart while there are jobs.
+    A rolling restart is needed if the user passed --serial, or if Redis must restart while the
+    cluster has jobs.
     """
-    is_requested = plan.options.serial > 0
-    if not is_requested and not has_jobs:
-        return []
+    if plan.options.serial > 0:
+        hosts, _restarts_redis = _predict_restarts(plan, running)
+        return hosts
 
-    restarts, errors = split_results(plan.cluster.each(plan.rehearse, running))
-    restarts_redis = any(REDIS in programs for programs in restarts.values())
-    if not is_requested and not restarts_redis:
-        return []
+    if has_jobs:
+        hosts, restarts_redis = _predict_restarts(plan, running)
+        if restarts_redis:
+            return hosts
+    return []
 
-    # If the rehearsal fails, so will the update, and the rollout stops at that host.
-    return [host for host in running if host.name in errors or restarts[host.name]]
+
+def _predict_restarts(plan: Plan, hosts: list[Host]) -> tuple[list[Host], bool]:
+    """Do a dry run. Return the hosts that will restart a program, and whether any restarts Redis.
+
+    A host whose dry run fails is included. Its update will fail too, and stop the rollout there.
+    """
+    programs_by_host, errors = split_results(plan.cluster.each(plan.rehearse, hosts))
+    restarting = [host for host in hosts if host.name in errors or programs_by_host[host.name]]
+    restarts_redis = any(REDIS in programs for programs in programs_by_host.values())
+    return restarting, restarts_redis
 
 
 def _has_primary(inventory: Inventory) -> bool:
@@ -104,7 +124,7 @@ def retire(cluster: Hosts, orphans: Sequence[Host], reporter: Reporter, *, check
 
     Otherwise, one of them could be elected primary, and no other host would know about it.
     """
-    outcomes = cluster.each(lambda host: _stop_servers(cluster, host, check=check), orphans)
+    outcomes = cluster.each(lambda host: _stop_servers(cluster, host, dry_run=check), orphans)
     running_by_host, _errors = split_results(outcomes)
 
     verb = "Would stop" if check else "Stopped"
@@ -113,16 +133,21 @@ def retire(cluster: Hosts, orphans: Sequence[Host], reporter: Reporter, *, check
             reporter.note(f"{verb} Redis and Sentinel on {name}, which has left the cluster.")
 
 
-def _stop_servers(cluster: Hosts, host: Host, *, check: bool) -> bool:
-    """Stop a host's Sentinel and Redis, unless `check` is set. Return True if they were running."""
+def _stop_servers(cluster: Hosts, host: Host, *, dry_run: bool) -> bool:
+    """Stop a host's Sentinel and Redis, and return True if they were running.
+
+    With `dry_run`, nothing is stopped.
+    """
     connector = cluster.connector(host)
     control = supervisorctl(cluster.inventory.folder(host))
     run = partial(connector.run, check=False, outside=connector.lacks_network)
 
     states = run(f"{control} status sentinel {REDIS}").stdout
-    has_both_programs = "no such process" not in states  # only `wait` mode has a Sentinel
-    are_running = has_both_programs and "RUNNING" in states
-    if are_running and not check:
+    if "no such process" in states:  # only hosts in `wait` mode have a Sentinel
+        return False
+
+    are_running = "RUNNING" in states
+    if are_running and not dry_run:
         run(f"{control} stop sentinel {REDIS}")
     return are_running
 
@@ -140,20 +165,20 @@ def update(plan: Plan, batches: list[list[Host]], results: Results) -> None:
     is_rolling = bool(later_batches)
     _update_batch(plan, first_batch, results, is_rolling=is_rolling)
 
-    # The user's programs are brought up together at the end. With --serial, each of the later
-    # batches brings up its own programs instead.
-    to_bring_up = list(first_batch)
+    # The user's programs normally start together, after all batches have been updated.
+    waiting_hosts = list(first_batch)
     for index, batch in enumerate(later_batches):
-        if _must_stop(later_batches[index:], plan.reporter):
+        remaining_batches = later_batches[index:]
+        if _must_stop(remaining_batches, plan.reporter):
             break
         _update_batch(plan, batch, results, is_rolling=is_rolling)
-        if plan.options.serial:
+        if plan.options.serial:  # --serial starts this batch's programs before the next batch
             _bring_up_programs(plan, batch)
         else:
-            to_bring_up += batch
+            waiting_hosts += batch
 
     results.await_publication()
-    _bring_up_programs(plan, to_bring_up)
+    _bring_up_programs(plan, waiting_hosts)
 
 
 def _show_updates(plan: Plan, batches: list[list[Host]], results: Results) -> None:
@@ -208,7 +233,7 @@ def _bring_up_programs(plan: Plan, hosts: list[Host]) -> None:
     errors = start_order.release(plan.cluster, starting, plan.reporter.note)
 
     released = [host for host in starting if host.name not in errors]
-    # Unlike those of a solution, the user's programs might daemonize. `steady` detects that.
+    # `steady` detects programs that daemonize. The programs that run a lab solution never do.
     may_daemonize = any(not program.of_solution for program in plan.inventory.programs)
     not_ready, unreachable, advice = readiness.wait(plan.cluster, released, steady=may_daemonize)
     errors |= unreachable
@@ -270,7 +295,8 @@ def await_workers(plan: Plan, hosts: Sequence[Host]) -> None:
 def _await_host(plan: Plan, host: Host) -> None:
     """Wait for the word count's programs on one host, for as long as they are making progress.
 
-    A program that is the target of a fault may never become ready, so it only gets a note.
+    A program with an active fault may never become ready. Such a program is not waited for, and is
+    only mentioned in a note.
     """
     reporter = plan.reporter
     checks = _word_count_checks(plan, host)
@@ -290,7 +316,7 @@ def _await_host(plan: Plan, host: Host) -> None:
         if deadline.has_expired(now):
             raise _timeout(not_ready, now - started, is_stalled=deadline.is_stalled(now))
 
-        checks = {name: checks[name] for name in not_ready}  # the others need no further checks
+        checks = {name: checks[name] for name in not_ready}  # stop checking the ready programs
         names = ", ".join(short_name(name) for name in not_ready)
         reporter.waiting(host.name, f"starting {names}")
 

@@ -43,6 +43,7 @@ def run(inventory: Inventory, host: Host | None, line: str, listener: Listener) 
     last_errors = done.stderr.strip()[-ERROR_CHARACTERS:]
     reason = f"exit code {done.returncode}: {last_errors}"
     reason = reason.rstrip(": ")  # in case there was no error output
+    # `passed_on` makes the shell command's exit code our own.
     return Result(answer, failed=reason, passed_on=done.returncode)
 
 

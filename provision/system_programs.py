@@ -198,7 +198,7 @@ def missing_script(names: "Iterable[str]", python: str = "", redis: str = "") ->
     special_tests = {
         "redis-server": f"[ -n {redis} ]",
         "python3": f"command -v python3 || [ -n {python} ]",
-        # Don't report a missing Python as outdated too.
+        # This fails only if Python is installed but too old. The test above covers a missing one.
         "python3.11": f"! command -v python3 || [ -n {python} ]",
         "venv": f"{python} -I -c 'import ensurepip'",
         "Python.h": f"{python} -I -c 'import sysconfig;"
@@ -218,7 +218,8 @@ def packages(manager: str, names: "Collection[str]", python: str = "python3") ->
     `python` is the name of the system's Python interpreter.
     """
     column = list(INSTALL).index(manager)  # the tables have a column for each package manager
-    if "python3.11" in names:  # related packages must match the new Python
+    if "python3.11" in names:
+        # A newer Python will be installed, so packages such as PYTHON-venv must be for that one.
         python = HOST["python3.11"][column]
 
     table = {**HOST, **DISKS, **OTHERS}
@@ -301,16 +302,17 @@ def main() -> int:
         return 1
 
     one_user = not _can_switch_users()
-    python = python_word(shlex.quote(path) for path in own_python(one_user))
+    preferred_pythons = [shlex.quote(path) for path in own_python(one_user)]
+    python_expression = python_word(preferred_pythons)
     if options.python:
-        return _print_python(python)
+        return _print_python(python_expression)
 
     for name in options.program:
         if name not in OTHERS:
             parser.error(f"Unknown program {name!r}. Choose from {', '.join(OTHERS)}.")
 
     names = _programs_to_check(options.program, options.inventory, one_user)
-    return _report_missing(names, python, one_user, only_packages=options.packages)
+    return _report_missing(names, python_expression, one_user, only_packages=options.packages)
 
 
 def _can_switch_users() -> bool:
@@ -327,17 +329,19 @@ def _print_python(python: str) -> int:
 def _programs_to_check(extras: "list[str]", inventory: "str | None", one_user: bool) -> "list[str]":
     """Return the programs that a local cluster would use on this machine, and the `extras`."""
     names = list(EVERY)
-    if not one_user:
+    if not one_user:  # the hosts get system users of their own
         names += USERS
     names += extras
-    if not namespace_error(may_install=True):
+
+    can_create_namespaces = namespace_error(may_install=True) == ""
+    if can_create_namespaces:
         names += FIREWALL
-    if inventory and _names_a_server(inventory):
+    if inventory and _sets_redis_server(inventory):
         names.remove("redis-server")
     return names
 
 
-def _names_a_server(inventory: str) -> bool:
+def _sets_redis_server(inventory: str) -> bool:
     """Return True if an inventory file sets [redis] server. Old Pythons have no TOML parser."""
     with open(inventory, encoding="utf-8") as file:
         return bool(re.search(r"^\s*server\s*=", file.read(), re.MULTILINE))
@@ -346,26 +350,28 @@ def _names_a_server(inventory: str) -> bool:
 def _report_missing(names: "list[str]", python: str, one_user: bool, *, only_packages: bool) -> int:
     """Say which of the programs are missing and how to install them, and return the exit code.
 
-    `python` is a shell expression for the path of Python.
+    `python` is a shell expression for the path of Python. With `only_packages`, print just the
+    names of the packages, and return 1 even if all of them are optional.
     """
     list_missing = missing_script(names, python, redis_word(own_servers(one_user)))
+    # The script prints the package manager, the path of Python, and then each missing program.
     script = f'echo "$({MANAGER})"; echo {python}; {list_missing}'
     manager, python_path, *missing = _output(script).splitlines()
     if not missing:
         return 0
 
     python_name = _name_in_packages(python_path)
-    if only_packages and manager:
+    if only_packages and manager:  # package names are only known for a known package manager
         print(" ".join(packages(manager, missing, python_name)))
         return 1
 
     message = refusal(manager, missing, python_name)
-    if any(name not in OPTIONAL for name in missing):
-        print(message)
-        return 1
+    if all(name in OPTIONAL for name in missing):
+        print(f"Continuing without optional dependencies. {message}")
+        return 1 if only_packages else 0
 
-    print(f"Continuing without optional dependencies. {message}")
-    return 1 if only_packages else 0  # with --packages, 1 means that there is something to install
+    print(message)
+    return 1
 
 
 def _name_in_packages(python_path: str) -> str:

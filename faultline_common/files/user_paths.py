@@ -76,12 +76,13 @@ def pattern(typed: str, folder: str = "") -> str:
         return typed
 
     base, rest = _split_base(typed, folder)
-    if os.path.exists(os.path.join(base, rest)):  # an existing name is never treated as a glob
+    literal_path = os.path.join(base, rest)
+    if os.path.exists(literal_path):  # the name of an existing file is never treated as a glob
         return escape(absolute(typed, folder))
-    if typed.startswith(("{/", "{~")):  # it is already absolute, as in {/a,/b}
+    if typed.startswith(("{/", "{~")):  # a glob such as {/a,/b} is already absolute
         return typed
 
-    # Only what the user typed is a glob, even if the base directory's name looks like one.
+    # Escape the base directory, because its name may contain characters such as `*`.
     absolute_glob = os.path.join(escape(base), rest)
     return _tidy(absolute_glob, is_link=_matches_a_link)
 

@@ -91,10 +91,12 @@ def json_pieces(answer: Mapping[str, object]) -> Iterator[str]:
 
 
 def _json_around_long_lists(answer: Mapping[str, object]) -> tuple[list[str], list[LongList]]:
-    """Encode everything but the items of long lists. Return the pieces of text, and the lists.
+    """Encode `answer` as JSON, with a gap where the items of each LongList belong.
 
-    For example, {"words": LongList} gives the two pieces `{"words": [` and `]}`.
+    Return the pieces of text around the gaps, and the lists. For example, {"words": LongList} gives
+    the two pieces `{"words": [` and `]}`.
     """
+    # Encode each list as [marker], and then cut the text at the markers.
     marker = os.urandom(16).hex()
     long_lists: list[LongList] = []
 

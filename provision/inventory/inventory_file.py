@@ -124,11 +124,14 @@ def _fields_by_table() -> dict[str, dict[str, Field]]:
 def _read_hosts(
     document: Mapping[str, TomlValue], cluster: Values, problems: list[str]
 ) -> list[Values]:
-    """Return the valid values of each host, listed or implied. Append errors to `problems`."""
+    """Return the valid settings of each host. Append errors to `problems`.
+
+    The hosts come from [[hosts]] tables, or from a count such as `[cluster] hosts = 3`.
+    """
     has_host_tables = "hosts" in document
     if reason := _host_count_error(cluster, has_host_tables=has_host_tables):
         problems.append(f"[cluster] hosts = {cluster['hosts']}: {reason}")
-        if not has_host_tables:
+        if not has_host_tables:  # the invalid count was the only source of hosts
             return []
 
     host_tables = document["hosts"] if has_host_tables else _numbered_hosts(cluster)
@@ -309,8 +312,9 @@ def _check_quorum(workers: Values, redis: Values, hosts: list[Values]) -> Iterat
     if not quorum or not hosts:
         return
 
-    # `wait` mode has only one replica too, but there the quorum counts its servers, one per host.
-    replicas = 1 if redis.get("replication") in ("single", "raft") else len(hosts)
+    # In "crdt" and "wait" modes, each host's Redis server counts toward the quorum.
+    counts_as_one_replica = redis.get("replication") in ("single", "raft")
+    replicas = 1 if counts_as_one_replica else len(hosts)
     if quorum > replicas:
         yield (
             f"[workers] write_quorum cannot exceed the number of replicas ({replicas}),"

@@ -161,13 +161,12 @@ def read_programs(
     for number, table in enumerate(tables, 1):
         where = fields.place_in_array("programs", table, number)
         values = fields.read_table(where, table, TABLE, problems)
-        has_valid_keys = all(key in values for key in TABLE)
-        if not has_valid_keys:  # `read_table` has reported them
+        if any(key not in values for key in TABLE):  # `read_table` has reported a bad value
             continue
 
         keys = ProgramKeys(**values)
         errors = list(_name_errors(keys.name, used_names=programs, counting=counting))
-        if host_names:  # if empty, an error has already been reported
+        if host_names:  # an inventory without hosts has already been reported
             program = _program(keys, host_names)
             programs[program.name] = program
             errors += _host_errors(keys, program, host_names)
@@ -319,14 +318,16 @@ def fill(
     data: str,
     all_addresses: Mapping[str, str],
 ) -> str:
-    """Expand the placeholders in `text` for one host.
+    """Expand the placeholders in `text`, a setting of a program that runs on `host`.
 
-    `program_addresses` has the address of each host that runs the program, by name.
-    `all_addresses` has those of the whole cluster, for placeholders such as {h1}.
+    `program_addresses` maps the hosts that run the program to their addresses. `all_addresses` does
+    the same for the whole cluster.
 
-    {all:TEXT} expands TEXT once for each host that runs the program, and joins the results with
-    commas. {peers:TEXT} does the same but skips the current host. In both placeholders, a bare port
-    number is short for {address}:PORT.
+    - {host}, {address}, {number} and {data} describe `host`.
+    - {h1} is the address of the host h1.
+    - {all:TEXT} repeats TEXT for each host that runs the program, separated by commas.
+    - {peers:TEXT} is like {all:TEXT}, but leaves out `host`.
+    - {all:80} is short for {all:{address}:80}, and likewise for {peers:80}.
     """
     program_hosts = list(program_addresses)
 

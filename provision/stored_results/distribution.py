@@ -76,11 +76,12 @@ class Results:
     ) -> None:
         """Bring the Redis servers on `hosts` up to date, and report any that cannot catch up.
 
-        `restarted` lists the programs that were restarted on each host. If a host's Redis is not
-        among them, the host is only given one attempt, unless `must_succeed` is true.
+        `restarted` lists the restarted programs of each host. A restarted Redis must catch up, or
+        its host fails. Any other Redis gets a single attempt. With `must_succeed`, every Redis must
+        catch up.
         """
-        has_work = self.has_jobs or self.reports.deleted
-        if not has_work and not must_succeed:
+        is_needed = must_succeed or self.has_jobs or bool(self.reports.deleted)
+        if not is_needed:
             return
 
         def update(host: Host) -> None:
@@ -132,15 +133,16 @@ class Results:
             self._reporter.note(_not_caught_up(host.name, problems))
 
     def _catch_up(self, host: Host, seconds: float, *, is_restarted: bool) -> list[str]:
-        """Get every result onto a host, and return what is still wrong."""
-        lacking_before = self._lacking(host)
+        """Copy the missing results to a host. Return the problems that remain, if any."""
+        missing_before = self._lacking(host)
+        # A Redis that was restarted also needs the data of the jobs that are still running.
         request = CatchUp(deleted=self.reports.deleted, running=is_restarted)
         try:
             problems = self._repeat_until_complete(host, request, seconds)
         except NoReply as error:
             return [error.reason]
 
-        copied = set(lacking_before) - set(self._lacking(host))
+        copied = set(missing_before) - set(self._lacking(host))
         if copied:
             self._reporter.event(host.name, "changed", f"copy the results of {named_jobs(copied)}")
         if not problems:
@@ -148,9 +150,9 @@ class Results:
         return problems
 
     def _repeat_until_complete(self, host: Host, request: CatchUp, seconds: float) -> list[str]:
-        """Alternate between sending `request` and copying the files that the host still lacks.
+        """Send `request` and copy the missing results to a host, until the host has caught up.
 
-        Return [] once the host has caught up, or its problems after `seconds` without progress.
+        Give up after `seconds` without progress. Return the problems that remain, if any.
         """
         activity = f"catching up on {plural(len(self.reports.revisions), 'job')}"
         deadline = time.monotonic() + seconds
@@ -159,16 +161,13 @@ class Results:
             report = host_reports.call(self._cluster, host, request)
             self._current[host.name] = report
 
-            missing = self._lacking(host)
-            has_copied, copy_errors = self._copy_all(missing, host)
-            if has_copied:  # that is progress, and the next request loads the new files
+            missing_jobs = self._lacking(host)
+            has_copied, copy_errors = self._copy_all(missing_jobs, host)
+            if has_copied:
                 deadline = time.monotonic() + seconds
-                continue
+                continue  # the next request makes the host load the new files
 
-            problems = report["errors"]
-            if missing:
-                first_copy_error = copy_errors[:1]
-                problems = [f"It is missing {named_jobs(missing)}.", *first_copy_error, *problems]
+            problems = _describe_missing(missing_jobs, copy_errors) + report["errors"]
             if not problems or time.monotonic() >= deadline:
                 return problems
             time.sleep(POLL_SECONDS)
@@ -217,6 +216,13 @@ class Results:
     def _saved_file(self, host: Host, job: str) -> RemoteFile:
         path = holdings.saved_path(Path(self._inventory.folder(host), "jobs"), job)
         return RemoteFile(self._cluster.connector(host), self._inventory.worker_user, path)
+
+
+def _describe_missing(jobs: list[str], copy_errors: list[str]) -> list[str]:
+    """Name the `jobs` that a host is missing, if any, followed by the first copy error."""
+    if not jobs:
+        return []
+    return [f"It is missing {named_jobs(jobs)}.", *copy_errors[:1]]
 
 
 def _not_caught_up(subject: str, problems: list[str]) -> str:

@@ -107,9 +107,10 @@ def last_copies(
     remedy: str,
     dry_run: bool = False,
 ) -> Removal:
-    """Find the results that only the `doomed` hosts have, or may have.
+    """Find out whether removing the `doomed` hosts could delete the last copy of a result.
 
-    The `others` first check their copies and save any unsaved results, except in a dry run.
+    `others` are the hosts that will remain. They first verify their copies and save any unsaved
+    results, except in a dry run.
     """
     inventory = cluster.inventory
 
@@ -120,28 +121,27 @@ def last_copies(
 
     reports = host_reports.collect(cluster, [*doomed, *others], request_for)
 
-    # Find out what each doomed host may have.
     risks = []
     unreachable: dict[str, Exception] = {}
-    at_risk: dict[str, Versions] = {}
+    doomed_results_by_host: dict[str, Versions] = {}
     for host in doomed:
         error = reports.errors.get(host.name)
         if isinstance(error, ConnectionFailed):
             unreachable[host.name] = error
             continue
 
-        versions = _may_have(inventory, host, reports)
-        if versions is None:
+        results = _possible_results(inventory, host, reports)
+        if results is None:  # there is no way to tell
             risks.append(unknown_results(reports, host, REPAIR))
         else:
-            at_risk[host.name] = versions
+            doomed_results_by_host[host.name] = results
 
-    # A result is lost unless another host has the same version, or a later one.
-    doomed_versions = reports.latest(at_risk.values())
+    # A job's result is lost unless a remaining host has the same version, or a later one.
+    doomed_results = reports.latest(doomed_results_by_host.values())
     remaining_copies = [_copies(inventory, host, reports, dry_run=dry_run) for host in others]
-    lost = lacking(doomed_versions, *remaining_copies)
-    if lost:
-        risks.append(Risk(_describe_loss(lost, at_risk, reports), remedy))
+    lost_jobs = lacking(doomed_results, *remaining_copies)
+    if lost_jobs:
+        risks.append(Risk(_describe_loss(lost_jobs, doomed_results_by_host, reports), remedy))
     return Removal(risks, unreachable)
 
 
@@ -155,7 +155,7 @@ def _saves_results(inventory: Inventory, host: Host) -> bool:
     return host in inventory.redis_hosts and inventory.redis.durability != "none"
 
 
-def _may_have(inventory: Inventory, host: Host, reports: Reports) -> Versions | None:
+def _possible_results(inventory: Inventory, host: Host, reports: Reports) -> Versions | None:
     """Return the results that a host may have, or None if there is no way to tell."""
     report = reports.by_host.get(host.name)
     if report is None:
@@ -179,10 +179,18 @@ def _copies(inventory: Inventory, host: Host, reports: Reports, *, dry_run: bool
     return report["copies"]
 
 
-def _describe_loss(lost: list[str], at_risk: dict[str, Versions], reports: Reports) -> str:
-    """Say which hosts have the only copy of the `lost` jobs, given each doomed host's results."""
-    holders = [name for name, versions in at_risk.items() if versions.keys() & lost]
-    is_uncertain = any(UNKNOWN_VERSION in at_risk[name].values() for name in holders)
+def _describe_loss(
+    lost_jobs: list[str], results_by_host: dict[str, Versions], reports: Reports
+) -> str:
+    """Say which hosts have the only copy of the `lost_jobs`."""
+    holders = []
+    is_uncertain = False
+    for name, version_by_job in results_by_host.items():
+        if any(job in version_by_job for job in lost_jobs):
+            holders.append(name)
+            if UNKNOWN_VERSION in version_by_job.values():
+                is_uncertain = True
+
     if is_uncertain:
         verb = "may have"
     elif len(holders) == 1:
@@ -190,7 +198,7 @@ def _describe_loss(lost: list[str], at_risk: dict[str, Versions], reports: Repor
     else:
         verb = "have"
 
-    text = f"{format_list(holders)} {verb} the only copy of {named_jobs(lost)}."
+    text = f"{format_list(holders)} {verb} the only copy of {named_jobs(lost_jobs)}."
     if problems := reports.problems:
         text += f" {format_list(list(problems))} could not be fully checked. {reasons(problems)}"
     return text

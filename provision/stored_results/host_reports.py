@@ -23,6 +23,7 @@ from provision.host import server_commands
 from provision.inventory.schema import Host
 from wc.protocol import holdings
 from wc.protocol.holdings import Holdings, Versions, newest
+from wc.protocol.replies import ListedJob
 from wc.requests.job_requests import JobsReply, ListJobs
 from wc.requests.replica_requests import ListResults
 from wc.requests.word_count_request import WordCountRequest
@@ -132,20 +133,20 @@ def collect(
 
 def _read(cluster: Hosts, host: Host, request: ListResults) -> Holdings:
     """Return a host's report. Raises ConnectorError if it may have data that it cannot describe."""
-    # If a host's namespace is gone, its addresses would lead to other machines. It must then answer
-    # without using the network.
+    # A host whose namespace is gone must stay offline. Its addresses would lead to other machines.
     is_offline = cluster.connector(host).lacks_network
     try:
         return call(cluster, host, request.replace(offline=is_offline))
     except NoReply as error:
         files = data_files(cluster, host)
-        if error.is_outdated and not is_offline:
-            return _old_report(call(cluster, host, ListJobs()), files)
+        if error.is_outdated and not is_offline:  # an older version can still list its jobs
+            jobs_reply = call(cluster, host, ListJobs())
+            return _old_report(jobs_reply, files)
 
         has_data = files["jobs"] or files["has_redis_files"]
         if has_data:
             raise
-        return holdings.empty()  # its code does not run, but it has nothing to lose
+        return holdings.empty()  # the host cannot reply, but has no data to lose
 
 
 def call(cluster: Hosts, host: Host, request: WordCountRequest[R]) -> R:
@@ -191,12 +192,12 @@ def data_files(cluster: Hosts, host: Host) -> DataFiles:
     try:
         return cluster.call(host, ListDataFiles(), python=python, outside=outside, is_damaged=True)
     except AgentError:
-        # A machine that was never provisioned may not have Python.
-        exists = shlex.join(["test", "-e", cluster.inventory.folder(host)])
-        is_missing = connector.run(exists, check=False, outside=outside).exit_code == 1
-        if not is_missing:
-            raise
-        return DataFiles(jobs=[], has_redis_files=False)
+        # A machine that was never provisioned may not have Python. It has no data directory either.
+        test_folder = shlex.join(["test", "-e", cluster.inventory.folder(host)])
+        done = connector.run(test_folder, check=False, outside=outside)
+        if done.exit_code == 1:  # the directory does not exist
+            return DataFiles(jobs=[], has_redis_files=False)
+        raise
 
 
 def _old_report(reply: JobsReply, files: DataFiles) -> Holdings:
@@ -205,24 +206,30 @@ def _old_report(reply: JobsReply, files: DataFiles) -> Holdings:
     Such a host cannot check its results, so none of them counts as saved or as a copy.
     """
     report = holdings.empty()
-    report["jobs"] = dict.fromkeys(files["jobs"], 0)  # revision 0, unless the reply knows better
-
+    report["jobs"] = dict.fromkeys(files["jobs"], 0)  # each job's revision, which defaults to 0
     for job in reply["jobs"]:
-        name = job["name"]
-        origins = job["origins"].values()
-        revision = max(origin.get("revision", 0) for origin in origins)
-        report["jobs"][name] = revision
-
-        is_finished = all(origin["settled"] for origin in origins)
-        if not is_finished:
-            continue
-
-        failed_splits = sum(origin["dead"] for origin in origins)
-        version = [revision, -failed_splits]  # with fewer failures, a version counts as later
-        report["served"][name] = version
-        knows_revision = all("revision" in origin for origin in origins)
-        report["at_risk"][name] = version if knows_revision else holdings.UNKNOWN_VERSION
+        _add_old_job(report, job)
 
     if report["jobs"]:
         report["errors"].append(OLDER_VERSION)
     return report
+
+
+def _add_old_job(report: Holdings, job: ListedJob) -> None:
+    """Add a job's revision to `report`. If the job has finished, add its result too."""
+    name = job["name"]
+    host_states = job["origins"].values()  # the job's state on each host that counts for it
+    revision = max(state.get("revision", 0) for state in host_states)
+    report["jobs"][name] = revision
+
+    is_finished = all(state["settled"] for state in host_states)
+    if not is_finished:
+        return
+
+    # Versions are compared as lists. Within a revision, fewer failed splits mean a later version.
+    failed_split_count = sum(state["dead"] for state in host_states)
+    version = [revision, -failed_split_count]
+    report["served"][name] = version
+
+    is_revision_known = all("revision" in state for state in host_states)
+    report["at_risk"][name] = version if is_revision_known else holdings.UNKNOWN_VERSION

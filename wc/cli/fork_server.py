@@ -49,7 +49,7 @@ def serve(path: str) -> None:
             _clients(listener),
             run=_run,
             greeting=fork_client.own_identity(),
-            stop=signal.SIGKILL,
+            stop_signal=signal.SIGKILL,
             linger_seconds=LINGER_SECONDS,
         )
 
