@@ -58,8 +58,9 @@ class Convergence:
 
         revision = outbox.manifest.revision
         all_settled = all(_is_settled(status, revision) for status in statuses.values())
-        # This covers the local replica too, which may have gained splits since `local` was read.
-        all_match = {status.digest for status in statuses.values()} == {local.digest}
+        # `statuses` includes the local replica, which may have changed since `local` was read.
+        digests = {status.digest for status in statuses.values()}
+        all_match = digests == {local.digest}
         silent_replicas = self._job.replicas.by_name.keys() - responses.keys() - away
         return all_settled and all_match and not silent_replicas
 
@@ -76,12 +77,13 @@ class Convergence:
 
     def _reconcile_own_splits(self, statuses: dict[str, JobStatus], outbox: Outbox) -> bool:
         """Return True if every replica has all of this host's splits. Otherwise, repair them."""
-        copies = [status.origins[self._job.host] for status in statuses.values()]
-        if any(copy.copied_revision < outbox.manifest.revision for copy in copies):
-            outbox.share()
+        own_statuses = [status.origins[self._job.host] for status in statuses.values()]
+        if any(status.copied_revision < outbox.manifest.revision for status in own_statuses):
+            outbox.share()  # some replica lacks the current manifest
 
-        digests = {copy.digest for copy in copies}
-        if len(digests) <= 1 and all(copy.settled for copy in copies):
+        digests = {status.digest for status in own_statuses}
+        replicas_agree = len(digests) <= 1
+        if replicas_agree and all(status.settled for status in own_statuses):
             return True
         self.repair_own_splits()
         return False
@@ -127,6 +129,16 @@ class Convergence:
 def _is_settled(status: JobStatus, revision: int) -> bool:
     is_current = all(origin.revision >= revision for origin in status.origins.values())
     return status.settled and is_current
+
+
+def _seqs_from(origin: str, dots: Iterable[str]) -> list[int]:
+    """Return the sequence numbers of an origin's splits, given split IDs such as "h1/42"."""
+    seqs = []
+    for dot in dots:
+        dot_origin, _, seq = dot.rpartition("/")
+        if dot_origin == origin:
+            seqs.append(int(seq))
+    return seqs
 
 
 def _seq_of(dot: str) -> int:
@@ -188,11 +200,6 @@ def _applied_at_end(folder: JobFolder, origin: str, manifest: Manifest) -> bytes
     if outcome is None or "dead" not in outcome:  # a restored job has only a placeholder
         return b""
 
-    failed = []
-    for dot in outcome["dead"]:  # such as "h1/42"
-        dot_origin, _, seq = dot.rpartition("/")
-        if dot_origin == origin:
-            failed.append(int(seq))
-
+    failed = _seqs_from(origin, outcome["dead"])
     not_applied = bitmap.from_members(manifest.retracted() + failed)
     return bitmap.difference(bitmap.bits_up_to(manifest.total), not_applied)

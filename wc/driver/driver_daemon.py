@@ -162,7 +162,10 @@ class Driver:
                 self._start(folder, resumed[name])
 
     def _unfinished_job(self, folder: JobFolder) -> JobSpec | None:
-        """Return a directory's job if it needs to start. If it has finished, remember that."""
+        """Return the job in ``folder`` if it needs to be started, or else None.
+
+        A finished job is recorded in ``_ended``, so that later scans do not read its files again.
+        """
         name = folder.name
         if name in self._running:
             return None
@@ -273,11 +276,14 @@ class Driver:
                 self._restore_job(folder, spec)
 
     def _restore_job(self, folder: JobFolder, spec: JobSpec) -> None:
-        """Activate a job if it is prepared here, or else recreate it from the newest manifest."""
-        with suppress(OSError, SpecError):  # this job is not prepared here
+        """Activate a job if it is prepared on this host, or else recreate its directory."""
+        with suppress(OSError, SpecError):  # raised if the job is not prepared here
             folder.activate(spec.created)
             return
+        self._recreate_folder(folder, spec)
 
+    def _recreate_folder(self, folder: JobFolder, spec: JobSpec) -> None:
+        """Recreate a job's directory from the newest manifest that any replica has."""
         host = self.config.host
         answers = self.replicas.ask_all(lambda replica: replica.job(spec.name).manifest_copy(host))
         copies = [copy for copy in answers.values() if copy is not None]

@@ -36,7 +36,7 @@ def compact_finished_job(job: JobContext, digest: str, waited_seconds: float) ->
         log.info("%s: not compacting, because that would not save memory", job.name)
         return True
 
-    goals = {origin: bitmap.prefix(job.store.dot_sets(origin).applied) for origin in job.origins}
+    goals = {origin: _last_compactable_split(job, origin) for origin in job.origins}
     compacted_splits = _compact(job, waited_seconds)
     if compacted_splits is None:  # this host has to wait
         return False
@@ -44,6 +44,11 @@ def compact_finished_job(job: JobContext, digest: str, waited_seconds: float) ->
         kernel.release_memory()
         log.info("%s: compacted %s", job.name, plural(compacted_splits, "split"))
     return _is_compacted_through(job, goals)
+
+
+def _last_compactable_split(job: JobContext, origin: str) -> int:
+    """Return the last split before the first gap, such as 2 if splits 1, 2 and 4 are applied."""
+    return bitmap.prefix(job.store.dot_sets(origin).applied)
 
 
 def _is_compacted_through(job: JobContext, goals: dict[str, int]) -> bool:
@@ -55,9 +60,10 @@ def _is_compacted_through(job: JobContext, goals: dict[str, int]) -> bool:
 
 
 def is_smaller_uncompacted(spec: JobSpec, replicas: ReplicaSet) -> bool:
-    """Return True if a finished job's deltas take less memory than its bases could.
+    """Return True if compacting a finished job could increase its memory use.
 
-    This is only possible if the deltas are compressed, because a base never is.
+    Compaction merges the counts of many splits (deltas) into one total (a base). Deltas can be
+    compressed, but a base cannot, so the base may be larger.
     """
     if not spec.compressed:
         return False
@@ -84,7 +90,8 @@ def _compact(job: JobContext, waited_seconds: float) -> int | None:
         return compact(job.counter, job.host, job.origins, fills_gaps=bool(job.spec.stream))
 
     shared = SharedCompaction(job.counter, job.host, job.origins)
-    shared.keep()  # archive the previous host's deltas, so that it can compact them
+    # The previous host cannot compact its counts until this host has archived them.
+    shared.keep()
 
     # Wait for our turn, but not forever, because the other host may be unable to compact.
     if waited_seconds <= TURN_SECONDS and _is_another_hosts_turn(job):

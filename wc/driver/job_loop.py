@@ -181,7 +181,8 @@ class JobRun:
         self._register()
         status = self._status_after_restoring()
         local_splits = status.origins[self.job.host]
-        if local_splits.copied_revision > self.outbox.manifest.revision:
+        replica_has_newer_manifest = local_splits.copied_revision > self.outbox.manifest.revision
+        if replica_has_newer_manifest:
             self._restore_manifest()  # the next iteration starts over with the newer manifest
             return False
 
@@ -191,12 +192,12 @@ class JobRun:
         self._losses.update(local_splits, away)
 
         # Keep the workers busy, and process what they have counted.
-        is_round = self._start_round_if_due()  # a round checks all replicas unconditionally
+        is_round = self._start_round_if_due()  # a round is a periodic check of all replicas
         all_sent = self._send_all(status, away, is_round)
         self._retract_for_others(status)
         sum_seconds = self._compact_and_sum(status)
 
-        # That may have taken a while, so the rest needs a fresh status.
+        # Compacting and summing can take a while, so report progress from a fresh status.
         status = self._status()
         self._report.note(status, away)
         self._adjust_interval(status, sum_seconds, all_sent)
@@ -431,8 +432,8 @@ class JobRun:
         hold_points.at("before-outcome")
 
         dead = self.job.store.dead()
-        # If the user has just asked to retry the failed splits, they are missing from `dead`, and
-        # the job would look complete.
+        # Check that nothing has changed meanwhile. If the user has just retried the failed splits,
+        # `dead` no longer lists them, and the outcome would wrongly say that the job is complete.
         if self._status().comparable != status.comparable:
             return False
 
@@ -512,13 +513,14 @@ class JobRun:
     def _save_if_small(self, status: JobStatus) -> bool:
         """Save the result unless it is large. Return True if it has been saved, now or earlier."""
         job = self.job
-        size = job.stored_delta_bytes() + job.stored_base_bytes()
-        if not job.spec.has_deltas and (extent := job.store.extent()):
-            # The workers added their counts straight to the published totals, so save those.
-            size = WORD_BYTES * extent.words
-            # `status` may have been read before they were marked as published.
+        result_bytes = job.stored_delta_bytes() + job.stored_base_bytes()
+        workers_write_totals = not job.spec.has_deltas
+        if workers_write_totals and (extent := job.store.extent()):
+            # Such a job stores no counts per split, so the published totals are saved instead.
+            result_bytes = WORD_BYTES * extent.words
+            # `status` may have been read before the totals were marked as published.
             status = replace(status, published=status.digest)
 
-        if size <= SMALL_BYTES:
+        if result_bytes <= SMALL_BYTES:
             self._saved.save(status)
         return is_saved(job.config.jobs, job.spec, status)

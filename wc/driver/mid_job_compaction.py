@@ -75,7 +75,9 @@ class MidJobCompaction:
     def run_if_due(self, status: JobStatus, is_growing: Callable[[], bool]) -> None:
         """Run the next compaction step if it is due.
 
-        ``is_growing`` returns the sum leader's latest conclusion (see ``note_vocabulary``).
+        ``is_growing`` returns True if the job's vocabulary is growing too fast for compaction to
+        save memory (see ``note_vocabulary``).
+
         Raises Unavailable if a replica does not respond, DeltaError if a delta is corrupt, or
         Disputed if some splits may have to be recounted first.
         """
@@ -205,19 +207,21 @@ class MidJobCompaction:
         return self._max_bytes
 
     def _first_threshold(self, status: JobStatus, is_growing: Callable[[], bool]) -> float | None:
-        """Return the threshold for a job's first compaction, or None if it is too early."""
+        """Return the size in bytes that triggers a job's first compaction, or None to wait."""
         backlog_bytes = self._largest_backlog(status)
         if backlog_bytes < self._max_bytes:
             return None
 
-        # While new words keep arriving, compaction would save no memory.
+        # Compaction saves no memory while the vocabulary is growing, so wait if Redis has room.
         if self._fits_uncompacted(status) and is_growing():
             self._has_waited = True
             return None
 
-        # Catching up after such a wait pays off only if much of the job remains. `_limits` checks
-        # that relative to the threshold, so use the whole backlog.
-        return backlog_bytes if self._has_waited else self._max_bytes
+        if self._has_waited:
+            # A large backlog is only worth compacting if much of the job remains. The higher the
+            # threshold, the more remaining work `_limits` requires.
+            return backlog_bytes
+        return self._max_bytes
 
 
 def _reaches_limit_in_time(origin: OriginStatus, limit: int, most_remaining: int) -> bool:

@@ -40,25 +40,30 @@ class PollInterval:
 
         ``sum_seconds`` is how long the last update of the running sum took.
         """
-        if sum_seconds >= SLOW_SUM_SECONDS:
+        if sum_seconds >= SLOW_SUM_SECONDS:  # the sum is falling behind the workers
             self.seconds = SHORTEST
         else:
             self.seconds = min(LONGEST, GROWTH * self.seconds)
 
-        elapsed = now - self._started
-        remaining = _remaining_seconds(status, elapsed)
-        if remaining is None:
-            remaining = elapsed  # a job that has only just started may be a tiny one
-        else:
-            # Aim to finish the next poll halfway through the remaining time.
-            halfway = (remaining - sum_seconds) / 2
-            self.seconds = max(SHORTEST, min(self.seconds, halfway))
-        self.is_near_end = not status.settled and remaining < NEAR_END_SECONDS
+        self._anticipate_end(status, sum_seconds, elapsed=now - self._started)
 
         self.has_just_settled = status.settled and not self._was_settled
         self._was_settled = status.settled
         if self.has_just_settled:
             self.seconds = SHORTEST  # the other replicas will have all splits in a moment
+
+    def _anticipate_end(self, status: JobStatus, sum_seconds: float, elapsed: float) -> None:
+        """Shorten the interval as the job's end approaches, and update ``is_near_end``."""
+        remaining = _remaining_seconds(status, elapsed)
+        if remaining is None:
+            # There is no estimate, but a job that has only just started may be a tiny one.
+            self.is_near_end = not status.settled and elapsed < NEAR_END_SECONDS
+            return
+
+        # Aim to finish the next poll halfway through the remaining time.
+        halfway = (remaining - sum_seconds) / 2
+        self.seconds = max(SHORTEST, min(self.seconds, halfway))
+        self.is_near_end = not status.settled and remaining < NEAR_END_SECONDS
 
     def lengthen(self) -> None:
         """Back off to the maximum interval, for example after a failed poll."""

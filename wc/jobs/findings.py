@@ -132,8 +132,8 @@ class Findings(msgspec.Struct):
         self.json = self.json or other.json
         self.other_table = self.other_table or other.other_table
 
-        # Keep the time at which the first host started listing. It is 0 if it is unknown.
-        known_times = [time for time in (self.listed, other.listed) if time]
+        # `listed` is when a host started to list files, or 0 if unknown. Keep the earliest time.
+        known_times = [listed for listed in (self.listed, other.listed) if listed]
         self.listed = min(known_times, default=other.listed)
 
     def _merge_field_search(self, other: Findings) -> None:

@@ -49,22 +49,30 @@ class ParsedRequest(NamedTuple):
 
 def read(request: str) -> ParsedRequest:
     """Parse a request to prepare a job. Raises ValueError or SpecError if it is invalid."""
-    # Parse the JSON object one member at a time, in order to leave out the last one, "peers". It
-    # can list millions of files, which would take seconds to parse.
-    members: Any = {}
-    peers = "{}"
-    position = 0
-    while key := KEY.match(request, position):
-        if key["name"] == "peers":
-            peers = request[key.end() : request.rindex("}")]  # up to the request's closing brace
-            break
-        value, position = json.JSONDecoder().raw_decode(request, key.end())
-        members[key["name"]] = value
-
+    members, peers = _parse_until_peers(request)
     if "spec" not in members or "files" not in members:
         raise ValueError("Standard input must be a JSON object with keys named spec and files.")
+
     spec = JobSpec.from_json(json.dumps(members.pop("spec")))
     return ParsedRequest(spec, share=members, peers=peers)
+
+
+def _parse_until_peers(request: str) -> tuple[Any, str]:
+    """Parse a JSON object up to its last member, "peers", which can list millions of files.
+
+    Returns the earlier members as a dictionary, and the value of "peers" as unparsed JSON.
+    """
+    members: dict[str, Any] = {}
+    position = 0
+    while key := KEY.match(request, position):
+        value_start = key.end()
+        if key["name"] == "peers":
+            closing_brace = request.rindex("}")
+            return members, request[value_start:closing_brace]
+
+        value, position = json.JSONDecoder().raw_decode(request, value_start)
+        members[key["name"]] = value
+    return members, "{}"
 
 
 def entries_of(share: Share, split_bytes: int) -> list[Entry]:

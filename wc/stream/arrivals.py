@@ -167,14 +167,14 @@ class Arrivals:
     def _take_complete(self, manifest: StreamManifest) -> bool:
         """Move the complete files from ``pending`` to the manifest. Return True if any were new."""
         checked_at = time.time()
-        old_paths = self.pending.pop_complete()
+        complete_files = self.pending.pop_complete()
         try:
-            has_arrived = self._record(manifest, old_paths)
+            has_new_files = self._record(manifest, complete_files)
         except OSError:
-            self.pending.put_back(old_paths)
+            self.pending.put_back(complete_files)
             raise
         self.complete_until = checked_at
-        return has_arrived
+        return has_new_files
 
     def _record(self, manifest: StreamManifest, old_paths: dict[str, str]) -> bool:
         """Log new files and add them to the manifest. Return True if there were any.
@@ -190,7 +190,7 @@ class Arrivals:
         if not files:
             return False
 
-        # Log the renames first. If the driver dies in between, it will rediscover the new names.
+        # Log the retractions first. If the driver then dies, its next scan finds the new files.
         self._retract_old_names(manifest, files, old_paths)
 
         due = time.time() - manifest.schedule.begins
@@ -285,21 +285,20 @@ def _has_changed(path: str, manifest: StreamManifest) -> bool:
     return (recorded.size, recorded.mtime_ns) != (info.st_size, info.st_mtime_ns)
 
 
-def _split_before_compression(file: FileSplit, manifest: StreamManifest) -> int:
-    """If ``file`` is the compressed version of an earlier input, return that input's split number.
+def _split_before_compression(file: FileSplit, manifest: StreamManifest) -> int | None:
+    """If ``file`` is "a.txt.gz" and has replaced "a.txt", return the split number of "a.txt".
 
-    Returns 0 if there is no such input or the original file still exists. Files are matched by name
-    and modification time, since tools such as gzip preserve the timestamp.
+    The two files must have the same modification time, which tools such as gzip preserve.
     """
     if file.compression not in DECOMPRESSORS:
-        return 0
+        return None
     original_path, _, _extension = file.path.rpartition(".")
     seq = manifest.latest(original_path)
-    if not seq:
-        return 0
+    if not seq:  # the original is not part of the stream
+        return None
 
     original = manifest.inputs[seq - 1]
     has_same_mtime = original.mtime_ns // NS_PER_SECOND == file.mtime_ns // NS_PER_SECOND
     if has_same_mtime and not os.path.exists(original_path):
         return seq
-    return 0
+    return None

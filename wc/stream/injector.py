@@ -179,7 +179,7 @@ class Injector(threading.Thread):
     def _inject(self) -> None:
         """Send splits on schedule, until there are no more or the injector is stopped."""
         self._load_position()
-        while self.done < self._manifest.total or self._wait_for_arrival():
+        while self._await_unsent_split():
             if self._stop_event.is_set():
                 return
 
@@ -192,6 +192,12 @@ class Injector(threading.Thread):
 
         self.finished = not self._stop_event.is_set()
 
+    def _await_unsent_split(self) -> bool:
+        """Return True once there is a split to send, or False if the stream has no more."""
+        if self.done < self._manifest.total:
+            return True
+        return self._wait_for_arrival()
+
     def _load_position(self) -> None:
         """Find out how far the stream has got according to Redis, which may have rolled back."""
         job = self._job
@@ -200,7 +206,8 @@ class Injector(threading.Thread):
         self.high = status.high
         self._last_queued = status.high
 
-        if self._sheds:  # under other policies, a retraction means that a file was replaced
+        if self._sheds:
+            # Dropped splits are stored as retractions. Other policies only retract replaced files.
             dropped = bitmap.members(job.store.dot_sets(self._origin).retracted)
             self.shed = sum(self._manifest.inputs_in(seq) for seq in dropped)
         self.backlog = self._queue.backlog(self._origin)
@@ -323,9 +330,10 @@ class Injector(threading.Thread):
         return self._memory_reason
 
     def _measure_memory(self) -> None:
-        """Work out how much of the manifest this host can send without exhausting Redis's memory.
+        """Update ``_bytes_that_fit``, the total input that this host can send before Redis is full.
 
-        Each host gets an equal share of the free memory on the fullest server.
+        The total is the input that has already been processed, plus this host's share of the free
+        memory on the fullest server. All hosts get equal shares.
         """
         processed_bytes = self._manifest.bytes_until(self._last_processed())
         self._bytes_that_fit = inf

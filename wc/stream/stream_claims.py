@@ -36,13 +36,14 @@ class StreamClaimOrder(ClaimOrder):
         """Yield requests for new splits and expired leases on each replica, and for stragglers."""
         self._search_at = time.monotonic() + host_speed.scaled(SEARCH_SECONDS)
         for position, (replica, origins) in enumerate(homes):
-            if position == 1:
-                # We are about to leave the local replica, so find out which others are reachable.
-                # A claim that hangs on a cut link would delay the local files.
+            is_first_remote_replica = position == 1
+            if is_first_remote_replica:
+                # Find out which replicas are reachable. A request that hangs on a broken link
+                # would keep this worker from its local files.
                 self._replicas.ping()
             yield replica, self._new(origins)
 
-            # The caller only comes back for more if there were no new splits.
+            # The generator resumes here only if the request above found no new splits.
             self._takeover_at = time.monotonic() + TAKEOVER_SECONDS
             yield replica, self._expired(origins)
         yield from self._stragglers(homes)

@@ -65,12 +65,13 @@ class StreamRun(JobRun):
 
     def _end_if_due(self, outbox: StreamOutbox) -> None:
         """Store the stream's final manifest if its time is up, or the user has ended it."""
-        is_due = outbox.has_ended or self.job.folder.is_ending()
-        if is_due or outbox.manifest.is_truncated:
-            self._adoption.stop_stream()
-        if not is_due:
+        should_end = outbox.has_ended or self.job.folder.is_ending()
+        if not should_end:
+            if outbox.manifest.is_truncated:  # the final manifest has already been stored
+                self._adoption.stop_stream()
             return
 
+        self._adoption.stop_stream()
         final_manifest = outbox.finish()
         if final_manifest is None:
             self._waits_for_senders = True

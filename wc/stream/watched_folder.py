@@ -139,16 +139,24 @@ class PendingFiles(events.FileSystemEventHandler):
                 self._add(path, RENAME_SECONDS)
             case events.FileAttribEvent() if path in self._left_out:  # it may be readable now
                 self._add(path, RENAME_SECONDS)
-            case events.FileCreatedEvent():  # assume that it is a link, until someone writes to it
+            case events.FileCreatedEvent():
+                # A new link is complete, but gets no close event. Treat every new file as a link
+                # until someone writes to it.
                 self._add(path, LINK_SECONDS)
                 self._links.add(path)
             case events.FileModifiedEvent():
                 self._await_close(path)
-            # Only a writer would open a new, empty file. If it has content, this may be a reader.
-            case events.FileOpenedEvent() if path in self._links and _is_empty(path):
+            case events.FileOpenedEvent() if self._is_opened_by_writer(path):
                 self._await_close(path)
             case events.FileDeletedEvent():
                 self._delete(path)
+
+    def _is_opened_by_writer(self, path: str) -> bool:
+        """Guess whether a file that was just opened is about to be written.
+
+        Only a writer would open a new, empty file. A file with content may have a reader instead.
+        """
+        return path in self._links and _is_empty(path)
 
     def add_unobserved(self, path: str) -> None:
         """Add a file that changed without an event, and so may still be open for writing."""

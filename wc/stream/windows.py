@@ -117,8 +117,9 @@ class Windows:
             copy = self._store.manifest_copy(origin)
             if copy is None:
                 return False
-            if self._watches and copy.revision == 0:  # it does not list the files that arrived
-                return False
+            is_final = copy.revision != 0
+            if self._watches and not is_final:
+                return False  # only the final manifest lists a watched directory's files
 
             manifest = manifest_file.unpack(copy.packed)
             assert isinstance(manifest, StreamManifest)  # noqa: S101
@@ -132,19 +133,24 @@ class Windows:
         Returns True if all of the stream's windows are now closed.
         """
         self._note_totals(status)
-        all_have_finished = self._totals.keys() == status.origins.keys()
-        if all_have_finished:  # the stream is over, even if it was planned to run for longer
+        all_hosts_have_finished = self._totals.keys() == status.origins.keys()
+        if all_hosts_have_finished:
+            # The stream may have stopped early. Use its actual duration, and end every window.
             self._duration = _duration(self._manifests, self._totals)
             elapsed = self._duration
 
-        ended = range(self._first_open, self._count_ended(elapsed))
-        still_open = [number for number in ended if number not in self._closed]
+        ended_windows = range(self._first_open, self._count_ended(elapsed))
+        still_open = [number for number in ended_windows if number not in self._closed]
         self._close_each(still_open, elapsed)
 
+        self._advance_first_open()
+        return self._first_open >= self._count_all()
+
+    def _advance_first_open(self) -> None:
+        """Move ``_first_open`` past the windows that have been closed."""
         while self._first_open in self._closed:
             self._closed.remove(self._first_open)
             self._first_open += 1
-        return self._first_open >= self._count_all()
 
     def _note_totals(self, status: JobStatus) -> None:
         """Remember the number of splits of each host that has finished sending."""
@@ -210,7 +216,8 @@ class Windows:
             for seq, (is_applied, is_retracted) in zip(seqs, states, strict=True):
                 inputs = manifest.inputs_in(seq)
                 if is_retracted:
-                    if self._sheds:  # otherwise the file was replaced, so nothing is missing
+                    # Unless the stream sheds load, a retracted file was replaced, not dropped.
+                    if self._sheds:
                         splits.dropped += inputs
                 elif is_applied:
                     splits.counted.setdefault(origin, {})[seq] = inputs
@@ -313,7 +320,8 @@ def open_windows(job: JobContext) -> Windows | None:
     if not isinstance(local_manifest, StreamManifest):
         return None
 
-    # If the first host watches a directory, its files are not known until the stream ends.
+    # Leave out the host that watches a directory, which is always the first one. Its files are not
+    # known until the stream ends.
     planned_origins = job.origins[1:] if stream.watch else job.origins
     manifests = {}
     for origin in planned_origins:

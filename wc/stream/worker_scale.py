@@ -40,8 +40,7 @@ class WorkerScale:
         if not self._can_scale:
             return
         now = time.monotonic()
-        delay = REPEAT_SECONDS if count == self._requested else CHANGE_SECONDS
-        if self._requested is not None and now - self._requested_at < delay:
+        if self._is_too_soon(count, now):
             return
 
         self._requested = count
@@ -49,6 +48,13 @@ class WorkerScale:
         with suppress(OSError):  # supervisord may have been killed
             # Use a single write, because another stream's thread may be writing too.
             os.write(1, TOKEN.format(count).encode())
+
+    def _is_too_soon(self, count: int, now: float) -> bool:
+        """Return True if a request for ``count`` workers would follow the last one too closely."""
+        if self._requested is None:
+            return False
+        delay = REPEAT_SECONDS if count == self._requested else CHANGE_SECONDS
+        return now - self._requested_at < delay
 
 
 class WorkerDemand:

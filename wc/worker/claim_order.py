@@ -56,23 +56,30 @@ class ClaimOrder:
         return is_early and any(replica.name == self._config.host for replica, _ in homes)
 
     def _homes(self) -> Homes:
-        """Return the replicas whose queues this worker may use, starting with the local one.
+        """Return each replica to claim from, with the hosts whose splits to ask it for.
 
-        Each Redis server holds its own host's queue, plus any queues that its driver has adopted.
+        The local replica comes first. A replica holds the queue of its own host, and may also hold
+        queues that it has taken over from unreachable hosts.
         """
-        host = self._config.host
+        local_host = self._config.host
         replicas = self._replicas.by_name
-        readable_origins = self._spec.origins if self._spec.shared else (host,)
-        candidates = set(readable_origins).intersection(self._spec.origins)
-        ring = _ring_from(host, candidates & replicas.keys())
-        away = [name for name in ring if not replicas[name].available()]
+        # Other hosts' files can only be read if they are on shared storage.
+        readable_origins = self._spec.origins if self._spec.shared else (local_host,)
+
+        hosts = self._hosts_to_try(readable_origins)
+        unreachable_hosts = [host for host in hosts if not replicas[host].available()]
 
         homes: Homes = []
-        for name in ring:
-            # Check another host's adopted queues only if we cannot reach their origins either.
-            origins = readable_origins if name == host else (name, *away)
-            homes.append((replicas[name], origins))
+        for host in hosts:
+            # Ask a remote replica for a third host's splits only if that host is unreachable.
+            origins = readable_origins if host == local_host else (host, *unreachable_hosts)
+            homes.append((replicas[host], origins))
         return homes
+
+    def _hosts_to_try(self, origins: Sequence[str]) -> list[str]:
+        """Return the ``origins`` that are in the job and have a replica, the local host first."""
+        hosts = set(origins).intersection(self._spec.origins)
+        return _ring_from(self._config.host, hosts & self._replicas.by_name.keys())
 
     def _new(self, origins: Sequence[str], *, only_if_started: bool = False) -> Request:
         """Return a request for splits that no worker has claimed yet."""

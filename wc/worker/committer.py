@@ -120,8 +120,8 @@ class Committer:
     ) -> None:
         """Send a commit to the replicas that are not in ``acknowledged``, and add their replies.
 
-        ``home`` is the replica that holds the queue. Committing there also removes the splits from
-        the queue, so it must wait until its reply would complete the quorum.
+        ``home`` is the replica that holds the queue. A commit on ``home`` also removes the splits
+        from the queue, so ``home`` is not asked until the quorum needs at most one more reply.
         """
         available = self.replicas.available()
         pending = [replica for replica in available if replica.name not in acknowledged]

@@ -152,7 +152,10 @@ class Task:
     def _wait_for_result(
         self, process: BaseProcess, receiver: Connection, deadline: float
     ) -> Iterator[bytes]:
-        """Yield empty chunks until the process sends its counters. May raise TaskFailed."""
+        """Wait for the process to send its counters. Raises TaskFailed if the task fails.
+
+        Yields an empty chunk after each poll, so that the caller can check its lease.
+        """
         while True:
             while not receiver.poll(POLL_SECONDS):
                 self._check_deadline(deadline)

@@ -151,14 +151,13 @@ class Stepper:
     def _look_up_on_replicas(
         self, spec: JobSpec, claims: list[Claim]
     ) -> tuple[dict[int, bytes], set[int]]:
-        """Find out which of the claimed splits do not have to be counted.
+        """Ask the replicas about the claimed splits, in order to avoid counting a split again.
 
-        When Redis loses recent writes, its queue hands out splits that were already counted, and
-        that another replica may still have. All claims must come from the same queue.
+        A queue can hand out finished splits after its Redis server has lost recent writes. All
+        claims must come from the same queue.
 
-        Returns the counts that were copied from replicas, and the splits to skip, both by sequence
-        number. Retracted and compacted splits are always skipped. If the job is repaired manually,
-        splits found on a replica are skipped instead of copied.
+        Returns the counts that were copied from replicas, keyed by split number, and the numbers
+        of the splits to skip.
         """
         origin = claims[0].origin
         seqs = [claim.seq for claim in claims]
@@ -166,20 +165,31 @@ class Stepper:
             lambda replica: replica.job(spec.name).settled(origin, seqs)
         )
 
-        copies: dict[int, bytes] = {}
-        applied: set[int] = set()
-        retracted: set[int] = set()
+        applied: dict[str, list[int]] = {}  # by replica
+        skipped: set[int] = set()
         for replica_name, states in answers.items():
-            applied_here, retracted_here = _applied_and_retracted(seqs, states)
-            applied.update(applied_here)
-            retracted.update(retracted_here)
+            applied[replica_name], retracted = _applied_and_retracted(seqs, states)
+            skipped.update(retracted)
 
-            wanted = [seq for seq in applied_here if seq not in copies]
-            if wanted and not spec.manual_repair:
-                copies |= self._fetch_deltas(replica_name, spec.name, origin, wanted)
+        copies = self._copy_counts(spec, origin, applied)
 
-        applied_without_copy = applied - copies.keys()
-        return copies, retracted | applied_without_copy
+        # An applied split has no copy if it was compacted or repair is manual. Skip it too.
+        for applied_seqs in applied.values():
+            skipped.update(seq for seq in applied_seqs if seq not in copies)
+        return copies, skipped
+
+    def _copy_counts(
+        self, spec: JobSpec, origin: str, seqs_by_replica: dict[str, list[int]]
+    ) -> dict[int, bytes]:
+        """Fetch each split's counts from the first replica that can provide them."""
+        if spec.manual_repair:  # the user decides when counts are copied
+            return {}
+
+        copies: dict[int, bytes] = {}
+        for replica_name, seqs in seqs_by_replica.items():
+            if missing_seqs := [seq for seq in seqs if seq not in copies]:
+                copies |= self._fetch_deltas(replica_name, spec.name, origin, missing_seqs)
+        return copies
 
     def _fetch_deltas(
         self, replica_name: str, job: str, origin: str, seqs: list[int]
@@ -231,9 +241,7 @@ class Stepper:
             return None
 
         is_copy = copy is not None
-        has_record_counts = spec.by_field and not is_copy
-        has_quote_warnings = bool(notes.quotes)
-        kept_notes = notes if has_record_counts or has_quote_warnings else None
+        kept_notes = notes if _are_worth_storing(notes, spec, is_copy=is_copy) else None
         cpu_seconds = time.thread_time() - cpu_before
         return Counted(claim, delta, cpu_seconds, is_copy, kept_notes)
 
@@ -282,8 +290,8 @@ class Stepper:
 
     def _fail(self, spec: JobSpec, claim: Claim, failure: Failure) -> None:
         """Give up the lease on a split that could not be counted, and record why in its queue."""
-        would_fail_anywhere = failure.final and not failure.host_specific
-        if claim.is_speculative and not would_fail_anywhere:
+        may_succeed_elsewhere = failure.host_specific or not failure.final
+        if claim.is_speculative and may_succeed_elsewhere:
             return  # the worker that has the lease may still succeed
 
         reachable = [replica.name for replica in self.replicas.available()]
@@ -334,21 +342,21 @@ class Stepper:
     def _note_results(self, spec: JobSpec, batch: list[Counted], are_new: list[bool]) -> None:
         """Record the CPU time that duplicates wasted, and how many lost splits were copied back."""
         wasted_seconds = 0.0
-        copied = 0
+        copied_count = 0
         for counted, is_new in zip(batch, are_new, strict=True):
             if not is_new:
                 wasted_seconds += counted.seconds
             elif counted.copied:
-                copied += 1
+                copied_count += 1
 
         claim = batch[0].claim  # the whole batch comes from one queue
         if wasted_seconds:
             self._note_waste(spec, claim, wasted_seconds)
 
-        # A copied split counts both as a loss and as a repair of the queue's replica.
+        # The queue's replica had lost each copied split and now has it back. Log both events.
         folder = self.config.jobs / spec.name
-        repair_logs.note_losses(folder, self._worker, copied=copied)
-        repair_logs.note_copied(folder, self._worker, {claim.home: copied})
+        repair_logs.note_losses(folder, self._worker, copied=copied_count)
+        repair_logs.note_copied(folder, self._worker, {claim.home: copied_count})
 
     def _note_waste(self, spec: JobSpec, claim: Claim, seconds: float) -> None:
         with suppress(Unavailable):
@@ -364,6 +372,12 @@ def _log_second_attempt(job: str, claim: Claim) -> None:
     if not is_first_attempt:
         reason = "counting a speculative copy" if claim.is_speculative else "taken over"
         log.info("%s: %s: %s", job, claim.split.describe(), reason)
+
+
+def _are_worth_storing(notes: RecordNotes, spec: JobSpec, *, is_copy: bool) -> bool:
+    """Return True if a split's notes hold record counts or warnings about quotes."""
+    has_record_counts = spec.by_field and not is_copy  # a copied split was never read here
+    return has_record_counts or bool(notes.quotes)
 
 
 def _applied_and_retracted(

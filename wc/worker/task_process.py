@@ -62,7 +62,7 @@ def _set_up_process(log: str) -> None:
     gc.set_threshold(100_000)  # Most objects live until the task finishes, so collect rarely.
     threading.Thread(target=_end_with_worker, daemon=True).start()
 
-    # Ignore these signals with a handler. Programs that the app runs would inherit SIG_IGN.
+    # Use an empty handler instead of SIG_IGN, which the app's subprocesses would inherit.
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: None)
 

@@ -94,15 +94,16 @@ class Worker:
 
     def _rest(self, jobs: list[JobSpec], seconds: float) -> None:
         """Free unused memory, and wait up to ``seconds`` for more work."""
-        # Streams wake the workers too often to free memory or reread the jobs every time.
-        has_streams = any(spec.stream for spec in jobs)
-        if self._has_memory_to_release and not has_streams:
+        if any(spec.stream for spec in jobs):
+            # Streams wake the workers too often to free memory or reread the jobs every time.
+            self._wait_for_wakeup(seconds)
+            return
+
+        if self._has_memory_to_release:
             self._has_memory_to_release = False
             kernel.release_memory()
-
         self._wait_for_wakeup(seconds)
-        if not has_streams:
-            self._jobs_expire_at = 0.0  # we may have been woken for a new job
+        self._jobs_expire_at = 0.0  # reread the jobs, because the wake-up may be for a new job
 
     def _poll_pause(self, poll_seconds: float) -> float:
         """Return how long to wait after a poll that took ``poll_seconds`` and found no splits."""

@@ -26,8 +26,6 @@ log = logging.getLogger(__name__)
 
 #: Allow for a command noticing an outage this much earlier than the driver does.
 NOTICE_SECONDS = 5.0
-#: Lower than the revision of any manifest.
-NO_REVISION = -1
 
 
 class Adoption:
@@ -126,17 +124,22 @@ class Adoption:
         log.warning("%s: %s is unreachable, adopting its splits", self._job.name, origin)
 
     def _new_manifest(self, origin: str) -> Manifest | None:
-        """Return an origin's manifest, unless we have none or it needs no new outbox."""
-        if origin in self.outboxes:
-            handled_revision = self.outboxes[origin].manifest.revision
-        elif self._is_stopped:
-            handled_revision = 0  # wait for the stream's final manifest, which has a later revision
-        else:
-            handled_revision = NO_REVISION
-
+        """Return the manifest for a new outbox, or None if no outbox should be opened now."""
         copy = self._job.store.manifest_copy(origin)
-        if copy is not None and copy.revision > handled_revision:
-            return manifest_file.unpack(copy.packed)
-        if copy is None and handled_revision == NO_REVISION:
+        if copy is not None:
+            if self._needs_outbox(origin, copy.revision):
+                return manifest_file.unpack(copy.packed)
+            return None
+
+        # The replica has no copy, so fall back on the job's original plan, which is revision 0.
+        if self._needs_outbox(origin, revision=0):
             return self._job.folder.planned_manifest(origin)
         return None
+
+    def _needs_outbox(self, origin: str, revision: int) -> bool:
+        """Return True if this driver should start sending a revision of an origin's manifest."""
+        if origin in self.outboxes:
+            return revision > self.outboxes[origin].manifest.revision
+        if self._is_stopped:
+            return revision > 0  # only the stream's final manifest may still be sent
+        return True

@@ -63,19 +63,20 @@ class Outbox:
         """
         if high >= self.manifest.total:
             return True
-        queued = self.backlog()
-        if queued > BACKLOG_FILES:  # full, even if each split has only one file
+        queued_splits = self.backlog()
+        if queued_splits > BACKLOG_FILES:  # full, even if each split has only one file
             return False
 
         for batch in _batches(self._unsettled_after(high)):
-            # The queue does not know how many files it holds, so estimate that from this batch.
+            # The queue's limit is in files. Assume that the queued splits resemble this batch.
             files_per_split = max(split.file_count for _, split in batch)
-            if queued * files_per_split > BACKLOG_FILES:
+            queued_files = queued_splits * files_per_split
+            if queued_files > BACKLOG_FILES:
                 return False
 
             self._queue.enqueue(self.origin, batch)
-            queued += len(batch)
-            self._wake_workers(queued)
+            queued_splits += len(batch)
+            self._wake_workers(queued_splits)
             hold_points.at("after-enqueue")
         return True
 
@@ -184,17 +185,18 @@ class Outbox:
             return
 
         refusals = self._job.counter.retract(self.origin, retracted)
-        for name, refused in refusals.items():
-            if refused and refused != self._refused.get(name):
+        for name, refused_count in refusals.items():
+            has_changed = refused_count != self._refused.get(name)
+            if refused_count and has_changed:
                 log.warning(
                     "%s: %s from %s cannot be retracted on %s yet because the original counts are "
                     "not on any replica or in this host's archive (another host may have them)",
                     self._job.name,
-                    plural(refused, "compacted split"),
+                    plural(refused_count, "compacted split"),
                     self.origin,
                     name,
                 )
-            self._refused[name] = refused
+            self._refused[name] = refused_count
 
 
 def _batches(splits: Iterable[NumberedSplit]) -> Iterator[list[NumberedSplit]]:

@@ -83,13 +83,16 @@ class StreamManifest(Manifest):
         return [self.inputs[position % len(self.inputs)] for position in range(start, end)]
 
     def _add(self, inputs: Iterable[FileSplit], due: float) -> None:
-        """Append splits for a group of inputs that are due at the same time."""
-        split_files = 0  # the files in the last split, or 0 if no others may join them
+        """Append splits for inputs that are due at the same time. Small files share a split."""
+        # These describe the split that is being filled.
+        split_is_shareable = False
+        split_files = 0
         split_bytes = 0
         for file in inputs:
-            is_whole_plain_file = file.compression == "none" and file.length >= file.size
-            has_room = 0 < split_files < SHARED_FILES and split_bytes + file.length <= SHARED_BYTES
-            if is_whole_plain_file and has_room:  # add it to the last split
+            # Only whole, uncompressed files can share a split.
+            file_is_shareable = file.compression == "none" and file.length >= file.size
+            has_room = split_files < SHARED_FILES and split_bytes + file.length <= SHARED_BYTES
+            if split_is_shareable and file_is_shareable and has_room:  # add the file to the split
                 self._inputs_until[-1] += 1
                 self._bytes_until[-1] += file.length
                 split_files += 1
@@ -98,7 +101,8 @@ class StreamManifest(Manifest):
                 self.due.append(due)
                 self._inputs_until.append(self._inputs_until[-1] + 1)
                 self._bytes_until.append(self._bytes_until[-1] + file.length)
-                split_files = 1 if is_whole_plain_file else 0
+                split_is_shareable = file_is_shareable
+                split_files = 1
                 split_bytes = file.length
 
     def append(self, file: FileSplit, due: float) -> None:
