@@ -151,9 +151,14 @@ class Reporter:
     ) -> None:
         """Report an event on a host.
 
-        `kind` is "begin", "would", "changed" or "failed". A "begin" event only updates the live
-        status line. To report a failure, call `fail` instead, which also counts it. A brief report
-        saves routine changes for its summary.
+        `kind` is one of:
+
+        - "begin": an action has started. This only updates the live status line.
+        - "changed": an action has changed the host.
+        - "would": an action would change the host, but this is a dry run.
+        - "failed": an action has failed. Call `fail` instead, which also counts the failure.
+
+        If the report is brief, a routine change goes into the summary instead of being printed.
         """
         with self._lock:
             if host in self._rows:

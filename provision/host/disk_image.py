@@ -80,12 +80,16 @@ def mount(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
 
 
 def move_data(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -> Iterator[Action]:
-    """Stop the host's programs and move its data if `[cluster] disk` has changed."""
+    """Stop the host's programs and move its data if `[cluster] disk` has changed.
+
+    The data moves to a new disk image, or back to the machine's disk if the setting was removed.
+    """
     size = inventory.cluster.disk
     if _is_in_place(facts.disk, size):
         return
 
-    if size:
+    wants_image = bool(size)
+    if wants_image:
         make = ManageDisk(step="make", size=size)
         yield agent_command(f"create a {size // MIB:,} MiB disk", inventory, host, make)
 
@@ -96,7 +100,7 @@ def move_data(facts: Facts, inventory: Inventory, host: Host, save_redis: str) -
         stop = stop_to_restart(python, folder, inventory.users, program_names(inventory, host))
         yield preceded_by(save_redis, stop)
 
-    place = "the host's disk" if size else "the machine's disk"
+    place = "the host's disk" if wants_image else "the machine's disk"
     move = ManageDisk(step="move", size=size)
     yield agent_command(f"move data to {place}", inventory, host, move)
 

@@ -61,7 +61,8 @@ def _is_quick(action: Action) -> bool:
 def execute(connector: Connector, batch: Sequence[Change]) -> Iterator[Change]:
     """Perform a batch in one round trip, and yield the actions that succeeded.
 
-    Raises ConnectorError after that if an action failed. The later actions have then not been run.
+    If an action fails, the rest of the batch is not run. The actions before the failure are
+    yielded, and then ConnectorError is raised.
     """
     if len(batch) == 1:
         _execute_alone(connector, batch[0])
@@ -79,8 +80,8 @@ def execute(connector: Connector, batch: Sequence[Change]) -> Iterator[Change]:
         raise ConnectorError(f"Could not {actions}: {error.reason}") from None
     except CommandFailed as error:
         # The script prints an empty line for each action that succeeds.
-        successes = error.result.stdout.count("\n")
-        failed_index = min(successes, len(batch) - 1)
+        success_count = error.result.stdout.count("\n")
+        failed_index = min(success_count, len(batch) - 1)
         yield from batch[:failed_index]
         raise _failure(batch[failed_index], error) from None
 

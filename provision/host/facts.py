@@ -272,10 +272,18 @@ def needed_programs(inventory: Inventory) -> list[str]:
     if inventory.cluster.disk:
         names += system_programs.DISKS
 
-    brings_server = server_commands.named_server(inventory) or server_commands.is_raft(inventory)
-    if brings_server or not inventory.has_word_count:
+    if not _needs_system_redis(inventory):
         names.remove("redis-server")
     return names
+
+
+def _needs_system_redis(inventory: Inventory) -> bool:
+    """Return True if the hosts need the system's Redis server."""
+    if server_commands.named_server(inventory):  # the inventory sets the path of another server
+        return False
+    if server_commands.is_raft(inventory):  # Raft has a server of its own
+        return False
+    return inventory.has_word_count
 
 
 def machine_facts(inventory: Inventory, host: Host | None = None) -> list[Fact]:
@@ -580,16 +588,19 @@ def paths(text: str) -> dict[str, PathFact]:
 
 
 def _follow_links_to_disk(listed: dict[str, PathFact]) -> dict[str, PathFact]:
-    """Replace each link into the disk image with its target. Leave it out if that is missing."""
+    """Return the facts by path, with each symlink into the disk image replaced by its target.
+
+    A symlink whose target is missing is left out.
+    """
     resolved = {}
     for path, fact in listed.items():
-        if not fact.target.startswith("disk/"):
+        is_link_to_disk = fact.target.startswith("disk/")
+        if is_link_to_disk:
+            target_path = f"{posixpath.dirname(path)}/{fact.target}"
+            if target_path in listed:
+                resolved[path] = listed[target_path]
+        else:
             resolved[path] = fact
-            continue
-
-        target = f"{posixpath.dirname(path)}/{fact.target}"
-        if target in listed:
-            resolved[path] = listed[target]
     return resolved
 
 

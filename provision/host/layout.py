@@ -89,7 +89,8 @@ def readiness_checks(inventory: Inventory, host: Host) -> dict[str, str]:
         if kind in ("tcp", "http"):
             checks[program.name] = f"{kind}:{host.address}:{target}"
         else:
-            # This is "" for no check, or "run", whose script is already on the host.
+            # The remaining kinds need no target. "" means that the program has no check, and
+            # "run" uses a script that is already on the host.
             checks[program.name] = kind
     return checks
 

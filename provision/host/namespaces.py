@@ -113,7 +113,7 @@ def _new_bridge_commands(inventory: Inventory, switch_interfaces: Collection[str
     commands.append(f"link add {BRIDGE} type bridge")
     commands += _configure(BRIDGE, _bridge_address(inventory))
 
-    # A new bridge has no ports, so reattach those of all existing hosts.
+    # A new bridge has no ports, so attach the port of each existing host.
     ports = [name for name in switch_interfaces if name.startswith(PORT_PREFIX)]
     commands += [f"link set {port} master {BRIDGE}" for port in ports]
     return commands
@@ -154,7 +154,10 @@ def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str
 
 
 def _namespaces_to_remove(inventory: Inventory, hosts: Iterable[Host] | None) -> list[str]:
-    """Return the existing namespaces of `hosts`, followed by the switch if no host would remain."""
+    """Return the existing namespaces of `hosts`, or of all hosts if `hosts` is None.
+
+    The switch's namespace is added at the end if no host would remain.
+    """
     switch = inventory.switch_namespace
     all_namespaces = of_cluster(inventory.cluster.name)
     host_namespaces = [name for name in all_namespaces if name != switch]

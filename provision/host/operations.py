@@ -157,7 +157,7 @@ def packages(facts: Facts) -> Iterator[Action]:
         raise PreconditionError(system_programs.refusal(facts.package_manager, facts.missing))
 
     names = system_programs.packages(facts.package_manager, facts.missing)
-    clean_up = ":"  # does nothing
+    clean_up = ":"  # the shell's no-op
     if facts.systemd and "redis-server" in names:
         # Debian's own Redis service would take our port at the next boot.
         clean_up = "systemctl disable --quiet redis-server || :"
@@ -297,7 +297,7 @@ def directory(
 ) -> Iterator[Action]:
     """Ensure that a directory exists with the given owner and mode.
 
-    The programs in `notify` are restarted if they may have been unable to use it.
+    The programs in `notify` are restarted if the directory was missing or inaccessible.
     """
     current = facts.paths.get(path)
     command = _directory_command(facts, path, owner, group, mode)
@@ -433,11 +433,13 @@ def unused_environments(
 ) -> Iterator[Action]:
     """Remove Python environments that are not used by any host or process.
 
-    `current` and `linked` identify environments that are known to be in use. The facts may be out
-    of date, so the removal command checks again on the host before it deletes anything.
+    `current` is the name of the host's own environment, and `linked` has the names of its programs'
+    environments. The facts may be out of date, so the removal command checks again on the host
+    before it deletes anything.
     """
     if facts.stale:
-        # The programs may just have moved to a new environment, so any other one could be unused.
+        # The host has changed since the facts were gathered, so an environment that was in use
+        # then may be unused now.
         candidates = frozenset(facts.environments) - {current, *linked}
     else:
         candidates = facts.unused_environments

@@ -254,16 +254,23 @@ def _possible_file_names(word: str) -> Iterator[str]:
     _, _, option_value = word.partition("=")
     yield option_value
 
-    # The argument may be a whole shell command. If it is a single word, it may be a list.
-    parts = _shell_words(word)
-    if parts == [word]:
-        parts = re.split("[=,:@]", word)
-
-    # Only look into shorter parts, so that the recursion ends.
-    shorter_parts = [part for part in parts if 0 < len(part) < len(word)]
-    for part in dict.fromkeys(shorter_parts):
+    for part in _split_argument(word):
         relative_path = WORK_FOLDER_PREFIX.sub("", part)
         yield from _possible_file_names(relative_path)
+
+
+def _split_argument(word: str) -> list[str]:
+    """Return the distinct parts of an argument that is a shell command or a list such as "a,b".
+
+    Every part is shorter than the argument, so repeated splitting comes to an end.
+    """
+    parts = _shell_words(word)
+    is_single_word = parts == [word]
+    if is_single_word:
+        parts = re.split("[=,:@]", word)
+
+    shorter_parts = [part for part in parts if 0 < len(part) < len(word)]
+    return list(dict.fromkeys(shorter_parts))
 
 
 def _shell_words(text: str) -> list[str]:

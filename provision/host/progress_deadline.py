@@ -46,20 +46,25 @@ class ProgressDeadline:
         return self.is_stalled(now) or now >= self._limit
 
     def _has_advanced(self, name: str, program: NotReady) -> bool:
-        """Return True if a program has used enough CPU time since its last progress."""
+        """Return True if a program has used enough CPU time since its baseline.
+
+        The baseline is the CPU time of the program's process when we first saw the process. Each
+        advance moves the baseline up.
+        """
         process = program.get("process")
         if process is None:
             return False
 
         pid = process["pid"]
         cpu_seconds = process["cpu_seconds"]
-
-        # A process that we have not seen before is measured from now on.
         baseline_by_pid = self._cpu_seconds[name]
-        baseline = baseline_by_pid.setdefault(pid, cpu_seconds)
+        if pid not in baseline_by_pid:
+            baseline_by_pid[pid] = cpu_seconds
 
-        is_crash_loop = len(baseline_by_pid) > MAX_PROCESSES
-        if is_crash_loop or cpu_seconds - baseline < PROGRESS_CPU_SECONDS:
+        # A program that has gone through many processes is in a crash loop, which is no progress.
+        if len(baseline_by_pid) > MAX_PROCESSES:
+            return False
+        if cpu_seconds - baseline_by_pid[pid] < PROGRESS_CPU_SECONDS:
             return False
 
         baseline_by_pid[pid] = cpu_seconds

@@ -27,9 +27,9 @@ def stage(inventory: Inventory, host: Host) -> Stage:
 
 
 def install(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
-    """Upload the files that differ, and replace the old ones only if a node starts with them.
+    """Upload the Raft files that have changed, test them, and then replace the old files.
 
-    The host may have a different CPU or older libraries than the controller.
+    The test is needed because the host may have another CPU or older libraries than the controller.
     """
     paths = server_commands.raft_paths(inventory, host)
     uploads = {}
@@ -45,17 +45,18 @@ def install(facts: Facts, inventory: Inventory, host: Host) -> Iterator[Action]:
 
     if uploads:
         script = _test_and_install_script(inventory, paths, uploads)
-        runs_old_files = facts.config.replication == "raft"
-        notify = (REDIS,) if runs_old_files else ()
+        is_raft_in_use = facts.config.replication == "raft"
+        notify = (REDIS,) if is_raft_in_use else ()
         yield Command("test and install Redis and RedisRaft", script, notify=notify)
 
 
 def _test_and_install_script(
     inventory: Inventory, paths: dict[str, str], uploads: dict[str, str]
 ) -> str:
-    """Return a script that moves the `uploads` to their `paths`, or deletes them if they fail.
+    """Return a script that tests the uploaded files, and installs them if the test passes.
 
-    Both arguments map file names to paths on the host.
+    `paths` has the final path of each file, by name. `uploads` has the temporary path of each
+    uploaded file, by name. The script deletes the uploads if the test fails.
     """
     # A file that has not changed has no upload, so it is tested where it is.
     server = uploads.get(raft.SERVER, paths[raft.SERVER])

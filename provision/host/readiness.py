@@ -70,20 +70,29 @@ def wait(
 ) -> WaitOutcome:
     """Wait for the user's programs on `hosts` to become ready.
 
-    Stop waiting if a program turns out to be broken or the timeout expires, which by default takes
-    `ready_seconds`. If `every` is set, wait for the word count's programs too. If `only` has any
-    names, all other programs are ignored. If `steady` is set, each program must also stay up for a
-    second. This detects programs that daemonize.
+    The wait ends early if a program turns out to be broken.
+
+    - `timeout`: the longest wait in seconds. The default is the inventory's `ready_seconds`.
+    - `every`: wait for the word count's programs too.
+    - `only`: wait for just these programs, if any are given.
+    - `steady`: require each program to stay up for a second, to detect programs that daemonize.
     """
     ready_seconds = cluster.inventory.cluster.ready_seconds
     seconds = ready_seconds if timeout is None else timeout
 
-    poller = _Poller(cluster, list(hosts), seconds, every=every, only=only, steady=steady)
+    poller = _Poller(
+        cluster,
+        list(hosts),
+        seconds,
+        includes_word_count=every,
+        selected_programs=only,
+        steady=steady,
+    )
     poller.poll_until_settled()
 
-    # A program that is still running may merely be slow, so only show its log after a full wait.
-    full_wait_seconds = min(READY_SECONDS, ready_seconds)
-    reasons = poller.explain(show_all_logs=seconds >= full_wait_seconds)
+    # After a short timeout, a running program may merely be slow, so its log is not shown.
+    is_long_timeout = seconds >= min(READY_SECONDS, ready_seconds)
+    reasons = poller.explain(show_all_logs=is_long_timeout)
 
     advice = ""
     if timeout is None and poller.has_timed_out():
@@ -102,15 +111,15 @@ class _Poller:
         hosts: list[Host],
         seconds: float,
         *,
-        every: bool,
-        only: Collection[str],
+        includes_word_count: bool,
+        selected_programs: Collection[str],
         steady: bool,
     ) -> None:
         self._cluster = cluster
         self._inventory = cluster.inventory
         self._deadline = time.monotonic() + seconds
-        self._includes_word_count = every
-        self._selected_programs = only
+        self._includes_word_count = includes_word_count
+        self._selected_programs = selected_programs
         self._steady = steady
 
         #: The hosts that may still have programs that are not ready.
@@ -183,24 +192,30 @@ class _Poller:
 
         def add_logs(host: Host) -> None:
             for program in self._inventory.programs_of(host):
-                if reason := self._reason_with_log(host, program, even_if_running=show_all_logs):
-                    reasons[host.name][program.name] = reason
+                if self._needs_log(host, program, even_if_running=show_all_logs):
+                    reasons[host.name][program.name] = self._reason_with_log(host, program)
 
         # Errors are ignored, so a host whose logs cannot be read keeps its plain reasons.
         self._cluster.each(add_logs, self._waiting)
         return reasons
 
-    def _reason_with_log(self, host: Host, program: UserProgram, *, even_if_running: bool) -> str:
-        """Return why a program is not ready and what it has logged, or "" if no log is needed."""
+    def _needs_log(self, host: Host, program: UserProgram, *, even_if_running: bool) -> bool:
+        """Return True if a program's log should be shown to explain why it is not ready."""
         status = self._not_ready[host.name].get(program.name)
-        if status is None or status["is_final"]:  # a final reason already says what to do
-            return ""
+        if status is None:  # the program is ready, or was not checked
+            return False
+        if status["is_final"]:  # the reason already tells the user what to fix
+            return False
 
-        exits = self._watch.exit_count(Instance(host.name, program.name))
-        if not exits and not even_if_running:
-            return ""
+        has_exited = self._watch.exit_count(Instance(host.name, program.name)) > 0
+        return has_exited or even_if_running
 
-        is_crash_loop = exits > 1 and status["ended_at"]
+    def _reason_with_log(self, host: Host, program: UserProgram) -> str:
+        """Return why a program is not ready, followed by the end of its log."""
+        status = self._not_ready[host.name][program.name]
+        exit_count = self._watch.exit_count(Instance(host.name, program.name))
+
+        is_crash_loop = exit_count > 1 and bool(status["ended_at"])
         reason = "keeps exiting" if is_crash_loop else status["reason"]
         log = _log_tail(self._cluster.connector(host), self._inventory, host, program)
         return f"{reason}:{log}"
@@ -243,7 +258,7 @@ class Watch:
         return {instance for instance in just_exited if self._is_hopeless(instance, now)}
 
     def _record_new_exits(self) -> list[Instance]:
-        """Remember when the user's programs exited, and return those with an exit that is new."""
+        """Record the exits of the user's programs. Return the programs that have just exited."""
         just_exited = []
         for instance, status in self._not_ready.items():
             if instance.program not in self._positions:
@@ -257,17 +272,18 @@ class Watch:
 
     def _is_hopeless(self, instance: Instance, now: float) -> bool:
         """Return True if we should give up on a program that has just exited."""
-        exits = self.exit_count(instance)
+        exit_count = self.exit_count(instance)
 
-        # Some failures never go away unless the user fixes them. Wait for a second exit even then,
-        # because the first one that we see may be from before such a fix.
+        # Some failures last until the user fixes them. One exit is not proof of such a failure,
+        # because the user may have applied the fix after that exit.
         needs_user_fix = self._not_ready[instance]["is_final"]
-        if needs_user_fix and exits > 1:
+        if needs_user_fix and exit_count > 1:
             return True
 
-        if exits < EXITS_UNTIL_BROKEN:
+        if exit_count < EXITS_UNTIL_BROKEN:
             return False
-        return now - self._last_progress >= self._grace_period(instance.program)
+        seconds_without_progress = now - self._last_progress
+        return seconds_without_progress >= self._grace_period(instance.program)
 
     def _grace_period(self, program: str) -> float:
         """Return how many seconds a crashing program may wait for the others to start."""

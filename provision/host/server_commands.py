@@ -81,20 +81,26 @@ def copy_problem(inventory: Inventory) -> str:
 def server(inventory: Inventory, host: Host | None = None) -> str:
     """Return a shell expression for the Redis server's path.
 
-    It expands to an empty string if the cluster does not use Redis. If each host gets a copy of the
-    server, the string is also empty unless `host` is given and has its copy already.
+    The expression expands to an empty string if the cluster does not use Redis.
     """
     if raft.SERVER in copied_raft_files(inventory):
-        if host is None:
-            return EMPTY_WORD
-        copy = raft_paths(inventory, host)[raft.SERVER]
-        return f'"$(ls {copy})"'  # `ls` prints the path only if the file exists
-
+        return _copied_server(inventory, host)
     if not inventory.has_word_count:
         return EMPTY_WORD
     if path := named_server(inventory):
         return path
     return _search_for_server(inventory)
+
+
+def _copied_server(inventory: Inventory, host: Host | None) -> str:
+    """Return a shell expression for the path of a host's copy of the Raft server.
+
+    The expression expands to an empty string if `host` is None or has no copy yet.
+    """
+    if host is None:
+        return EMPTY_WORD
+    path = raft_paths(inventory, host)[raft.SERVER]
+    return f'"$(ls {path})"'  # `ls` prints the path only if the file exists
 
 
 def _search_for_server(inventory: Inventory) -> str:
@@ -225,22 +231,24 @@ def _configurable_files(inventory: Inventory) -> Iterator[ConfiguredFile]:
 def _file_problem_script(inventory: Inventory, file: ConfiguredFile) -> str:
     """Return a script that prints a message if a file is missing, inaccessible or unsafe."""
     setting = f'{file.key} = "{file.path}"'
-    if_missing = shlex.quote(f"{setting}: The file does not exist on this host. Copy it there.")
-    if_inaccessible = shlex.quote(
+
+    is_missing = f"[ ! -f {file.path} ]"
+    missing_message = f"{setting}: The file does not exist on this host. Copy it there."
+    report_missing = f"echo {shlex.quote(missing_message)}"
+
+    is_accessible = f"{as_nobody(inventory)} test {file.test} {file.path}"
+    access_message = (
         f"{setting}: The {file.user} user cannot access this file. Move it, or fix the permissions"
         " on the file and its parent directories."
     )
-    if_unsafe = shlex.quote(f"{setting}: This path is unsafe, because non-root users can modify ")
+    check_access = f"{is_accessible} || echo {shlex.quote(access_message)}"
 
-    is_accessible = f"{as_nobody(inventory)} test {file.test} {file.path}"
-    check_access = f"{is_accessible} || echo {if_inaccessible}"
-
-    # Each unsafe path, $p, completes a message of its own.
+    # Print one message for each unsafe path, with the path at the end.
     unsafe_paths = _unsafe_paths_script(inventory, file.path)
-    check_safety = f"for p in $({unsafe_paths}); do echo {if_unsafe}$p.; done"
+    unsafe_message = f"{setting}: This path is unsafe, because non-root users can modify "
+    check_safety = f"for p in $({unsafe_paths}); do echo {shlex.quote(unsafe_message)}$p.; done"
 
-    is_missing = f"[ ! -f {file.path} ]"
-    return f"if {is_missing}; then echo {if_missing}; else {check_access}; {check_safety}; fi"
+    return f"if {is_missing}; then {report_missing}; else {check_access}; {check_safety}; fi"
 
 
 def _python_problem_script(inventory: Inventory) -> str:
@@ -250,11 +258,12 @@ def _python_problem_script(inventory: Inventory) -> str:
         f'[cluster] python must be CPython 3.11 or later (not free-threaded), got "{path}".'
     )
 
-    # A missing or unsafe file gets a message of its own.
+    # `_file_problem_script` reports a missing or unsafe file, so stay silent in those cases.
     is_missing_or_unsafe = f"[ ! -f {path} ] || {_is_unsafe(inventory, path)}"
-    # The search for an interpreter tries this one first, and only rejects the wrong kind.
-    is_chosen = f"[ {python(inventory)} = {path} ]"
-    return f"{is_missing_or_unsafe} || {is_chosen} || echo {problem}"
+
+    # `python()` chooses the configured interpreter whenever it is the right kind.
+    is_right_kind = f"[ {python(inventory)} = {path} ]"
+    return f"{is_missing_or_unsafe} || {is_right_kind} || echo {problem}"
 
 
 def _raft_tls_problem_script(module: str) -> str:
@@ -269,8 +278,8 @@ def _raft_tls_problem_script(module: str) -> str:
 def _tls_problem_script(inventory: Inventory) -> str:
     """Return a script that prints a message if the Redis server was built without TLS.
 
-    `--version` does not say, so the script starts the server with a TLS setting. The server has no
-    port to listen on, and exits immediately either way.
+    `--version` does not show TLS support, so the script starts the server with a TLS setting and
+    looks for a complaint. Even a server with TLS exits at once, because it is given no port.
     """
     key = "raft_server" if is_raft(inventory) else "server"
     problem = shlex.quote(

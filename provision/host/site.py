@@ -133,13 +133,14 @@ class Site:
         """Write the configuration files of the word count, Redis and supervisord."""
         values = self.template_values(facts, self.base.environment_path(facts))
 
-        # Configuring Redis may convert its data, which involves looking the server up in wc.json.
+        # The order matters. Configuring Redis may convert its data, and the conversion looks up
+        # this host's Redis server in wc.json.
         if facts.config.has_redis_on(self.host.name):
-            # Only the old file describes the server that may be running now, so replace it last.
+            # The conversion needs the old wc.json, which describes the server that may be running.
             yield from self.redis.configure(facts, values)
             yield from self.base.write_wc_json(facts)
         else:
-            # The old file has no server for this host, so replace it first.
+            # The conversion needs the new wc.json, because the old one has no server on this host.
             yield from self.base.write_wc_json(facts)
             yield from self.redis.configure(facts, values)
 

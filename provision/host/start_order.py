@@ -57,24 +57,29 @@ def prerequisites(inventory: Inventory) -> dict[str, list[str]]:
 
 
 def _last_needed_positions(inventory: Inventory) -> dict[str, int]:
-    """Return, for each program, the position in the inventory of the last program that it needs.
+    """Return the inventory position of the last program that each program needs.
 
-    That is its own position, unless it refers to a later program, directly or through an earlier
-    one. To refer to a program is to mention its host or port in a command or variable.
+    A program needs itself and the programs that it refers to. If it refers to an earlier program,
+    it also needs everything that the earlier program needs.
     """
-    position_of_word = _identifying_words(inventory)
+    position_by_word = _identifying_words(inventory)
 
     last_needed: dict[str, int] = {}
     for position, program in enumerate(inventory.programs):
-        words = _words_in(program)
-        referenced = {position_of_word[word] for word in words if word in position_of_word}
+        needed_positions = {position}
+        for referenced_position in _referenced_positions(program, position_by_word):
+            needed_positions.add(referenced_position)
+            if referenced_position < position:
+                earlier_program = inventory.programs[referenced_position]
+                needed_positions.add(last_needed[earlier_program.name])
 
-        # Whatever an earlier program needs, a program that refers to it needs too.
-        earlier_programs = [inventory.programs[other] for other in referenced if other < position]
-        indirect = {last_needed[earlier.name] for earlier in earlier_programs}
-
-        last_needed[program.name] = max({position} | referenced | indirect)
+        last_needed[program.name] = max(needed_positions)
     return last_needed
+
+
+def _referenced_positions(program: UserProgram, position_by_word: Mapping[str, int]) -> set[int]:
+    """Return the positions of the programs whose host or port `program` mentions."""
+    return {position_by_word[word] for word in _words_in(program) if word in position_by_word}
 
 
 def _identifying_words(inventory: Inventory) -> dict[str, int]:
@@ -112,7 +117,9 @@ def release(
     for name, earlier_programs in prerequisites(cluster.inventory).items():
         if name not in deferred:
             continue
-        if startup.hosts_of(name):  # if all its hosts have failed, there is no point in waiting
+
+        working_hosts = startup.hosts_of(name)
+        if working_hosts:  # there is no point in waiting if the program cannot start anywhere
             startup.await_programs(earlier_programs)
         startup.release(name)
     return startup.errors
@@ -145,7 +152,10 @@ class _Startup:
         self.errors |= errors
 
     def await_programs(self, names: Iterable[str]) -> None:
-        """Wait for each program in turn. If one does not become ready, never wait again."""
+        """Wait for each program in turn.
+
+        If a program does not become ready, skip the remaining waits, in later calls too.
+        """
         for name in names:
             if name not in self.not_yet_awaited:
                 continue
@@ -163,22 +173,26 @@ class _Startup:
         ready_seconds = self._cluster.inventory.cluster.ready_seconds
         deadline = time.monotonic() + ready_seconds * MAX_WAIT_SHARE
         probe = _ReadinessProbe(self._cluster, name)
-        waiting = self.hosts_of(name)
+        unready_hosts = self.hosts_of(name)
 
         while True:
-            is_ready, errors = split_results(self._cluster.each(probe.is_ready, waiting))
-            self.errors |= errors
-            responding = [host for host in waiting if host.name not in errors]
-            waiting = [host for host in responding if not is_ready[host.name]]
-            if not waiting:
+            unready_hosts = self._find_unready_hosts(probe, unready_hosts)
+            if not unready_hosts:
                 return True
 
-            # Give up sooner once the program has stalled on all the remaining hosts. One is not
+            # Give up sooner if the program has stalled on every unready host. One host is not
             # enough, because a standby may exit just because its primary is still starting.
-            if probe.stalled_hosts.issuperset(waiting):
+            if probe.stalled_hosts.issuperset(unready_hosts):
                 deadline = min(deadline, time.monotonic() + STALLED_SECONDS)
             if time.monotonic() >= deadline:
                 return False
+
+    def _find_unready_hosts(self, probe: _ReadinessProbe, hosts: list[Host]) -> list[Host]:
+        """Return the hosts that reply that the program is not ready, and record any errors."""
+        is_ready_on, errors = split_results(self._cluster.each(probe.is_ready, hosts))
+        self.errors |= errors
+        responding_hosts = [host for host in hosts if host.name not in errors]
+        return [host for host in responding_hosts if not is_ready_on[host.name]]
 
 
 class _ReadinessProbe:

@@ -57,17 +57,17 @@ def parse_processes(
 
 
 def _count_starts(log: Iterable[str], extra_workers: Collection[str]) -> Counter[str]:
-    """Count how often each process has started since supervisord itself last did."""
+    """Count the starts of each process in supervisord's log, since supervisord last started."""
     starts: Counter[str] = Counter()
     for line in log:
-        if STARTED in line:
+        if STARTED in line:  # supervisord itself has started
             starts.clear()
         elif spawned := SPAWNED.search(line):
             starts[spawned["name"]] += 1
         elif stopped := STOPPED.search(line):
             name = stopped["name"]
             if name in extra_workers:
-                # The scaler stopped it, so its next start is not a restart.
+                # The scaler stops extra workers on purpose, so the next start is not a restart.
                 del starts[name]
     return starts
 

@@ -11,6 +11,7 @@ import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import TypeGuard
 
 from provision.agent.faults.engine import EndFaults
 from provision.agent.programs.deferral import DeferPrograms
@@ -113,7 +114,8 @@ def supervised(
     supervisord = _Supervisord(folder, programs, unit, save_redis, user_programs)
 
     if facts.programs is None:
-        # supervisord is down. If it was killed, its programs still run, and Redis holds its port.
+        # supervisord is down. If it was killed, it may have left programs running, such as a
+        # Redis server that still holds the Redis port.
         has_run_before = f"{folder}/run" in facts.paths or facts.has_lost_supervisord
         if has_run_before:
             yield terminate(shlex.quote(facts.python_path), folder, users)
@@ -128,9 +130,13 @@ def _update_programs(
     supervisord: _Supervisord,
     facts: Facts,
     states: Mapping[str, str],
-    updated: Collection[str] | None,
+    changed_sections: Collection[str] | None,
 ) -> Iterator[Action]:
-    """Bring the programs of a running supervisord up to date. `states` has their current states."""
+    """Bring the programs of a running supervisord up to date.
+
+    `states` has the current state of each program. `changed_sections` has the sections of
+    programs.conf that have changed, or is None if they are unknown.
+    """
     missing = [name for name in supervisord.programs if name not in states]
     stopped = [name for name in supervisord.programs if states.get(name) in STOPPED]
     if not (facts.pending or missing or stopped):
@@ -140,40 +146,43 @@ def _update_programs(
     has_new_config = UPDATE in facts.pending
     outdated_groups = facts.pending.intersection(supervisord.groups)
 
-    # Apply programs.conf, which may restart some of the outdated groups already.
-    already_restarted: set[str] = set()
-    if has_new_config and updated and only_resizes(updated):
-        yield supervisord.resize(updated)
+    # Apply programs.conf. This may restart some of the outdated groups.
+    restarted_groups: set[str] = set()
+    if has_new_config and only_resizes(changed_sections):
+        yield supervisord.resize(changed_sections)
     elif has_new_config or missing:
-        already_restarted = _restarted_by_update(facts, outdated_groups, updated)
-        yield supervisord.update(updated, existing=states, must_restart=already_restarted)
+        restarted_groups = _restarted_by_update(facts, outdated_groups, changed_sections)
+        yield supervisord.update(changed_sections, states.keys(), must_restart=restarted_groups)
 
-    for group in _in_restart_order(outdated_groups - already_restarted):
+    # Restart the remaining outdated groups.
+    for group in _in_restart_order(outdated_groups - restarted_groups):
         yield supervisord.restart(group)
 
+    # Start the stopped programs that were not part of a restart.
     for name in stopped:
-        if _group(name) not in outdated_groups:  # otherwise, the restart has started it
+        if _group(name) not in outdated_groups:
             yield supervisord.start_program(name)
 
 
 def _restarted_by_update(
-    facts: Facts, outdated_groups: Collection[str], updated: Collection[str] | None
+    facts: Facts, outdated_groups: Collection[str], changed_sections: Collection[str] | None
 ) -> set[str]:
-    """Return the word count's outdated groups that applying programs.conf will restart anyway.
+    """Return the outdated groups that need no separate restart after programs.conf is applied.
 
-    Restarting them separately as well would cause a second outage. `updated` has the sections of
-    the file that have changed, or is None if that is unknown.
+    supervisord restarts every group whose section of the file has changed, and a second restart
+    would cause a second outage. Only faultline's built-in groups are considered.
     """
-    if updated is None:
+    if changed_sections is None:  # the changes are unknown
         return set()
 
-    built_in = [group for group in RESTART_ORDER if group in outdated_groups]
-    restarted = {group for group in built_in if group in updated}
+    built_in_groups = set(RESTART_ORDER)
+    restarted_groups = built_in_groups.intersection(outdated_groups, changed_sections)
 
-    # Workers that were added later have sections of their own, which may not have changed.
-    if any(worker_groups.is_added(section) for section in sections(facts.programs_conf)):
-        restarted.discard(WORKERS)
-    return restarted
+    # If the workers are spread over several sections, some of those sections may be unchanged.
+    old_sections = sections(facts.programs_conf)
+    if any(worker_groups.is_added(section) for section in old_sections):
+        restarted_groups.discard(WORKERS)
+    return restarted_groups
 
 
 def _in_restart_order(groups: Collection[str]) -> list[str]:
@@ -239,54 +248,64 @@ class _Supervisord:
         return Command(f"change the number of workers to {len(workers)}", command)
 
     def update(
-        self, updated: Collection[str] | None, existing: Iterable[str], must_restart: Iterable[str]
+        self,
+        changed_sections: Collection[str] | None,
+        existing_programs: Iterable[str],
+        must_restart: Iterable[str],
     ) -> Command:
         """Return a command that applies programs.conf.
 
-        `updated` has the sections that have changed, or is None if any of them may have. `existing`
-        has the programs that supervisord has now. The groups in `must_restart` are restarted even
-        if supervisord sees no change.
+        - `changed_sections`: the sections of the file that have changed, or None if unknown.
+        - `existing_programs`: the programs that supervisord has now.
+        - `must_restart`: the groups to restart even if supervisord sees no change in them.
         """
-        if updated is None:
-            changed = self.groups
+        if changed_sections is None:
+            changed_groups = self.groups
         else:
-            changed = tuple(group for group in self.groups if group in updated)
+            changed_groups = tuple(group for group in self.groups if group in changed_sections)
 
-        # A group that is new merely starts, so the message does not call that a restart.
-        existing_groups = program_groups(existing)
-        restarted = [group for group in changed if group in existing_groups]
-        reason = _with_restarts("update programs", restarted)
+        # The message leaves out new groups, because they start for the first time.
+        existing_groups = program_groups(existing_programs)
+        restarted_groups = [group for group in changed_groups if group in existing_groups]
+        reason = _with_restarts("update programs", restarted_groups)
 
         script = self._update_script(must_restart=sorted(must_restart))
-        return Command(reason, f"{self.save_redis} && {{ {script}; }}", restarts=changed)
+        return Command(reason, f"{self.save_redis} && {{ {script}; }}", restarts=changed_groups)
 
     def _update_script(self, must_restart: Sequence[str] = (), only: Collection[str] = ()) -> str:
         """Return a script that applies programs.conf, and restarts the groups in `must_restart`.
 
         If `only` names any groups, all other groups are left alone.
         """
-        control = supervisorctl(self.folder)
-
-        # `update` fails while programs are stopping, for example on the scaler's request.
         update = shlex.join(["update", *only])
-        commands = [_with_retries(f"{control} {update}")]
 
-        # `update` prints a line for each group that it restarts. It skips a group whose settings
-        # it already has, as happens when a damaged programs.conf is restored.
-        for group in must_restart:
-            was_restarted = f"echo \"$output\" | grep -q '^{group}: '"
-            commands.append(f"{was_restarted} || {control} restart '{group}:*'")
-
+        # Retry, because `update` fails while programs are stopping (the scaler stops workers).
+        commands = [_with_retries(f"{supervisorctl(self.folder)} {update}")]
+        commands += [self._restart_if_skipped(group) for group in must_restart]
         commands += [self._clear_pending(name) for name in (*must_restart, UPDATE)]
         return "; ".join(commands)
+
+    def _restart_if_skipped(self, group: str) -> str:
+        """Return a shell command that restarts a group if `supervisorctl update` has skipped it.
+
+        `update` skips a group if supervisord already has the same settings. This happens when a
+        damaged programs.conf is restored.
+        """
+        # $output is the output of `update`, which has a line for each restarted group.
+        was_restarted = f"echo \"$output\" | grep -q '^{group}: '"
+        return f"{was_restarted} || {supervisorctl(self.folder)} restart '{group}:*'"
 
     def restart(self, group: str) -> Command:
         """Return a command that restarts the programs in `group`."""
         names = self._programs_in(group)
+
+        # The user's programs may exit at first, so their readiness is checked later.
         awaited = [] if group in self.user_programs else names
         request = RestartPrograms(names=names, awaited=awaited)
+
+        # The scaler's extra workers read the same files as the regular workers, so they are
+        # outdated too. Stopping them is enough, because the scaler starts them again if needed.
         if group == WORKERS and SCALER in self.programs:
-            # Extra workers read the same files. The scaler starts them again if needed.
             request.stop_group = EXTRA_WORKERS
 
         reason = f"restart {WORKERS}:*" if group == WORKERS else f"restart {group}"
@@ -389,7 +408,7 @@ def updated_sections(old_config: str, new_config: str) -> list[str]:
     return updated
 
 
-def only_resizes(updated: Collection[str] | None) -> bool:
+def only_resizes(updated: Collection[str] | None) -> TypeGuard[Collection[str]]:
     """Return True if an update only adds or removes groups of workers, and so restarts nothing."""
     if not updated:
         return False

@@ -12,7 +12,7 @@ A group for every worker would be simpler, but supervisord takes a second to shu
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 WORKERS = "workers"
@@ -50,20 +50,20 @@ def are_loaded(existing: Sections, programs: Collection[str] | None) -> bool:
 
 def plan(existing: Sections, count: int) -> list[WorkerGroup]:
     """Return the groups for `count` workers, keeping as many existing groups as possible."""
-    groups = []
-    next_worker = 0
-    while True:
-        # Keep the existing group that starts at this worker, if more workers will follow it.
-        settings = existing.get(_name(next_worker), ())
-        size = _size(settings)
-        if size == 0 or next_worker + size >= count:
-            break
-        groups.append(WorkerGroup(first=next_worker, size=size))
-        next_worker += size
+    # Keep the groups that end before the last worker.
+    kept_groups = [group for group in _groups_in(existing) if group.first + group.size < count]
+    kept_count = sum(group.size for group in kept_groups)
 
-    # The last group gets all the remaining workers.
-    groups.append(WorkerGroup(first=next_worker, size=count - next_worker))
-    return groups
+    last_group = WorkerGroup(first=kept_count, size=count - kept_count)
+    return [*kept_groups, last_group]
+
+
+def _groups_in(sections: Sections) -> Iterator[WorkerGroup]:
+    """Yield the groups of workers in order, from worker 0 up to the first missing worker."""
+    first = 0
+    while size := _size(sections.get(_name(first), ())):
+        yield WorkerGroup(first, size)
+        first += size
 
 
 def _name(first: int) -> str:

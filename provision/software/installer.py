@@ -97,7 +97,7 @@ def main(bundle: str, target: Path) -> int:
         for name in wheels:
             WheelInstaller(name, environment).install(archive.read(name))
 
-    # If the bundle came with bytecode, too little is left to compile to justify a process pool.
+    # A bundle with bytecode leaves few modules to compile, so one process is enough.
     has_bytecode = any(name.startswith(f"wheels/{BYTECODE}") for name in wheels)
     workers = 1 if has_bytecode else min(4, os.cpu_count() or 1)
     compile_modules(environment.site_packages, workers)

@@ -106,8 +106,8 @@ def _unmet_requirements(wanted: list[str], wheels: list[Path], platform: Platfor
     checked = set()
     while to_check:
         requirement = to_check.pop()
-        # The host needs it, so drop any condition such as `; python_version < "3.12"`. If we ask
-        # pip for it later, pip would test that condition against the controller.
+        # Drop any marker, such as `; python_version < "3.12"`. We already know that the host needs
+        # this requirement, and pip would evaluate the marker for the controller instead.
         requirement.marker = None
         if str(requirement) in checked:
             continue

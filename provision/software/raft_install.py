@@ -48,8 +48,10 @@ def run(
 ) -> Result[RaftFiles]:
     """Test a module with a server, and store both in the cache.
 
-    Without `server` or `source`, the server in the cache is kept, or else Redis is downloaded and
-    built. Raises CommandError, and leaves the cached pair unchanged, if any step fails.
+    `server` is a Redis binary, and `source` is a Redis source directory to build. If neither is
+    given, the cached server is used. If the cache has no server, Redis is downloaded and built.
+
+    Raises CommandError if any step fails, and leaves the cache's server and module unchanged.
     """
     _check_options(module, server, source)
     cached_server = raft.path(raft.SERVER)
@@ -63,7 +65,8 @@ def run(
         tempfile.TemporaryDirectory(dir=folder) as work_folder,
         listener.activity(interval=0) as show,
     ):
-        # Test copies, because the hosts do not get any libraries that are next to the originals.
+        # Run the test on copies. The originals may rely on libraries in their own directories,
+        # and the hosts do not get those libraries.
         work = Path(work_folder).absolute()
         _copy_executable(module, work / raft.MODULE)
         if not server:

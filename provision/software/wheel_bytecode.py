@@ -36,7 +36,7 @@ def suits(python: tuple[int, ...]) -> bool:
 
 def archive(name: str, wheel: bytes) -> bytes:
     """Return a zip file with the bytecode of the wheel `name`, from the cache if possible."""
-    # Bytecode depends on the version of Python, which any .pyc header identifies.
+    # The key includes a .pyc header, because the header identifies the version of Python.
     key = hashlib.sha256(_pyc_header(source_size=0) + wheel).hexdigest()[:16]
     path = cache() / "bytecode" / f"{name}.{key}"
     with suppress(OSError):  # it is not cached yet
@@ -46,7 +46,9 @@ def archive(name: str, wheel: bytes) -> bytes:
     with suppress(OSError):  # the cache may be read-only
         _store(path, content)
         _remove_old_versions(path)
-        return path.read_bytes()  # if another command stored its copy first, use the same bytes
+        # Read the file back. Another command may have stored its copy first, and both commands
+        # should use the same bytes.
+        return path.read_bytes()
     return content
 
 
@@ -74,7 +76,9 @@ def _compile_wheel(wheel: bytes) -> bytes:
         for name in sources.namelist():
             if not name.endswith(".py") or TESTS.search(name):
                 continue
-            with suppress(SyntaxError, ValueError):  # the host reports it if the module is imported
+
+            # Skip a module that does not compile. The host reports the error on import.
+            with suppress(SyntaxError, ValueError):
                 bytecode = _compile_module(name, sources.read(name))
                 member = zipfile.ZipInfo(_bytecode_path(name))
                 compiled.writestr(member, bytecode, zipfile.ZIP_DEFLATED)

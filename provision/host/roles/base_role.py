@@ -55,17 +55,18 @@ class BaseRole(HostRole):
     def stop_if_redis_directory_is_gone(self, facts: Facts) -> Iterator[Action]:
         """Kill the host's programs if Redis's directory was deleted while it was running.
 
-        Redis can then neither save its data nor shut down. It gets the data back from the saved
-        results and the other replicas.
+        Without its directory, Redis can neither save its data nor shut down. After the restart,
+        Redis gets its data back from the saved results and the other replicas.
         """
-        # This is how /proc shows a working directory that no longer exists.
-        deleted = [f"{self.folder}/redis (deleted)", f"{self.folder}/disk/redis (deleted)"]
-        if not any(listener.directory in deleted for listener in facts.listeners):
+        # /proc appends "(deleted)" to a working directory that no longer exists.
+        deleted_paths = [f"{self.folder}/redis (deleted)", f"{self.folder}/disk/redis (deleted)"]
+        is_gone = any(listener.directory in deleted_paths for listener in facts.listeners)
+        if not is_gone:
             return
 
         config = f"{self.folder}/etc/wc.json"
         save = f"{self.folder}/env/bin/python -P -m wc results --save --config {config}"
-        # Ignore a failure, because the files that this needs may be gone too.
+        # Ignore a failure, because the files needed for saving may be gone too.
         command = f"{run_as(self.inventory.worker_user)}{save} || :"
         yield Command("save the results, because Redis has lost its directory", command)
         yield self.context.stop_everything(facts, now=True)
@@ -77,15 +78,15 @@ class BaseRole(HostRole):
         """Create the directories of the cluster and the host, which all belong to root."""
         context = self.context
 
-        # The marker file of the cluster's directory records whether its hosts are plain processes.
-        kind = "" if capabilities(self.inventory).has_firewall else LOOPBACK
-        yield from operations.cluster_folder(facts, self.host.data, context.cluster_folder, kind)
+        # Hosts without a firewall are plain processes. The cluster's marker file records this.
+        marker = "" if capabilities(self.inventory).has_firewall else LOOPBACK
+        yield from operations.cluster_folder(facts, self.host.data, context.cluster_folder, marker)
         yield from operations.marked_folder(facts, self.folder)
 
         for path in (context.environments_folder, f"{self.folder}/etc", f"{self.folder}/run"):
             yield from operations.directory(facts, path, "root", "root", 0o755)
 
-        # Running programs do not recover if they lose their logs.
+        # Running programs cannot recover from the loss of the log directory, so restart them.
         notify = (RELOAD,) if facts.programs else ()
         log_folder = f"{self.folder}/log"
         yield from operations.directory(facts, log_folder, "root", "root", 0o755, notify=notify)
@@ -134,14 +135,16 @@ class BaseRole(HostRole):
     def write_roster(
         self, facts: Facts, roster: Roster, old_roster: Roster | None
     ) -> Iterator[Action]:
-        """Write the roster. If only the project that it names is new, that is not a change."""
+        """Write the roster. An update of its `project` field alone is not reported as a change."""
         path = f"{self.folder}/etc/{ROSTER}"
+
+        # Compare the new roster with the host's file, apart from the project.
         old_project = old_roster.project if old_roster else None
-        with_old_project = replace(roster, project=old_project).encode()
-        is_otherwise_current = operations.is_file_current(facts, path, with_old_project)
+        roster_with_old_project = replace(roster, project=old_project).encode()
+        is_same_except_project = operations.is_file_current(facts, path, roster_with_old_project)
 
         for action in operations.file(facts, path, roster.encode()):
-            if isinstance(action, WriteFile) and is_otherwise_current:
+            if isinstance(action, WriteFile) and is_same_except_project:
                 yield replace(action, is_bookkeeping=True)
             else:
                 yield action
@@ -180,17 +183,18 @@ class BaseRole(HostRole):
 def _programs_to_restart(
     readers: tuple[str, ...], old: StoredConfig, new: StoredConfig
 ) -> tuple[str, ...]:
-    """Return the readers of wc.json that must restart if the file has to be written or repaired.
-
-    They all notice a new number of workers while they run, except that a driver only reads the
-    limits for scaling when it starts.
-    """
-    changed_keys = old.changed_keys(new)
-    only_resizes = bool(changed_keys) and changed_keys <= WORKER_COUNT_KEYS
-    if not only_resizes:
+    """Return the programs to restart if wc.json is rewritten. `readers` are those that read it."""
+    if not _changes_only_worker_count(old, new):
         return readers
 
+    # Running programs notice a new worker count. The exception is the driver, which reads the
+    # limits for scaling only when it starts.
     affects_scaling = old.can_scale or new.can_scale
     if affects_scaling and DRIVER in readers:
         return (DRIVER,)
     return ()
+
+
+def _changes_only_worker_count(old: StoredConfig, new: StoredConfig) -> bool:
+    changed_keys = old.changed_keys(new)
+    return bool(changed_keys) and changed_keys.issubset(WORKER_COUNT_KEYS)

@@ -123,13 +123,13 @@ class RedisRole(AnyRedisRole):
         if isinstance(max_memory, int):
             return max_memory
 
-        servers = len(self.inventory.redis_hosts) if self.context.shares_machine else 1
-        share = int(facts.memory * MEMORY_SHARE / servers)
+        server_count = len(self.inventory.redis_hosts) if self.context.shares_machine else 1
+        share = int(facts.memory * MEMORY_SHARE / server_count)
         if share < MEMORY_STEP:
             return share
 
-        # Round down, because the total varies slightly between kernels and any change restarts
-        # Redis.
+        # The machine's memory varies slightly between kernels, and any change of the limit
+        # restarts Redis. Rounding down keeps the limit stable.
         return share - share % MEMORY_STEP
 
     def configure(self, facts: Facts, values: TemplateValues) -> Iterator[Action]:
@@ -160,10 +160,12 @@ class RedisRole(AnyRedisRole):
         afterward.
         """
         durability = self.inventory.redis.durability
-        append_only = "yes" if durability == "aof" else "no"
-        was_configured = bool(facts.append_only)
-        changes_format = was_configured and facts.append_only != append_only
-        if not changes_format or facts.damaged:  # damaged data is moved aside instead
+        old_append_only = facts.append_only  # "" if the host has no redis.conf yet
+        new_append_only = "yes" if durability == "aof" else "no"
+        keeps_format = old_append_only in ("", new_append_only)
+
+        # Damaged data is not converted, because it will be moved aside.
+        if keeps_format or facts.damaged:
             yield NO_CONVERSION
             return
 

@@ -53,7 +53,7 @@ class Authority:
     def __init__(self, survey: Survey) -> None:
         self.survey = survey
 
-        # Each host checks certificates against its own clock, so the fastest clock counts.
+        # Use the latest time of all clocks, because each host checks expiry with its own clock.
         clocks = [datetime.fromtimestamp(facts.clock, UTC) for facts in survey.facts.values()]
         self.now = max([datetime.now(UTC), *clocks])
 
@@ -104,21 +104,25 @@ class Authority:
         return certificate.expires < self.now + lifetime / 2
 
     def _choose_key(self) -> Key:
-        """Return the usable CA key that the most hosts hold or trust, or else a new key."""
-        # Count the hosts that have each key, and those whose CA certificate belongs to it.
-        held = self.survey.votes(CA_KEY)
-        trusted = Counter(certificate.key_hash for certificate in self.installed.values())
-        popularity = trusted + held
+        """Return the intact CA key with the most votes, or a new key if there is none.
 
-        for digest, _ in popularity.most_common():
-            if digest in held:
-                key = self.survey.stored(CA_KEY, digest)
-                # A key that matches a certificate is intact, so there is no need to fetch it.
-                if digest in trusted or is_key(key.read()):
-                    return key
-            else:
-                # Do not settle for a less popular key if an unreachable host may have this one.
+        A host votes for the key that it stores, and for the key of its CA certificate.
+        """
+        stored_votes = self.survey.votes(CA_KEY)
+        certificate_votes = Counter(certificate.key_hash for certificate in self.installed.values())
+        all_votes = certificate_votes + stored_votes
+
+        for key_hash, _ in all_votes.most_common():
+            if key_hash not in stored_votes:
+                # No reachable host stores this key. Only skip the key if all hosts are reachable.
                 self.survey.require_all_hosts("certificate authority")
+                continue
+
+            key = self.survey.stored(CA_KEY, key_hash)
+            # A key that matches a certificate is intact, so there is no need to read the key.
+            is_intact = key_hash in certificate_votes or is_key(key.read())
+            if is_intact:
+                return key
 
         self.survey.require_all_hosts("certificate authority")
         return Key.of(new_key())

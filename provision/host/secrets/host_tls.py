@@ -84,9 +84,10 @@ def _require_together(
     selected: Collection[Host],
     note: Callable[[str], None],
 ) -> None:
-    """Raise PreconditionError if a change that all hosts must make together would miss some.
+    """Check that all hosts can make a TLS change together, and raise PreconditionError if not.
 
-    `affected` has the reachable hosts that need the change, and `selected` has those in `--limit`.
+    `change` is a phrase such as "turn TLS on". `affected` has the reachable hosts that still need
+    the change. `selected` has the hosts that `--limit` selects.
     """
     excluded = [host.name for host in affected if host not in selected]
     if excluded:
@@ -95,15 +96,22 @@ def _require_together(
             " communicate. Run `fab provision` without --limit."
         )
 
-    if not affected or not survey.unreachable:
-        return
+    if affected and survey.unreachable:
+        _handle_unreachable_hosts(survey, change, affected, note)
 
+
+def _handle_unreachable_hosts(
+    survey: Survey, change: str, affected: list[Host], note: Callable[[str], None]
+) -> None:
+    """Refuse to begin a TLS change without the unreachable hosts.
+
+    If an earlier run has already begun the change, it is better to continue, so only warn.
+    """
     names = ", ".join(survey.unreachable)
-    already_switched = [host for host in _provisioned_hosts(survey) if host not in affected]
-    if not already_switched:
+    switched_hosts = [host for host in _provisioned_hosts(survey) if host not in affected]
+    if not switched_hosts:
         raise PreconditionError(f"Cannot reach {names} to {change} on all hosts. {BRING_BACK}")
 
-    # An earlier run has already switched some hosts, so it is better to continue.
     note(f"Cannot reach {names} to {change}. Run `fab provision` again when all hosts are up.")
 
 
@@ -115,7 +123,7 @@ def _note_interrupted_hosts(
         if host in selected:
             continue
 
-        # Such a host has its new files, but its programs have yet to restart.
+        # Pending restarts mean that the host has new files, which its programs have not read yet.
         if facts.pending and facts.host_certificate:
             note(
                 f"Provisioning of {host.name} was interrupted, so its TLS settings may be out of"

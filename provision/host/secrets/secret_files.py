@@ -125,20 +125,26 @@ def choose_passwords(survey: Survey) -> dict[str, Key]:
 
     Raises PreconditionError if a missing password may be on an unreachable host.
     """
-    stored = {}
+    passwords = {}
     for user in USERS:
         if votes := survey.votes(user):
-            digest, _ = votes.most_common(1)[0]
-            stored[user] = survey.stored(user, digest)
+            most_common_hash, _ = votes.most_common(1)[0]
+            passwords[user] = survey.stored(user, most_common_hash)
 
-    # A user that is new in this version of faultline cannot have a password anywhere yet.
+    lost_users = [user for user in _existing_users(survey) if user not in passwords]
+    if lost_users:
+        survey.require_all_hosts(f"Redis passwords for {', '.join(lost_users)}")
+
+    return {user: passwords[user] if user in passwords else _new_password() for user in USERS}
+
+
+def _existing_users(survey: Survey) -> list[str]:
+    """Return the Redis users that may already have a password on some host.
+
+    This leaves out any user that is new in this version of faultline.
+    """
     users_by_host = [facts.redis_users for facts in survey.facts.values()]
-    existing_users = old_installations.existing_redis_users(USERS, users_by_host)
-    lost = [user for user in existing_users if user not in stored]
-    if lost:
-        survey.require_all_hosts(f"Redis passwords for {', '.join(lost)}")
-
-    return {user: stored[user] if user in stored else _new_password() for user in USERS}
+    return old_installations.existing_redis_users(USERS, users_by_host)
 
 
 def _new_password() -> Key:
