@@ -188,6 +188,7 @@ def _start_loop(group: Path) -> None:
         return
 
     with atomic_file.opened(group) as descriptor:
+        # A running loop holds the lock on the group's directory.
         is_already_running = not try_lock(descriptor)
         if is_already_running:
             return
@@ -196,7 +197,8 @@ def _start_loop(group: Path) -> None:
             child = os.fork()
             if child == 0:
                 _start_guard_and_exit(group, descriptor)
-            os.waitpid(child, 0)  # the guard inherits our lock, and outlives this child
+            # The child exits at once. It leaves behind a daemon, which inherits our lock.
+            os.waitpid(child, 0)
 
 
 def _end_limit(group: Path) -> None:
@@ -230,23 +232,29 @@ def _close_files_except(descriptor: int) -> None:
 
 
 def _guard(group: Path) -> None:
-    """Run the throttling loop in a child process, and restart it until the limit is removed.
+    """Keep a child process throttling the group until the group's limit is removed.
 
-    If this process is killed, the child takes over as the guard and forks a loop of its own.
+    The two processes protect each other. If the child is killed, the guard forks a new child. If
+    the guard is killed, the child becomes the new guard.
     """
     while True:
         guard_pid = os.getpid()
-        loop_pid = os.fork()
-        if loop_pid == 0:
-            _Throttler(group).run(guard_pid)  # returns when the limit or the guard is gone
-            if _limit(group) is None:
-                os._exit(0)
-            continue  # take over as the guard
+        child_pid = os.fork()
+        if child_pid == 0:
+            _throttle_until_guard_dies(group, guard_pid)
+            continue  # this child is now the guard
 
-        _, status = os.waitpid(loop_pid, 0)
+        _, status = os.waitpid(child_pid, 0)
         if status == 0:  # the limit was removed
             return
-        time.sleep(PERIOD_NS / 1e9)  # the loop was killed, so pause and start another
+        time.sleep(PERIOD_NS / 1e9)  # the child was killed, so wait briefly and fork another
+
+
+def _throttle_until_guard_dies(group: Path, guard_pid: int) -> None:
+    """Throttle the group, and return if the guard dies. Exit if the limit is removed."""
+    _Throttler(group).run(guard_pid)
+    if _limit(group) is None:
+        os._exit(0)
 
 
 class _Throttler:
@@ -269,7 +277,9 @@ class _Throttler:
         try:
             while True:
                 percent = _limit(self._group)
-                if percent is None or os.getppid() != guard_pid:
+                if percent is None:
+                    return
+                if os.getppid() != guard_pid:  # the guard, our parent, has died
                     return
 
                 self._refresh_members()
@@ -280,24 +290,19 @@ class _Throttler:
                 _resume(process)
 
     def _refresh_members(self) -> None:
-        """Look up the current members, without charging the group for those that joined or left.
+        """Look up the current members, and correct `_used_ns` for any that joined or left.
 
-        The group is charged for any rise of its total CPU time above `_used_ns`, so that baseline
-        must move whenever a change of members moves the total.
+        `_used_ns` is the members' total CPU time at the last update. Without the correction, a
+        change of members would distort how much CPU time the group seems to have used since then.
         """
         old_pids = {process.pid for process in self._members}
         self._members = _members(self._group)
 
-        # A process that joins from outside brings its earlier CPU time along. A member's child is
-        # different, because it used all of its time inside the group.
-        newcomers = [
-            process
-            for process in self._members
-            if process.pid not in old_pids and process.parent not in old_pids
-        ]
+        # Do not charge for the CPU time that a process used before it joined.
+        newcomers = [process for process in self._members if _came_from_outside(process, old_pids)]
         self._used_ns += _cpu_ns(newcomers)
 
-        # A process that leaves takes its CPU time with it.
+        # If a process has left, the total no longer includes its CPU time.
         self._used_ns = min(self._used_ns, _cpu_ns(self._members))
 
     def _forget_resumed_members(self) -> None:
@@ -323,18 +328,22 @@ class _Throttler:
             else:
                 self._resume_all()
 
-            # Sleep until any debt is repaid or the period ends, but for at least one slice.
-            repayment_ns = -self._budget_ns / cores
-            pause_ns = max(SLICE_NS, min(repayment_ns, end - now))
-            time.sleep(pause_ns / 1e9)
+            self._sleep_until_next_update(cores, period_left_ns=end - now)
 
         if was_throttled:
             _count_throttled_period(self._group)
 
+    def _sleep_until_next_update(self, cores: float, period_left_ns: int) -> None:
+        """Sleep until the group is back within budget or the period ends, but at least SLICE_NS."""
+        debt_ns = -self._budget_ns
+        until_repaid_ns = debt_ns / cores
+        sleep_ns = min(until_repaid_ns, period_left_ns)
+        time.sleep(max(SLICE_NS, sleep_ns) / 1e9)
+
     def _update_budget(self, now: int, cores: float) -> None:
         """Add the CPU time earned since the last update, and subtract the CPU time spent."""
-        # When a child exits, its CPU time is missing from the total until the next period, when we
-        # find it in its parent's. Don't mistake that dip for a refund.
+        # Never let the total fall. It dips when a child exits, because we only add the child's CPU
+        # time to its parent's in the next period.
         used_ns = max(self._used_ns, _cpu_ns(self._members))
         spent_ns = used_ns - self._used_ns
         earned_ns = (now - self._updated_ns) * cores
@@ -360,6 +369,14 @@ class _Throttler:
         while self._stopped:
             _, process = self._stopped.popitem()
             _resume(process)
+
+
+def _came_from_outside(process: Process, member_pids: set[int]) -> bool:
+    """Return True if a process is neither one of the known members nor a child of one.
+
+    A member's child starts inside the group, so all of its CPU time counts against the group.
+    """
+    return process.pid not in member_pids and process.parent not in member_pids
 
 
 def _count_throttled_period(group: Path) -> None:

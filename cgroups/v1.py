@@ -50,8 +50,9 @@ class V1(Hierarchy):
             self._put(path / QUOTA, str(quota))
         except OSError as error:
             message = f"Cannot set a CPU limit of {percent:g}% on {path}: {error.strerror}."
-            conflicts_with_parent_or_child = error.errno == errno.EINVAL
-            if conflicts_with_parent_or_child and not self._children(path):
+            # EINVAL means that the limit conflicts with a parent's or a child's. If the group has
+            # no children, a parent must be the cause.
+            if error.errno == errno.EINVAL and not self._children(path):
                 message += (
                     " A parent cgroup that is not visible from this container probably has a lower"
                     f" limit. {PARENT_REMEDY}"

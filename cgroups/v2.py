@@ -52,12 +52,13 @@ class V2(Hierarchy):
 
     def create(self, group: str) -> Path:
         """Create the group if necessary, enable the cpu controller for it, and return its path."""
-        self.path(group)  # validates the name, before we name a unit after it
+        self.path(group)  # rejects an invalid name before it is used for a systemd unit
         cluster = group.partition("/")[0]
         self._start_unit_if_needed(cluster)
 
-        # The group's path depends on the unit. Walk down to it, setting up one level at a time.
-        path = self.path(group)
+        path = self.path(group)  # starting the unit may have changed the path
+
+        # Walk down to the group, and set up one level at a time.
         parent = self._highest_group_to_configure(cluster)
         for name in path.relative_to(parent).parts:
             child = parent / name
@@ -147,27 +148,26 @@ class V2(Hierarchy):
     def _empty_and_enable(self, path: Path) -> None:
         """Move a group's processes to a leaf, and then enable the cpu controller for its children.
 
-        In the other order, the kernel would accept "+cpu" but make the group threaded, and its
-        children could no longer contain processes.
+        The order matters. If the group still had processes, the kernel would accept "+cpu" but make
+        the group threaded. The children of a threaded group cannot contain processes.
         """
         control = path / "cgroup.subtree_control"
         while True:  # look again after each step, because a process may join at any time
             has_processes = self._must_be_emptied(path)
             is_enabled = "cpu" in control.read_text().split()
-            if is_enabled and not has_processes:
-                return
 
-            if is_enabled:  # the group has already become threaded, so start over
+            if has_processes and is_enabled:  # the group has become threaded, so start over
                 with _attempting_change(control, "-cpu"):
                     self._put(control, "-cpu")
                     self._move_to_leaf(path)
-                continue
-
-            with _attempting_change(control, "+cpu"):
-                if has_processes:
+            elif has_processes:  # step 1: empty the group
+                with _attempting_change(control, "+cpu"):
                     self._move_to_leaf(path)
-                else:
+            elif not is_enabled:  # step 2: enable the controller
+                with _attempting_change(control, "+cpu"):
                     self._put(control, "+cpu")
+            else:
+                return
 
     def _must_be_emptied(self, path: Path) -> bool:
         """Return True if a group has processes of its own, which only the root may keep."""

@@ -164,10 +164,12 @@ class Disk:
         """
         self.folder.chmod(0o700)  # stop other users from planting symlinks while root copies
         try:
-            has_wrong_size = self._exists() and self._size() != size
-            if has_wrong_size:  # to resize an image, move the data out and into a new one
+            # An image of another size has to go, whether we want a new image or none at all.
+            if self._exists() and self._size() != size:
                 self._move_out()
-            if size:
+
+            wants_image = size != 0
+            if wants_image:
                 self.make(size)
                 self._move_in()
         finally:
@@ -185,7 +187,10 @@ class Disk:
         )
 
     def _move_in(self) -> None:
-        """Replace each real data directory with a symlink to a copy in the image."""
+        """Copy each data directory into the image, and leave a symlink in its place.
+
+        The original directories wait in the temporary directory `_aside` until the end.
+        """
         self.mount()
         self._clear(self._aside)
         self._aside.mkdir()
@@ -194,7 +199,7 @@ class Disk:
             if not path.is_symlink():
                 self._copy(path, self.point / path.name)
                 path.rename(self._aside / path.name)
-                self.mount()  # it is mounted already, so this only creates the symlink
+                self.mount()  # the image is already mounted, so this only creates the symlink
 
         # Delete the originals only when the copies and the symlinks would survive a crash.
         run("sync", "-f", self.point)
@@ -202,7 +207,7 @@ class Disk:
         self._clear(self._aside)
 
     def _move_out(self) -> None:
-        """Replace each symlink with a real copy of its directory, and delete the image."""
+        """Copy each data directory out of the image to replace its symlink. Delete the image."""
         self.mount()
         for path in self._data_paths:
             if path.is_symlink():
@@ -213,7 +218,8 @@ class Disk:
         self._clear(self._aside)
 
         self.unmount()
-        self.point.symlink_to(".")  # programs may have saved the resolved path to their data
+        # Programs may have saved a path such as FOLDER/disk/redis. Make it lead to FOLDER/redis.
+        self.point.symlink_to(".")
         self.copy.unlink(missing_ok=True)
         self.image.unlink(missing_ok=True)
 

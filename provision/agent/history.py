@@ -121,16 +121,18 @@ def since(lines: str, start: float) -> list[FaultEntry]:
 
 
 def _combine(earlier: FaultEntry, later: FaultEntry) -> FaultEntry:
-    """Return what is known about a fault from two of its log entries."""
+    """Merge two log entries about the same fault. In general, the later entry wins."""
+    # After a fault has vanished, an ordinary entry only means that we cleaned up after the fault.
     if "vanished" in earlier and "vanished" not in later:
-        return earlier  # the later entry only says that the fault's remains were cleaned up
+        return earlier
 
     combined = later.copy()
-    if "lost" in earlier:
+    if "lost" in earlier:  # remember what a power cut lost
         combined.setdefault("lost", earlier["lost"])
 
-    # An entry with a stage was logged before the fault took effect, so its time is too early.
-    if "stage" not in earlier:
+    # Keep the first start time that was logged after the fault took effect.
+    had_taken_effect = "stage" not in earlier  # the stages are "pending" and "refused"
+    if had_taken_effect:
         combined["began"] = earlier["began"]
     return combined
 

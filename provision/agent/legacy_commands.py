@@ -32,13 +32,17 @@ def main(module: str) -> None:
         runpy.run_module(f"provision.agent.programs.{MOVED_PROGRAMS[module]}", run_name="__main__")
         return
 
-    # `python -m faults.host` takes the command as its first argument. The others are named for it.
+    # `python -m faults.host ready ARGUMENT` and `python -m faults.host.ready ARGUMENT` both give
+    # the words ["ready", ARGUMENT].
     words = sys.argv[1:] if module == "__main__" else [module, *sys.argv[1:]]
     try:
-        not_ready = _run(words)
+        unready_programs = _run(words)  # only the `ready` command returns any
     except OSError as error:
         sys.exit(str(error))
-    sys.exit(1 if module == "ready" and not_ready else 0)
+
+    if module == "ready" and unready_programs:
+        sys.exit(1)
+    sys.exit(0)
 
 
 def _run(words: list[str]) -> list[str] | None:

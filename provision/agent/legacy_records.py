@@ -89,12 +89,16 @@ def _ports(script: str) -> list[int]:
 
 
 def _delay_daemon(fault_id: str, before: str) -> list[int] | None:
-    """Return the queue number, PID and start time of a partition's NFQUEUE daemon, if any."""
+    """Return the queue number, PID and start time of a partition's NFQUEUE daemon, if any.
+
+    `before` is the old record's saved state: "PID QUEUE_NUMBER", or "" if there is no daemon.
+    """
     if not before:
         return None
     pid, queue_number = map(int, before.split())
 
-    # The record has no start time, so the command line must prove that the PID was not reused.
+    # The PID may have been reused, and the old record has no start time to compare. Instead,
+    # recognize the daemon by the fault's ID on its command line.
     command_line = processes.read(pid, "cmdline").split(b"\0")
     if fault_id.encode() not in command_line:
         return None

@@ -104,15 +104,16 @@ def _await_handshakes(pending: selectors.BaseSelector, seconds: float) -> dict[s
     codes = {}
     deadline = time.monotonic() + seconds
     while pending.get_map():
-        remaining = max(0.0, deadline - time.monotonic())
-        for key, _ in pending.select(remaining):
+        seconds_left = max(0.0, deadline - time.monotonic())
+        for key, _ in pending.select(seconds_left):
             target, connection = key.data
             codes[target] = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
             pending.unregister(connection)
             connection.close()
 
-        # Stop only after a look that began past the deadline, in case a busy machine delayed us.
-        if remaining == 0:
+        # A busy machine may have delayed us, so always poll one last time after the deadline.
+        was_last_poll = seconds_left == 0
+        if was_last_poll:
             break
     return codes
 

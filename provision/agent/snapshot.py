@@ -100,7 +100,9 @@ class TakeSnapshots(Request[Any]):
 
     def run(self, folder: str) -> Iterator[Snapshot]:
         os.environ["FAULTLINE_FORMAT"] = str(self.format)  # the word count checks its version
-        if not self.is_series:  # there will be no later snapshot, so bring the facts up to date
+        if not self.is_series:
+            # No later snapshot will correct this one, so first detect any vanished faults and
+            # recovered programs.
             with suppress(OSError):  # the status is needed most when something is broken
                 CheckFaults().run(folder)
             crash_loops.settle(folder)
@@ -108,7 +110,8 @@ class TakeSnapshots(Request[Any]):
         observer = Observer(self, folder)
         yield observer.snapshot()
         while self.is_series:
-            time.sleep(self.every - time.time() % self.every)  # in step with the other hosts
+            # Wake at the next multiple of the interval, as the other hosts do.
+            time.sleep(self.every - time.time() % self.every)
             yield observer.snapshot()
 
     def timeout(self) -> float:
@@ -143,7 +146,11 @@ class Observer:
         return self._build_snapshot(state, self._programs(), reaches)
 
     def _single_snapshot(self) -> Snapshot:
-        """Take a snapshot with one reading of the replica. The controller may ask for another."""
+        """Take a snapshot with one reading of the replica.
+
+        If a job is running, the controller may ask for a second reading after we return. We wait
+        until that second reading is due.
+        """
         state = self._replica.read()
         programs = self._programs()
         second_reading_at = time.time() + BETWEEN_SECONDS
@@ -151,7 +158,7 @@ class Observer:
 
         if _job_to_read_twice(state):
             _sleep_until(second_reading_at)
-            programs = self._programs()  # CPU usage is measured between two listings
+            programs = self._programs()  # a second listing adds the CPU usage since the first
         elif not programs:  # supervisord did not respond, so try once more
             programs = self._programs()
 
@@ -359,14 +366,17 @@ class LogFollower:
         self._supervisord_log = directory / "supervisord.log"
         self.starts: deque[str] = deque(maxlen=STARTS)
 
+        #: Where to continue reading each log. We skip whatever has been logged so far.
         self._offsets = {path: path.stat().st_size for path in self._paths()}
-        # Read supervisord's log from its beginning, to count the restarts so far. Those lines are
-        # not new, so discard them.
+        self._load_earlier_restarts()
+
+    def _load_earlier_restarts(self) -> None:
+        """Fill `starts` by reading supervisord's log from its beginning."""
         self._offsets[self._supervisord_log] = 0
-        self.new_lines()
+        self.new_lines()  # the lines themselves are old, so discard them
 
     def new_lines(self) -> list[str]:
-        """Return the new log lines since the last call, up to a maximum of LOG_LINES."""
+        """Return up to LOG_LINES new lines from the logs, and add any restarts to `starts`."""
         labelled_lines: list[str] = []
         for path in self._paths():
             lines = unstamped(self._read_new_text(path)).splitlines()

@@ -52,19 +52,21 @@ class LimitCpu(Fault):
 
     def _has_left_group(self, groups: Hierarchy, folder: str, program: str) -> bool:
         """Return True if a program is running, but none of its processes are in the cgroup."""
-        members = groups.pids(self.group)
-        has_only_reapers = all(process_tree.is_reaper(pid) for pid in members)
-        if not has_only_reapers:
+        if self._contains_program(groups):
             return False
 
         main = supervisord.main_process(folder, program)
         if not _is_up(main):
             return False
-        if main.pid in groups.pids(self.group):  # it has just joined
-            return False
 
-        # A process also leaves its cgroup when it exits, so make sure that it is still up.
-        return _is_up(main)
+        # Look again, because the program may have just joined the cgroup. It may also have just
+        # exited, which removes a process from its cgroup too.
+        is_outside = main.pid not in groups.pids(self.group)
+        return is_outside and _is_up(main)
+
+    def _contains_program(self, groups: Hierarchy) -> bool:
+        """Return True if the cgroup contains a process other than the program's reaper."""
+        return any(not process_tree.is_reaper(pid) for pid in groups.pids(self.group))
 
 
 def _is_up(main: processes.Process) -> bool:
@@ -108,8 +110,10 @@ class MeasureCpu(Request[CpuShare]):
         groups = hierarchy()
         measurement = probe(groups, self.group)
 
-        # A process has escaped if it is alive, but was in the group neither before nor after.
-        pids_in_group = {*measurement.pids, *groups.pids(self.group)}
+        # A live process has escaped if it was outside the group before and after the measurement.
+        pids_before = measurement.pids
+        pids_after = groups.pids(self.group)
+        pids_in_group = {*pids_before, *pids_after}
         outside = [member for member in members if member.pid not in pids_in_group]
         escaped = process_tree.still_alive(outside)
 

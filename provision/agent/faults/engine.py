@@ -97,7 +97,8 @@ class StartFault(Request[Any]):
 
         records = Records(folder)
         with records.lock():
-            replaced = self._faults_to_replace(folder)
+            conflicting = self._conflicting_faults(folder)
+            replaced = self._heal_oldest_if_incompatible(folder, conflicting)
             before = self._state_to_restore(folder, replaced)
             record = self._new_record(before)
             records.write(record)
@@ -117,21 +118,29 @@ class StartFault(Request[Any]):
         Records(folder).note(record, began=now, ended=now)
         return before
 
-    def _faults_to_replace(self, folder: str) -> list[Record]:
-        """Return the active faults of the same kind on the same target, oldest first.
-
-        If the oldest uses another `Fault` class, it is healed instead, because the new fault
-        could not use its saved state.
-        """
-        replaced = [
+    def _conflicting_faults(self, folder: str) -> list[Record]:
+        """Return the active faults of the same kind on the same target, oldest first."""
+        return [
             record
             for record in Records(folder).all()
             if record.fault == self.kind and record.target == self.target
         ]
-        if replaced and type(_fault_of(replaced[0])) is not type(self.fault):
-            oldest = replaced.pop(0)
-            _end(folder, oldest)
-        return replaced
+
+    def _heal_oldest_if_incompatible(self, folder: str, records: list[Record]) -> list[Record]:
+        """Heal the oldest fault if the new fault cannot use its saved state.
+
+        Return the faults that are still active.
+        """
+        if not records:
+            return []
+
+        oldest, *newer = records
+        # Only a fault of the same class understands the saved state.
+        if type(_fault_of(oldest)) is type(self.fault):
+            return records
+
+        _end(folder, oldest)
+        return newer
 
     def _state_to_restore(self, folder: str, replaced: list[Record]) -> SavedState:
         """Return the state that healing needs, such as the CPU limit from before any fault."""
@@ -328,10 +337,10 @@ class EndFaults(Request[Ending]):
 
     def _vanished_faults(self, folder: str, now: float) -> list[history.FaultEntry]:
         """Return the log entries of the matching faults that should be active, but vanished."""
-        # A fault that is named by its ID is reported even if its deadline has passed.
-        start = 0 if self.ids else now
+        # If the caller names faults by ID, search the whole log, to include expired faults.
+        earliest_end = 0 if self.ids else now
         try:
-            logged_faults = history.since(history.read(folder), start)
+            logged_faults = history.since(history.read(folder), earliest_end)
         except OSError:  # the log must never get in the way of healing
             return []
 

@@ -53,14 +53,17 @@ def _send_syns(peers: Sequence[str], ports: Sequence[int]) -> int:
     for connection in socket_tables.read(socket_tables.TCP_TABLES, IDLE_STATES):
         local = connection.local.unmapped()
         remote = connection.remote.unmapped()
-        if remote.address not in peer_addresses:
-            continue
-        if ports and local.port not in ports and remote.port not in ports:
-            continue
-
-        _send_syn(source=remote, target=local)
-        sent += 1
+        if remote.address in peer_addresses and _matches_ports(local, remote, ports):
+            _send_syn(source=remote, target=local)
+            sent += 1
     return sent
+
+
+def _matches_ports(local: Endpoint, remote: Endpoint, ports: Sequence[int]) -> bool:
+    """Return True if either end of a connection uses one of `ports`, or if `ports` is empty."""
+    if not ports:
+        return True
+    return local.port in ports or remote.port in ports
 
 
 def _send_syn(source: Endpoint, target: Endpoint) -> None:

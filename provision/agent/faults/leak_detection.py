@@ -30,23 +30,25 @@ PASSING_TARGETS = ("", "CLASSIFY", "NFQUEUE")
 def check(cluster: str, fault_id: str, rules: Sequence[Rule]) -> str:
     """Return the reason why a partition no longer holds, or "" if it does.
 
-    If it holds, also move its chains ahead of any new rules. Raises OSError if they cannot be read.
+    If the partition holds, also move its chains ahead of any rules that other programs have added.
+    Raises OSError if the chains cannot be read.
     """
     planned = iptables.lines(cluster, fault_id, rules)
     parents = [chain.parent for chain in planned]
     listings = iptables_listing.read([*planned, *parents])
 
     for chain, planned_rules in planned.items():
-        if chain.is_witness:
+        if chain.is_witness:  # it only counts packets
             continue
         listed_rules = [rule for rule in _rules_of(chain, listings) if rule.comment == fault_id]
-        if len(listed_rules) < len(planned_rules) or _is_unhooked(chain, listings):
+        has_lost_rules = len(listed_rules) < len(planned_rules)
+        if has_lost_rules or _has_lost_jump(chain, listings):
             return "its firewall rules were removed or replaced"
         if _has_leaked(chain, listings):
             return "another firewall rule let its packets through"
 
     for chain in planned:
-        if _is_overtaken(chain, listings):
+        if _is_behind_foreign_rule(chain, listings):
             chain.move_to_front()
     return ""
 
@@ -66,27 +68,31 @@ def affected_packets(cluster: str, fault_id: str, rules: Sequence[Rule]) -> int 
 
 
 def _has_leaked(chain: Chain, listings: Listings) -> bool:
-    """Return True if more packets got past a chain than its rules let through.
+    """Return True if more packets got past a chain than its rules allowed."""
+    packets_past = _count_packets_past(chain, listings)
 
-    The chain's witness, in a later table, counts the packets that got past.
-    """
+    allows_some_packets = any(rule.target in PASSING_TARGETS for rule in listings[chain])
+    if not allows_some_packets:
+        return packets_past > 0
+
+    # A packet can only bypass the chain through an earlier rule. Without such a rule, do not
+    # compare the counts, because NAT can also make them differ.
+    if not _is_behind_foreign_rule(chain, listings):
+        return False
+    return _allowed_fewer_than(chain, packets_past)
+
+
+def _count_packets_past(chain: Chain, listings: Listings) -> int:
+    """Return how many packets got past a chain, as counted by its witness in a later table."""
     witness = chain._replace(table=WITNESS_TABLE)
-    crossed = _count(listings.get(witness, []), PASSING_TARGETS)
-
-    blocks_everything = not any(rule.target in PASSING_TARGETS for rule in listings[chain])
-    if blocks_everything:
-        return crossed > 0
-
-    # NAT between the two tables can also make the counts differ, so only compare them if packets
-    # had a way around our chain.
-    return _is_overtaken(chain, listings) and _let_fewer_through(chain, crossed)
+    return _count(listings.get(witness, []), PASSING_TARGETS)
 
 
-def _let_fewer_through(chain: Chain, crossed: int) -> bool:
-    """Return True if a chain's counters prove that it let fewer than `crossed` packets through."""
+def _allowed_fewer_than(chain: Chain, packet_count: int) -> bool:
+    """Return True if a chain's counters prove that it allowed fewer than `packet_count` packets."""
     # Read our counters again, so that they include every packet that the witness has counted.
     rules = _rules_of(chain, iptables_listing.read([chain]))
-    return _counters_are_intact(rules) and _count(rules, PASSING_TARGETS) < crossed
+    return _counters_are_intact(rules) and _count(rules, PASSING_TARGETS) < packet_count
 
 
 def _counters_are_intact(rules: Sequence[ListedRule]) -> bool:
@@ -94,14 +100,14 @@ def _counters_are_intact(rules: Sequence[ListedRule]) -> bool:
     return any(rule.comment == RESET_DETECTOR and rule.packets for rule in rules)
 
 
-def _is_unhooked(chain: Chain, listings: Listings) -> bool:
+def _has_lost_jump(chain: Chain, listings: Listings) -> bool:
     """Return True if the jump to a chain is known to be gone."""
     if chain.parent not in listings:
         return False
     return all(rule.target != chain.name for rule in listings[chain.parent])
 
 
-def _is_overtaken(chain: Chain, listings: Listings) -> bool:
+def _is_behind_foreign_rule(chain: Chain, listings: Listings) -> bool:
     """Return True if the jump to a chain comes after a rule that does not belong to a fault."""
     targets = [rule.target for rule in listings.get(chain.parent, [])]
     if chain.name not in targets:

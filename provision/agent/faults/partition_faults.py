@@ -85,12 +85,11 @@ class Partition(Fault):
         self.heal(folder, record._replace(before=None))
 
     def check(self, folder: str, record: Record) -> str:
-        # The rules expire by the wall clock, which can jump, but the fault's own timer does not.
+        # The firewall rules expire by the wall clock, which can jump. The record expires by the
+        # time since boot. If only the rules have expired, the wall clock must have jumped.
         rules_have_expired = time.time() > record.deadline + GRACE_SECONDS
-        if rules_have_expired and record.has_expired:
-            return ""
         if rules_have_expired:
-            return "the host's clock jumped past its deadline"
+            return "" if record.has_expired else "the host's clock jumped past its deadline"
 
         daemon = delay_daemon(record)
         if daemon and not daemon.process().is_alive:
@@ -117,18 +116,21 @@ class EndFaultsAndRestoredRules(Request[Ending]):
     def run(self, folder: str) -> Ending:
         ending = EndFaults(kinds=self.kinds).run(folder)
 
-        # List the chains before the records. A new partition writes its record first, so we cannot
-        # mistake its chains for restored ones.
-        chains = iptables.chains(self.cluster)
-        suffixes_in_use = tuple(
-            iptables.chain_suffix(record.id) for record in Records(folder).all()
-        )
-
-        restored = [chain for chain in chains if not chain.name.endswith(suffixes_in_use)]
+        restored = self._restored_chains(folder)
         for chain in restored:
             chain.delete()
         ending["restored_chains"] = sorted({chain.name for chain in restored})
         return ending
+
+    def _restored_chains(self, folder: str) -> list[iptables.Chain]:
+        """Return the cluster's iptables chains that belong to no recorded fault."""
+        # A new partition writes its record before it creates its chains. We read them in the
+        # opposite order, so that we never see a new partition's chains without its record.
+        chains = iptables.chains(self.cluster)
+        records = Records(folder).all()
+
+        suffixes_in_use = tuple(iptables.chain_suffix(record.id) for record in records)
+        return [chain for chain in chains if not chain.name.endswith(suffixes_in_use)]
 
 
 class StallClients(Fault):

@@ -103,7 +103,10 @@ class DiskActivity(NamedTuple):
 
 
 def freeze(folder: str, moment: float, fault_id: str = "") -> None:
-    """Pause all of the host's programs at the Unix time `moment`, and mark the cut as due."""
+    """Begin a power cut by pausing all of the host's programs at the Unix time `moment`.
+
+    DUE_FILE records that the power cut still has to be finished.
+    """
     with locked_disk(folder):
         programs = supervisord.programs(folder)
         tree = _supervised_processes(folder)
@@ -113,8 +116,8 @@ def freeze(folder: str, moment: float, fault_id: str = "") -> None:
         _pause_at(moment, tree)
 
         Path(folder, FROZEN_PIDS_FILE).write_text(json.dumps(_main_pids(folder)))
-        for program in programs:
-            lifecycle.request_stop(folder, program["name"])  # its SIGTERM stays pending
+        for program in programs:  # they are paused, so they cannot act on supervisord's SIGTERM
+            lifecycle.request_stop(folder, program["name"])
 
 
 def _pause_at(moment: float, tree: ProcessTree) -> None:
@@ -185,18 +188,21 @@ def _main_pids(folder: str) -> dict[str, int]:
 
 def _kill_programs(folder: str) -> dict[str, int]:
     """Kill all programs and keep them down. Return the PIDs of those that were running."""
-    pids = _main_pids(folder)
+    current_pids = _main_pids(folder)
     _kill_processes(_supervised_processes(folder).members())
-    for name in pids:
+    for name in current_pids:
         lifecycle.request_stop(folder, name)
         lifecycle.await_stop(folder, name, kill=True)
 
-    # supervisord may have killed some programs since the freeze, so prefer the PIDs from then.
+    # supervisord may have killed some programs since the host was frozen. Those programs were
+    # running when the power cut began, so report the PIDs that they had then.
     frozen_pids = _frozen_pids(folder)
     killed = {}
-    for name, current_pid in pids.items():
-        if pid := frozen_pids.get(name) or current_pid:
-            killed[name] = pid
+    for name, current_pid in current_pids.items():
+        if frozen_pids.get(name):
+            killed[name] = frozen_pids[name]
+        elif current_pid:
+            killed[name] = current_pid
     return killed
 
 
@@ -218,14 +224,15 @@ def _frozen_pids(folder: str) -> dict[str, int]:
 
 
 def _lose_unsynced_writes(disk: Disk, folder: str) -> dict[str, int]:
-    """Replace the disk with a copy of its image, which lacks whatever is only in the page cache.
+    """Discard the disk's unsynced writes, and return how many bytes each truncated file lost.
 
-    Return the number of bytes that each truncated file lost, by path.
+    Unsynced writes are still in the page cache, and have not reached the disk image. We discard
+    them by mounting a copy of the image in place of the original.
     """
     device = disk.device()
     assert device  # noqa: S101 - it was just mounted
 
-    # While this descriptor is open, unmounting only detaches the file system and does not flush it.
+    # Keep the old file system open, so that unmounting does not flush the unsynced writes.
     with opened(disk.point) as old_root:
         disk.unmount()
         _kill_unsupervised_writers(folder, old_root)
@@ -281,21 +288,32 @@ def _kill_unsupervised_writers(folder: str, root: int) -> None:
 
 
 def _is_writer(process: Process, folder: str, redis_uid: int, disk_device: int) -> bool:
-    """Return True for a word count process that runs on this host, or has its disk open."""
+    """Return True if a process is part of the word count, and can write to this host's disk."""
     arguments = [Path(word) for word in processes.command_line(process.pid)]
     uid = os.stat(f"/proc/{process.pid}").st_uid
 
-    runs_on_this_host = Path(folder, "etc/wc.json") in arguments
-    if runs_on_this_host:
+    this_hosts_config = Path(folder, "etc/wc.json")
+    if this_hosts_config in arguments:
         return True
 
-    config_pattern = f"{Path(folder).parent}/*/etc/wc.json"
-    runs_on_another_host = any(argument.match(config_pattern) for argument in arguments)
-    # A checkpoint process can outlive its Redis. We know it by its user, unless that is root.
-    may_be_checkpoint = uid == redis_uid and uid != 0
-    if runs_on_another_host or may_be_checkpoint:
+    # Any other word count process only matters if it has the disk open.
+    if _names_any_hosts_config(arguments, folder) or _may_be_redis_checkpoint(uid, redis_uid):
         return disk_device in _devices_in_use(process)
     return False
+
+
+def _names_any_hosts_config(arguments: list[Path], folder: str) -> bool:
+    """Return True if a command line names the word count's config file of a host in the cluster."""
+    cluster_folder = Path(folder).parent
+    return any(argument.match(f"{cluster_folder}/*/etc/wc.json") for argument in arguments)
+
+
+def _may_be_redis_checkpoint(uid: int, redis_uid: int) -> bool:
+    """Return True if a process of the user `uid` may be a checkpoint that outlived its Redis.
+
+    We recognize a checkpoint process by its user, so this does not work if Redis runs as root.
+    """
+    return uid == redis_uid and uid != 0
 
 
 def _devices_in_use(process: Process) -> Iterator[int]:

@@ -101,7 +101,7 @@ class Pause(Fault):
         if not _was_resumed(tree):
             return ""
 
-        # Stopping a program resumes it, so that it can exit.
+        # We resume a paused program ourselves when it has to shut down, so that is no surprise.
         is_stopping = supervisord.info(folder, self.program)["statename"] == "STOPPING"
         if is_stopping or self.is_over(folder, record):
             return ""
@@ -217,10 +217,12 @@ class KillClient(Fault):
     def inject(self, folder: str, record: Record) -> None:
         client = target(record)
         tree = _client_tree(client)
-        parent = tree.top  # it restarts the client whenever it is allowed to run
+        parent = tree.top
         try:
-            process_tree.pause_alone(parent)  # or we might kill the client's replacement as well
-            parent.send(process_tree.KILL_PROGRAM)  # tells it that the exit is expected
+            # The parent restarts a client that dies. Pause the parent, so that we do not kill the
+            # new client as well.
+            process_tree.pause_alone(parent)
+            parent.send(process_tree.KILL_PROGRAM)  # tell the parent that the exit is expected
             tree.kill()
         finally:
             if not self.keep_down:

@@ -29,6 +29,13 @@ def unstamped(text: str) -> str:
     return re.sub(STAMP, "", text, flags=re.MULTILINE)
 
 
+def _stamp_later_lines(data: bytes, stamp: bytes) -> bytes:
+    """Insert `stamp` at the start of every line except the first."""
+    text = data.removesuffix(b"\n").replace(b"\n", b"\n" + stamp)
+    # A final newline gets no stamp, because the next line has not arrived yet.
+    return text + b"\n" if data.endswith(b"\n") else text
+
+
 class Capture:
     """Copies whatever is written to the descriptor `pipe` to the descriptor `log`.
 
@@ -41,7 +48,7 @@ class Capture:
         os.set_blocking(read_end, False)
         self._source: int | None = read_end  # None once every writer has closed the pipe
         self._lock = threading.Lock()
-        self._is_in_line = False
+        self._is_mid_line = False
 
     def start(self) -> None:
         """Copy in the background until every writer has closed the pipe."""
@@ -62,7 +69,7 @@ class Capture:
         """Flush, end the last line, and discard any later output."""
         self.flush()
         with self._lock:
-            if self._is_in_line:
+            if self._is_mid_line:
                 self._write(b"\n")
             self._log = None
 
@@ -78,15 +85,11 @@ class Capture:
         # Tests can freeze `time.time`, but not this clock.
         stamp = stamped(time.clock_gettime(time.CLOCK_REALTIME), "").encode()
 
-        # A final newline gets no stamp, because the next line has not arrived yet.
-        ends_line = data.endswith(b"\n")
-        text = data.removesuffix(b"\n").replace(b"\n", b"\n" + stamp)
-        if ends_line:
-            text += b"\n"
-        if not self._is_in_line:
+        text = _stamp_later_lines(data, stamp)
+        if not self._is_mid_line:  # the data starts a new line
             text = stamp + text
 
-        self._is_in_line = not ends_line
+        self._is_mid_line = not data.endswith(b"\n")
         self._append(text)
 
     def _append(self, text: bytes) -> None:

@@ -127,20 +127,25 @@ def find(folder: str, programs: Sequence[supervisord.ProgramInfo]) -> dict[str, 
 
 
 def settle(folder: str) -> None:
-    """Wait for the programs that are about to recover from a crash loop, as they may be fixed.
+    """Wait to see whether the programs in a crash loop have been fixed.
 
-    The wait is over when each of them has either recovered or exited again.
+    Only wait for the programs that could count as stable within SETTLE_SECONDS.
     """
     with suppress(OSError):  # supervisord is down
         deadline = time.time() + SETTLE_SECONDS
         loops = find(folder, supervisord.programs(folder))
-        awaited = {name: loop for name, loop in loops.items() if loop.stable_at < deadline}
+        undecided = {name: loop for name, loop in loops.items() if loop.stable_at < deadline}
 
-        while awaited:
+        while undecided:
             time.sleep(POLL_SECONDS)
-            # A loop disappears when its program recovers, and changes when the program exits.
-            loops = find(folder, supervisord.programs(folder))
-            awaited = {name: loop for name, loop in awaited.items() if loop == loops.get(name)}
+            undecided = _unchanged_loops(folder, undecided)
+
+
+def _unchanged_loops(folder: str, loops: dict[str, CrashLoop]) -> dict[str, CrashLoop]:
+    """Return the crash loops whose programs have neither recovered nor exited again."""
+    # A loop disappears when its program recovers, and changes when the program exits.
+    current_loops = find(folder, supervisord.programs(folder))
+    return {name: loop for name, loop in loops.items() if loop == current_loops.get(name)}
 
 
 def _may_be_looping(program: supervisord.ProgramInfo) -> bool:

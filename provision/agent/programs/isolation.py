@@ -173,8 +173,11 @@ def _hosts_file(addresses: dict[str, str]) -> str:
 
 
 def _prefer_hosts_file() -> None:
-    """Look up names in our /etc/hosts before asking daemons, which only see the machine's file."""
-    # If this variable is set, glibc bypasses nscd for host names, even if nscd starts later.
+    """Make host name lookups use our private /etc/hosts first.
+
+    Daemons such as nscd, the name service cache, only see the machine's /etc/hosts.
+    """
+    # If LOCALDOMAIN is set, glibc bypasses nscd for host names, even if nscd starts later.
     os.environ.setdefault("LOCALDOMAIN", "")
 
     config = _read(NSSWITCH) if os.path.exists(NSSWITCH) else ""
@@ -182,9 +185,10 @@ def _prefer_hosts_file() -> None:
     if reordered != config:
         _mount_over(NSSWITCH, reordered)
 
-    # Programs such as sudo drop the variable, so also hide nscd if we can.
-    accounts_need_nscd = not _account_sources(config).issubset(LOCAL_SOURCES)
-    if os.path.isdir(NSCD) and not accounts_need_nscd:
+    # Programs such as sudo unset LOCALDOMAIN, so also hide nscd behind an empty directory. This is
+    # only safe if users and groups can be looked up without nscd.
+    are_accounts_local = _account_sources(config).issubset(LOCAL_SOURCES)
+    if os.path.isdir(NSCD) and are_accounts_local:
         _mount("tmpfs", NSCD, MS_RDONLY, "tmpfs")
 
 

@@ -126,7 +126,8 @@ def start(folder: str, names: Collection[str], ending: Collection[str] = ()) -> 
     `ending` lists the IDs of faults to ignore because they are being healed.
     """
     active_faults = [record for record in Records(folder).all() if not record.has_expired]
-    kept_down = {kept_down_by(record) for record in active_faults if record.id not in ending}
+    remaining_faults = [record for record in active_faults if record.id not in ending]
+    kept_down = {kept_down_by(record) for record in remaining_faults}
     if ALL_PROGRAMS in kept_down:
         return
 
@@ -197,8 +198,8 @@ def request_stop(folder: str, name: str) -> None:
 def await_stop(folder: str, name: str, *, kill: bool) -> None:
     """Wait for a program that supervisord is stopping to exit.
 
-    If `kill` is set, kill it at once. Otherwise, kill it if its reaper has not done so within
-    PATIENCE_SECONDS.
+    If `kill` is set, kill the program at once. A program that runs under a reaper is also killed if
+    it is still stopping after PATIENCE_SECONDS.
     """
     deadline = time.monotonic() + PATIENCE_SECONDS
     has_resent_sigterm = False
@@ -208,7 +209,7 @@ def await_stop(folder: str, name: str, *, kill: bool) -> None:
 
         if kill or reaper_is_late:
             process_tree.kill_program(process_tree.main_process(pid), with_children=True)
-        elif not has_resent_sigterm:
+        elif not has_resent_sigterm:  # a program that was just starting can miss the first SIGTERM
             has_resent_sigterm = _resend_sigterm(pid)
 
         time.sleep(POLL_SECONDS)
@@ -288,7 +289,10 @@ def _reapers_by_name(folder: str, names: Collection[str]) -> dict[str, processes
 
 
 def _kill_without_reaper(folder: str, name: str) -> None:
-    """Kill a built-in program, pausing it only for the duration of one call to supervisord."""
+    """Kill a program that has no reaper, so that supervisord does not restart it.
+
+    The program is paused while we tell supervisord to stop it, and is killed straight afterwards.
+    """
     program = supervisord.info(folder, name)
     tree = ProcessTree(processes.look(program["pid"]), with_top=True)
     members = tree.members()
@@ -297,7 +301,8 @@ def _kill_without_reaper(folder: str, name: str) -> None:
 
     supervisord.stop(folder, program)  # a paused program cannot act on the SIGTERM
 
-    late_children = processes.children(tree.top.pid)  # it may have forked just before the pause
+    # The program may have forked after we listed its processes.
+    late_children = processes.children(tree.top.pid)
     tree.kill(known_members=members + late_children)
 
 

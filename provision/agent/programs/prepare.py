@@ -228,8 +228,9 @@ def _unpack(tar: tarfile.TarFile, member: tarfile.TarInfo) -> None:
     for parent in reversed(path.parents):
         _unlock(parent)
 
+    # Keep an existing directory, because it may also hold the program's data.
     is_existing_directory = member.isdir() and os.path.isdir(path)
-    if not is_existing_directory:  # a directory may also hold the program's data
+    if not is_existing_directory:
         _remove(path)
 
     content = tar.extractfile(member)

@@ -114,23 +114,25 @@ class ProcessTree(NamedTuple):
         return [top, *below] if self.with_top else below
 
     def pause(self) -> None:
-        """Pause every process in the tree, including any that are forked in the meantime."""
-        stopped_before: set[int] = set()
+        """Pause every process in the tree, including any that are forked in the meantime.
+
+        A process must be stopped in two polls in a row to count as paused. One poll is not enough,
+        because the CPU limiter may have stopped the process and be about to resume it.
+        """
+        stopped_last_poll: set[int] = set()
         for _ in attempts(EFFECT_SECONDS, POLL_SECONDS):
             members = self.members()
-            stopped_now = {member.pid for member in members if _is_stopped(member, members)}
+            stopped_this_poll = {member.pid for member in members if _is_stopped(member, members)}
+            paused_pids = stopped_this_poll & stopped_last_poll
 
-            # The CPU limiter may be about to resume a process, so it only counts as paused once we
-            # have seen it stopped twice in a row.
-            paused = stopped_now & stopped_before
-            stopped_before = stopped_now
-
-            running = [member for member in members if member.pid not in paused]
-            if not running:
+            unpaused = [member for member in members if member.pid not in paused_pids]
+            if not unpaused:
                 return
-            for member in running:
+
+            for member in unpaused:
                 member.send(signal.SIGSTOP)
-        raise _no_effect(signal.SIGSTOP, running)
+            stopped_last_poll = stopped_this_poll
+        raise _no_effect(signal.SIGSTOP, unpaused)
 
     def resume(self) -> None:
         for member in reversed(self.members()):  # so that no parent sees a stopped child
@@ -145,9 +147,10 @@ class ProcessTree(NamedTuple):
         _kill_together(members)
 
         for _ in attempts(EFFECT_SECONDS, POLL_SECONDS):
-            # Remember earlier members. Without a reaper, children leave the tree when their parent
-            # dies.
-            members = _without_duplicates(still_alive(members) + self.members())
+            # A child can drop out of the tree when its parent dies, unless a reaper adopts the
+            # child. We therefore keep track of the survivors, as well as searching the tree again.
+            survivors = still_alive(members)
+            members = _without_duplicates(survivors + self.members())
             if not members:
                 return
             _kill_together(members)

@@ -80,15 +80,15 @@ class AwaitReady(Request[dict[str, NotReady]]):
         return not_ready
 
     def _wait(self, folder: str) -> dict[str, NotReady]:
-        """Check the programs until all have passed or time is up, and return the others."""
+        """Wait up to `seconds` for every check to pass. Return the programs that are not ready."""
         deadline = time.monotonic() + self.seconds
         checks = self.checks
         while True:
-            not_ready = _examine_all(folder, checks)
-            if not not_ready or time.monotonic() >= deadline:
-                return not_ready
+            failures = _examine_all(folder, checks)
+            if not failures or time.monotonic() >= deadline:
+                return failures
 
-            checks = {name: checks[name] for name in not_ready}  # repeat only the failed ones
+            checks = {name: checks[name] for name in failures}  # repeat only the failed ones
             has_slow_checks = any(check in SLOW_CHECKS for check in checks.values())
             time.sleep(SLOW_POLL_SECONDS if has_slow_checks else POLL_SECONDS)
 
@@ -145,9 +145,9 @@ def _examine(folder: str, programs: list[ProgramInfo], name: str, check: str) ->
 def _diagnose(folder: str, program: ProgramInfo, name: str, main_pid: int, reason: str) -> NotReady:
     """Add a program's last exit and CPU time to the reason why it is not ready."""
     ended_at = _recent_exit(program)
-    if ended_at:  # if its command is misspelt, there is no point in waiting
+    if ended_at:
         last_line = _last_line(folder, name)
-        if last_line.endswith(NOT_FOUND):
+        if last_line.endswith(NOT_FOUND):  # the command is misspelt, so waiting will not help
             return _not_ready(last_line, ended_at, is_final=True)
 
     not_ready = _not_ready(reason, ended_at)
@@ -163,27 +163,23 @@ def _reason(folder: str, program: ProgramInfo, name: str, check: str) -> str:
         return "does not run"
 
     prepared_at = _prepared_at(folder, program, name)
-    if prepared_at < program["start"]:
+    was_prepared_since_start = prepared_at >= program["start"]
+    if not was_prepared_since_start:
         if is_deferred(folder, name):
             return "is waiting for the programs that are listed before it"
         return "is still unpacking files or running init"
 
-    if check in ("", "worker"):
-        return _startup_reason(folder, program, prepared_at, is_worker=check == "worker")
+    if check == "worker" and not _has_pid_file(folder, program):
+        return "has not finished starting"
+    if check in ("", "worker"):  # these programs only have to stay up
+        return "" if _has_run_for_a_second(program, prepared_at) else "has just started"
     return _check(folder, name, check)
 
 
-def _startup_reason(
-    folder: str, program: ProgramInfo, prepared_at: float, *, is_worker: bool
-) -> str:
-    """Check a program that is ready as soon as it has been running for a second."""
-    if is_worker and not _has_pid_file(folder, program):
-        return "has not finished starting"
-
+def _has_run_for_a_second(program: ProgramInfo, prepared_at: float) -> bool:
+    """Return True if a program has been up for a second, not counting its preparation."""
     was_just_prepared = 0 <= time.time() - prepared_at < 1
-    if program["statename"] != "RUNNING" or was_just_prepared:
-        return "has just started"
-    return ""
+    return program["statename"] == "RUNNING" and not was_just_prepared
 
 
 def _prepared_at(folder: str, program: ProgramInfo, name: str) -> float:

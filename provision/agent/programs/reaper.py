@@ -79,8 +79,8 @@ class Reaper:
     def _enter_group(self) -> None:
         """Kill any leftover processes in the program's cgroup, then join the cgroup.
 
-        An emulated cgroup only tracks a process if its parent is already a member. The reaper
-        adopts the program's orphans, so it must be a member for them to be tracked.
+        The reaper must be a member because it adopts the program's orphans. An emulated cgroup
+        would not find the orphans unless their parent is a member.
         """
         with suppress(OSError):  # the command also tries to join, and reports errors
             groups = hierarchy()
@@ -130,24 +130,32 @@ class Reaper:
             os._exit(COMMAND_NOT_FOUND)
 
     def _await_end(self) -> int | None:
-        """Return the signal of a stop or kill request, or None if the main process exits first."""
+        """Wait until the main process exits, or until a signal asks us to end the program.
+
+        Return the signal (SIGTERM or KILL_PROGRAM), or None if the program exited on its own.
+        """
         while self._exit_code is None:
             number = signal.sigwait(AWAITED)
             if number in REQUESTS:
                 return number
             if number in FORWARDED:
                 os.kill(self._main_pid, number)
-            self._reap()
+            self._reap()  # sets `_exit_code` if the main process has exited
 
-        # A fault signals us before it kills the program, but we may have seen the exit first.
-        has_pending_request = bool(REQUESTS & signal.sigpending())
-        return KILL_PROGRAM if has_pending_request else None
+        # A fault first signals us and then kills the program, but we can notice the exit first.
+        # If such a signal is still pending, the program did not exit on its own.
+        if REQUESTS & signal.sigpending():
+            return KILL_PROGRAM
+        return None
 
     def _stop(self) -> None:
-        """Send SIGTERM to the program's processes, and give them STOP_SECONDS to exit."""
+        """Send SIGTERM to the program's processes, and give them STOP_SECONDS to exit.
+
+        Stop waiting at once if we are asked to kill the program.
+        """
         deadline = time.monotonic() + STOP_SECONDS
         targets = self._tree.members()
-        while self._reap():
+        while self._reap():  # some children are still running
             self._terminate_once(targets)
 
             seconds_left = deadline - time.monotonic()
@@ -159,7 +167,8 @@ class Reaper:
             if received and received.si_signo == KILL_PROGRAM:
                 return
 
-            # An orphan may have been forked after we sent SIGTERM, and nothing else will stop it.
+            # We may have adopted an orphan that was forked too late to get SIGTERM. Only we can
+            # stop such an orphan, so signal any new children in the next round.
             targets = self._children()
 
     def _children(self) -> list[processes.Process]:

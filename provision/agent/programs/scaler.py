@@ -67,6 +67,7 @@ def changes(programs: list[supervisord.ProgramInfo], count: int) -> tuple[list[s
 
 
 def main() -> None:
+    """After each event from supervisord, scale to the largest worker count that is requested."""
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     expiry_by_count: dict[int, float] = {}
     started_at = time.monotonic()
@@ -82,7 +83,8 @@ def main() -> None:
         requested_counts = [count for count, expiry in expiry_by_count.items() if expiry > now]
         if requested_counts:
             adjust(os.curdir, max(requested_counts))
-        elif now > started_at + REQUEST_SECONDS:  # any request from before our start has expired
+        elif now > started_at + REQUEST_SECONDS:
+            # We may have missed a request from before we started, but by now it has expired too.
             adjust(os.curdir, 0)
 
 

@@ -106,33 +106,36 @@ def _host_processes(folder: str, uids: set[int]) -> dict[Process, str]:
 
 
 def _belongs_to(folder: str, uids: set[int], process: Process) -> bool:
-    """Return True if a process belongs to this host, whose users are `uids`.
+    """Return True if a process belongs to the host in `folder`. `uids` are the host's users.
 
-    The tests are chosen to exclude a user's interactive shell, even in the host's directory.
+    An interactive shell does not belong to the host, even if it is in the host's directory.
     """
     words = processes.command_line(process.pid)
     owner = os.stat(f"/proc/{process.pid}")
 
     if _is_launcher(words, folder) or _is_systemd_supervisord(words, folder):
         return True
+    if owner.st_uid in uids:
+        return _was_started_for_host(process, owner, words, folder)
 
-    is_hosts_user = owner.st_uid in uids
-    if not is_hosts_user:
-        return _mentions(words, folder) and _works_inside(process.pid, folder)
+    # Another user's process must both name the host's directory and work inside it.
+    return _mentions(words, folder) and _works_inside(process.pid, folder)
+
+
+def _was_started_for_host(
+    process: Process, owner: os.stat_result, words: list[str], folder: str
+) -> bool:
+    """Tell the host's processes from unrelated processes of the same user."""
     if _is_word_count_command(words, folder):
         return True
 
-    with accounts.acting_as(owner.st_uid, owner.st_gid):  # in a container, root cannot inspect it
-        return _was_started_for_host(process, words, folder)
-
-
-def _was_started_for_host(process: Process, words: list[str], folder: str) -> bool:
-    """Tell the host's processes from others that belong to the same user."""
-    if not _works_inside(process.pid, folder):
-        return _descends_from_supervisord(process.pid, folder)
-
-    may_be_interactive = process.has_terminal
-    return _mentions(words, folder) or not may_be_interactive
+    # In a container, root cannot inspect another user's process.
+    with accounts.acting_as(owner.st_uid, owner.st_gid):
+        if not _works_inside(process.pid, folder):
+            return _descends_from_supervisord(process.pid, folder)
+        if process.has_terminal:  # this may be an interactive shell
+            return _mentions(words, folder)
+        return True
 
 
 def _mentions(words: list[str], folder: str) -> bool:
