@@ -188,20 +188,20 @@ def _examine_records(
     path: str, start: _Start, reading: Reading, findings: Findings | None
 ) -> Examination:
     """Check the first records of a file that is read as JSON Lines or CSV."""
-    whole = start.must_be_whole
-    problem = start.problem
     text = start.content.decode(start.codec or "utf-8", "replace")
+    is_json = holds_json(text, reading)
 
-    if holds_json(text, reading):
-        if not problem:
-            problem = json_check.refusal(path, start.content, reading, findings)
+    if start.problem:
+        problem = start.problem
+    elif is_json:
+        problem = json_check.refusal(path, start.content, reading, findings)
     else:
-        # Dividing CSV takes version 4 of the rules, and an encoding in which a quote is one byte.
-        if reading.csv_rules < 4 or start.codec in WIDE:
-            whole = True
-        if not problem:
-            problem = csv_check.refusal(path, start.compression, start.content, reading, findings)
-    return Examination(start.compression, whole, problem)
+        problem = csv_check.refusal(path, start.compression, start.content, reading, findings)
+
+    # CSV can only be divided from tokenizer version 4 on, and only if a quote takes one byte.
+    can_divide_records = is_json or (reading.csv_rules >= 4 and start.codec not in WIDE)
+    must_be_whole = start.must_be_whole or not can_divide_records
+    return Examination(start.compression, must_be_whole, problem)
 
 
 def _is_plain_ascii(path: str, head: bytes) -> bool:
@@ -234,18 +234,24 @@ def _not_text(path: str, content: bytes, reading: Reading) -> str:
     """
     encoding_problem = encodings.refusal(path, content, reading)
     _, _, extension = path.rpartition(".")
-    has_compressed_name = extension in _EXTENSIONS
 
-    may_be_binary = bool(encoding_problem) or has_compressed_name
-    if not may_be_binary or _is_marked_or_wide(content, reading):
-        return encoding_problem
-
-    controls = len(_CONTROL.findall(content))
-    if controls and has_compressed_name:
-        return _EXTENSIONS[extension]
-    if controls > 1 + len(content) // 50:  # Allow 2%. In random bytes, 7% are such characters.
-        return "is not a text file. If it is compressed, decompress it first."
+    is_suspect = bool(encoding_problem) or extension in _EXTENSIONS
+    if is_suspect and not _is_marked_or_wide(content, reading):
+        return _explain_binary(content, extension) or encoding_problem
     return encoding_problem
+
+
+def _explain_binary(content: bytes, extension: str) -> str:
+    """Return an error message if control characters show that a file is binary, or else ""."""
+    control_count = len(_CONTROL.findall(content))
+    has_compressed_name = extension in _EXTENSIONS
+    if control_count and has_compressed_name:
+        return _EXTENSIONS[extension]
+
+    allowed_count = 1 + len(content) // 50  # 2%, whereas random bytes have 7%
+    if control_count > allowed_count:
+        return "is not a text file. If it is compressed, decompress it first."
+    return ""
 
 
 def _is_marked_or_wide(content: bytes, reading: Reading) -> bool:

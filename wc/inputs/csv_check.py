@@ -141,19 +141,19 @@ def _note_findings(
 ) -> None:
     """Note anything about a valid file that could surprise the user, such as skipped rows.
 
-    ``end`` holds the file's last bytes. It is empty if we have not decompressed that far yet.
+    ``end`` holds the file's last bytes, or is empty if they have not been decompressed yet.
     """
     header = excerpt.header
     if not header:
         return
     if header.repeats_column:
         findings.repeated_columns[path] = header.column_name
-    if reading.csv_rules < 4:  # earlier versions never skip rows
+    if reading.csv_rules < 4:  # tokenizers before version 4 never skip rows
         return
 
     findings.has_column = True
-    if rival := csv_titles.find_rival(excerpt.text, header, reading.column):
-        findings.unclear[path] = (header.line(excerpt.text), rival.line(excerpt.text))
+    if second_header := csv_titles.find_rival(excerpt.text, header, reading.column):
+        findings.unclear[path] = (header.line(excerpt.text), second_header.line(excerpt.text))
 
     if not end and kind in DECOMPRESSORS:
         end = _decompress_within_budget(path, excerpt.codec, findings)
@@ -163,21 +163,24 @@ def _note_findings(
 
 
 def _has_lines_above_json(excerpt: _Excerpt) -> bool:
-    """Return True if JSON Lines follows some comments, or titles that do not name the column."""
+    """Return True if a file would be JSON Lines but for some comments or titles at the top."""
     if "{" not in excerpt.text:
         return False
 
-    text = _text(excerpt.content, excerpt.codec)  # without masking any quotes
+    text = _text(excerpt.content, excerpt.codec)  # unlike excerpt.text, this has all its quotes
     first_object = _LATER_JSON_LINE.search(text)
     if not first_object or is_json_lines(text):
         return False
 
-    lines_above = text[: first_object.start()].splitlines()
-    lines_above = [line.strip() for line in lines_above if line.strip()]
-    # Comments count even if there seems to be a header, because they may mention the column.
+    text_above = text[: first_object.start()]
+    lines_above = [line.strip() for line in text_above.splitlines() if line.strip()]
+
+    # Check for comments first, because a comment that mentions the column passes for a CSV header.
     if all(COMMENT.match(line) for line in lines_above):
         return True
-    return not excerpt.header and len(lines_above) <= csv_titles.MOST_TITLES
+    if excerpt.header:  # the file really is CSV
+        return False
+    return len(lines_above) <= csv_titles.MOST_TITLES
 
 
 def _parsing_problem(begin: bytes, end: bytes, reading: Reading, *, is_whole_file: bool) -> str:
@@ -264,10 +267,10 @@ def look_for_table(path: str, content: bytes, codec: str, findings: Findings) ->
     if findings.table or findings.json:
         return
 
-    # To keep planning fast, check only the first few files, and some more if their names fit.
+    # To keep planning fast, only a few files are checked. Promising names get a higher limit.
     has_csv_name = ".csv" in path or ".tsv" in path
-    has_telling_name = has_csv_name or "json" in path
-    limit = 2 * SEARCHED_FILES if has_telling_name else SEARCHED_FILES
+    has_json_name = "json" in path
+    limit = 2 * SEARCHED_FILES if has_csv_name or has_json_name else SEARCHED_FILES
     if findings.searched >= limit:
         return
     findings.searched += 1
@@ -287,7 +290,7 @@ def _has_text_column(text: str, has_csv_name: bool) -> bool:
     lines = text.lower().splitlines()[:searched_lines]
     if not any(COLUMN in names_in(line) for line in lines):
         return False
-    return _starts_table(text, COLUMN, records=0 if has_csv_name else 1)
+    return _starts_table(text, COLUMN, record_count=0 if has_csv_name else 1)
 
 
 def _is_table(text: str, has_csv_name: bool) -> bool:
@@ -299,21 +302,26 @@ def _is_table(text: str, has_csv_name: bool) -> bool:
 
     if len(names) < 2 or not all(_NAME.fullmatch(name) for name in names):
         return False
-    return _starts_table(text, names[-1], records=0 if has_csv_name else REGULAR_RECORDS)
+    return _starts_table(text, names[-1], record_count=0 if has_csv_name else REGULAR_RECORDS)
 
 
-def _starts_table(text: str, column: str, records: int) -> bool:
-    """Return True if a header has this column and others, and the first ``records`` match it."""
+def _starts_table(text: str, column: str, record_count: int) -> bool:
+    """Return True if ``text`` starts with a table that has ``column`` and at least one more column.
+
+    The first ``record_count`` records must have as many fields as the header.
+    """
     header = _header(text, column, is_whole=True)
     if not header or header.width < 2:
         return False
+    if record_count == 0:
+        return True
 
     layout = header.layout
-    if records and layout.padded:  # This could be prose, which has a space after each comma.
+    if layout.padded:  # This could be prose, which has a space after each comma.
         return False
 
     position = header.size
-    for _ in range(records):
+    for _ in range(record_count):
         record = layout.record.match(text + layout.line_end, position)
         if not record or len(layout.fields(record["text"])) != header.width:
             return False
@@ -353,14 +361,19 @@ def _end(path: str, codec: str) -> bytes:
 
 
 def _decompress_within_budget(path: str, codec: str, findings: Findings) -> bytes:
-    """Return a compressed file's text as UTF-8. If it is too large, note that and return b""."""
+    """Return a compressed file's text as UTF-8.
+
+    All files share a budget of UNPACKED_BYTES. If the file exceeds the remaining budget or is
+    damaged, mark the file as unchecked and return b"".
+    """
     budget = UNPACKED_BYTES - findings.unpacked
     if budget > 0:
-        # The workers report any damage, as they do if it is further into the file.
+        # Leave any damage for the workers to report.
         with suppress(Damaged), open_content(path) as source:
             content = source.read(budget)
             findings.unpacked += len(content)
-            if len(content) < budget:
+            is_whole_file = len(content) < budget
+            if is_whole_file:
                 return _text(content, codec).encode()
 
     findings.unchecked.add(path)

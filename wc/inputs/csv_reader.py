@@ -175,7 +175,7 @@ class RecordReader(SplitReader):
         facts = self._facts
         newline = facts.header.layout.newline if facts.header else "\n"
 
-        # Continue from the previous count, unless that went too far.
+        # Resume the previous count. If that count stopped beyond these records, start again.
         offset, lines = facts.line_count
         if offset > self.start:
             offset = 0
@@ -209,14 +209,14 @@ class RecordReader(SplitReader):
         size = self._split.size
 
         pieces = _blocks(read_at, mark_bytes, size)
-        if codec:
+        if codec:  # the file is not in UTF-8
             pieces = (text.encode() for text in codecs.iterdecode(pieces, codec, "replace"))
         pieces = csv_quoting.masked(pieces, reading.quoting)
         header, header_bytes = read_header(pieces, reading.csv_rules, reading.column)
 
-        if not self._is_batch:
-            # Apart from UTF-8, only encodings with one byte per character are divided into splits.
-            # In those, the header's size in characters is also its size in the file.
+        if not self._is_batch:  # a batch already knows where its records are
+            # `header.size` counts characters. With a codec, that is also the size in bytes, because
+            # such a file is only divided into splits if each character takes one byte.
             header_end = header.size if codec else mark_bytes + header_bytes
             self._facts.records_start = min(size, header_end)
             self._facts.records_end = _end_of_content(read_at, size, header.layout.filler)
@@ -255,8 +255,10 @@ class RecordReader(SplitReader):
             has_quotes=quoting not in ("none", "escaped"),
         )
         start = boundaries.find(split.offset, limit=end)
-        if start < end:
-            # If the last record is cut off at this limit, the tokenizer rejects it as too long.
+        has_records = start < end
+        if has_records:
+            # Extend the range to the end of the last record. If the limit cuts that record off,
+            # the tokenizer rejects the record as too long.
             end = boundaries.find(end, limit=min(split.size, end + LONGEST_RECORD))
         return _Span(start, end, is_last=end >= facts.records_end)
 
@@ -318,11 +320,14 @@ class Boundaries:
         return limit
 
     def _end_of_open_record(self, start: int, limit: int) -> int:
-        """Return the end of the record that has a quoted field open at ``start``, or ``limit``."""
+        """Return the end of the current record, given that ``start`` is inside a quoted field.
+
+        Returns ``limit`` if no end is found.
+        """
         available = limit - start
         length = FIRST_READ
         while True:
-            # With an opening quote in front, the rest of the record is a record in its own right.
+            # Put the field's opening quote back, so that the data can be parsed as a record.
             data = b'"' + self.read_at(start, min(length, available))
             if record := self.layout.record_in_bytes.match(data):
                 return start + record.end() - len(b'"')
@@ -343,35 +348,39 @@ class Boundaries:
         return open_quote is not None
 
     def _flips_before(self, line_start: int) -> Iterator[int]:
-        """Yield the offsets of the quotes that open or close a field, going back from a line.
+        """Yield the offset of each flip before a line, nearest first.
 
-        The search ends at the first point where no field can be open. That is an odd run of quotes
-        that is not at the start of a field, or a gap that is longer than any record.
+        A flip is a quote that opens or closes a field. The search stops at any point where no field
+        can be open, because the flips before such a point make no difference. A field cannot stay
+        open for more than LONGEST_RECORD bytes.
         """
-        known = self._nearest_known_state(line_start)
+        checkpoint = self._nearest_known_state(line_start)
         last_flip = line_start
-        searched_from = line_start  # moves towards the start of the file
+        position = line_start  # moves towards the start of the file
         read_size = FIRST_READ
 
-        while searched_from > known.line_start and last_flip - searched_from <= LONGEST_RECORD:
-            lines = self._lines_before(searched_from, known.line_start, read_size)
-            if not lines:
+        while position > checkpoint.line_start and last_flip - position <= LONGEST_RECORD:
+            lines = self._lines_before(position, checkpoint.line_start, read_size)
+            if not lines:  # the previous line is longer than any record
                 return
 
-            for run in self._odd_runs_backwards(lines):
-                offset = searched_from - run.start()  # the run was found in the reversed lines
-                is_flip = run["field_start"] is not None
-                if not is_flip or last_flip - offset > LONGEST_RECORD:
+            for quotes in self._odd_runs_backwards(lines):
+                if quotes["field_start"] is None:
+                    return  # no field is open after a quote in the middle or at the end of a field
+
+                offset = position - quotes.start()  # matches are measured from the end of `lines`
+                if last_flip - offset > LONGEST_RECORD:
                     return
                 last_flip = offset
                 yield offset
 
-            searched_from -= len(lines)
+            position -= len(lines)
             read_size = _next_read_size(read_size)
 
-        # An earlier search has already summed up the rest of the file.
-        if known.open_quote is not None and last_flip - known.open_quote <= LONGEST_RECORD:
-            yield known.open_quote
+        # Of all the flips before the checkpoint, only a quote that is still open matters.
+        open_quote = checkpoint.open_quote
+        if open_quote is not None and last_flip - open_quote <= LONGEST_RECORD:
+            yield open_quote
 
     def _nearest_known_state(self, line_start: int) -> QuoteState:
         """Return the last state up to this line, from an earlier search or the first record."""
@@ -393,13 +402,13 @@ class Boundaries:
         return re.finditer(f"{odd_run}(?P<field_start>{field_start})?".encode(), lines[::-1])
 
     def _lines_before(self, end: int, earliest: int, length: int) -> bytes:
-        """Read about ``length`` bytes of whole lines that end at ``end``.
+        """Return the whole lines in roughly the last ``length`` bytes before offset ``end``.
 
-        A line must start at ``earliest``, and no line before it is returned. Returns b"" if the
-        last line is longer than a record can be.
+        ``earliest`` is the start of the first line that may be returned. If ``length`` is too short
+        for even one line, more is read. Returns b"" if the line is longer than any record.
         """
-        # We only know that a line is whole if we also read the newline before it.
-        lowest_start = max(earliest, end - LONGEST_RECORD) - 1
+        first_line_start = max(earliest, end - LONGEST_RECORD)
+        lowest_start = first_line_start - 1  # the preceding newline proves that a line is whole
         newline = self.layout.newline.encode()
 
         while True:
@@ -524,7 +533,10 @@ def _encoded_cuts(data: bytes, codec: str, records: int, reading: Reading) -> It
 
 
 def _skip_same_lines(data: bytes, start: int, codec: str, utf8_lines: bytes) -> int:
-    """Return the offset in ``data`` that is as many lines after ``start`` as ``utf8_lines`` has."""
+    """Skip some lines in ``data``, beginning at ``start``, and return the offset after them.
+
+    ``data`` is encoded with ``codec``. ``utf8_lines`` is a UTF-8 copy of the lines to skip.
+    """
     if not utf8_lines:  # the "header" of JSON Lines is empty
         return start
 

@@ -91,6 +91,7 @@ class _Content(io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         """Put some decompressed data in ``buffer``, and return its length, or 0 at the end."""
         while True:
+            # A file can consist of several compressed streams, one after another.
             if self._stream.eof and not self._begin_next_stream():
                 return 0
 
@@ -100,8 +101,8 @@ class _Content(io.RawIOBase):
                 buffer[: len(piece)] = piece
                 return len(piece)
 
-            ran_out_of_input = needs_input and not data
-            if ran_out_of_input and not self._stream.eof:
+            is_end_of_file = needs_input and not data
+            if is_end_of_file and not self._stream.eof:  # the last stream is cut off
                 raise self._damaged("unexpected end of file")
 
     def _decompress(self, data: bytes, max_length: int) -> bytes:

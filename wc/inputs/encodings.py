@@ -150,12 +150,12 @@ def _line_start(read_at: ReadAt, offset: int, limit: int, newline: bytes) -> int
     if offset in (0, limit):
         return offset
 
-    # Begin with the code unit before the offset, since it may be the end of the previous line.
+    # A line starts exactly at the offset if a newline precedes it, so search from one step back.
+    # In UTF-16 and UTF-32, the search must also be aligned to a whole code unit.
     unit_bytes = len(newline)
-    previous_byte = offset - 1
-    previous_unit = previous_byte - previous_byte % unit_bytes
+    search_start = (offset - 1) // unit_bytes * unit_bytes
 
-    for block_start in range(previous_unit, limit, BLOCK_BYTES):
+    for block_start in range(search_start, limit, BLOCK_BYTES):
         block = read_at(block_start, BLOCK_BYTES)
         if after_newline := line_end(block, newline):
             return min(block_start + after_newline, limit)
@@ -211,16 +211,18 @@ def refusal(path: str, content: bytes, reading: Reading) -> str:
         return ""
 
     text = content.decode(codec or "utf-8", "replace")
-    if not mark_bytes and (reason := _mismatch(path, content, text, codec)):
+    is_codec_certain = mark_bytes > 0  # the file has a byte order mark
+    if not is_codec_certain and (reason := _mismatch(path, content, text, codec)):
         return reason
+
     if reading.errors == "strict" and invalid_offset is not None:
         return _invalid(codec, invalid_offset) if codec else _not_utf8(invalid_offset, content)
     return _explain_null_bytes(content, text, codec)
 
 
 def _explain_null_bytes(content: bytes, text: str, codec: str) -> str:
-    """Explain that a file's null bytes show it to be binary, or return "" if they do not."""
-    has_stray_nulls = codec not in WIDE and b"\0" in content
+    """Return an error message if null bytes show that a file is binary, or else ""."""
+    has_stray_nulls = codec not in WIDE and b"\0" in content  # nulls are normal in UTF-16 and -32
     if has_stray_nulls and _first_invalid(content, "utf-8") is not None:
         return "is not a text file. It contains null bytes and is not valid UTF-8."
 
@@ -233,25 +235,28 @@ def _explain_null_bytes(content: bytes, text: str, codec: str) -> str:
 
 
 def _mismatch(path: str, content: bytes, text: str, codec: str) -> str:
-    """Explain why ``codec`` would turn a file into nonsense without any error, or return "".
+    """Explain that a file is evidently not encoded with ``codec``, or return "".
 
-    ``content`` is the start of the file, and ``text`` is the result of decoding it with ``codec``.
+    Decoding with the wrong codec can give nonsense without raising an error. ``content`` is the
+    start of the file, and ``text`` is the decoded content. An empty ``codec`` means UTF-8.
     """
     has_spaces = " " in text or "\n" in text
     looks_like_text = has_spaces and "\0" not in text
-    if codec in WIDE and looks_like_text:
+    if codec in WIDE and looks_like_text:  # UTF-16 or UTF-32 was the right choice
         return ""
 
-    # The file may be in UTF-16 or UTF-32 although we expected something else...
+    # Is the file in UTF-16 or UTF-32, although we expected another encoding?
     if is_wide(content):
-        likely = likely_encoding(content) or "utf-16-le"
-        if likely != codec:
-            return f"looks like {likely} without a byte order mark. {_suggestion(likely)}"
+        likely_codec = likely_encoding(content) or "utf-16-le"
+        if likely_codec != codec:
+            advice = _suggestion(likely_codec)
+            return f"looks like {likely_codec} without a byte order mark. {advice}"
 
-    # ...or in UTF-8 despite --encoding. Decoding that as UTF-16 turns its spaces into other text.
+    # Is the file in UTF-8, although --encoding names another encoding?
     if codec:
-        lost_spaces = not has_spaces and _is_ascii_with_spaces(content)
-        if lost_spaces or _is_evidently_utf8(path, content):
+        # For example, ASCII text loses its spaces when it is decoded as UTF-16.
+        has_lost_spaces = not has_spaces and _is_ascii_with_spaces(content)
+        if has_lost_spaces or _is_evidently_utf8(path, content):
             return _really_utf8(codec)
     return ""
 

@@ -92,7 +92,7 @@ def _expand_local(
     pattern: str, reading: Reading, findings: Findings | None, progress: Callable[[int], None]
 ) -> tuple[list[InputFile], list[str]]:
     """Return the valid files that match a local glob, and an error message for each invalid one."""
-    # No files are checked while we list them, so the progress stays at 0.
+    # `progress` takes the number of files checked, which is still 0 during the listing.
     matches = _local_matches(pattern, progress=lambda: progress(0))
     matches = _without_working_files(matches, pattern, findings)
     starts = range(0, len(matches), PROGRESS_FILES)
@@ -129,18 +129,23 @@ def _local_matches(pattern: str, progress: Callable[[], None]) -> list[globs.Mat
         )
 
     # File names can contain brackets, so first see whether the pattern is simply a name.
-    name = pattern
-    if is_literal(pattern) and not os.path.isfile(pattern):
-        name = unescape(pattern)
+    name = _as_file_name(pattern)
     if os.path.isdir(name):  # Path.is_dir would raise if the parent is inaccessible
         raise InputError(f"{name} is a directory. Use a glob such as '{pattern}/*.txt' instead.")
     if os.path.isfile(name):
-        is_listed_as_regular = False  # so `inspect` checks the file's type itself
-        return [(name, is_listed_as_regular)]
+        can_skip_type_check = False  # only a directory listing spares `inspect` that check
+        return [(name, can_skip_type_check)]
 
     matches = _walk(pattern, progress)
     matches.sort(key=itemgetter(0))  # sorting by path is five times faster than by whole tuple
     return matches
+
+
+def _as_file_name(pattern: str) -> str:
+    """Return the file name that a pattern may stand for, such as "/a[1]" for "/a[[]1]"."""
+    if is_literal(pattern) and not os.path.isfile(pattern):
+        return unescape(pattern)
+    return pattern
 
 
 def _walk(pattern: str, progress: Callable[[], None]) -> list[globs.Match]:
@@ -214,16 +219,13 @@ def expand_all(
     """
     files: list[InputFile] = []
 
-    def report(seen: int) -> None:
-        progress(len(files) + seen)
+    def report(checked_count: int) -> None:
+        progress(len(files) + checked_count)
 
     for pattern in patterns:
-        # A path such as /dev/stdin would refer to a different file in any other process.
-        is_readable_here = in_process and os.path.exists(pattern.removeprefix(FILE))
-        if not is_readable_here and (problem := descriptor_problem(pattern)):
-            raise InputError(problem)
+        _reject_descriptor(pattern, in_process=in_process)
 
-        # `expand` reports nothing for a single file, and there may be thousands of such patterns.
+        # Thousands of patterns may name one file each, and `expand` reports no progress for those.
         if len(files) % PROGRESS_FILES == 0:
             progress(len(files))
         files += expand(pattern, reading, findings, none_ok=none_ok, progress=report)
@@ -232,6 +234,17 @@ def expand_all(
         return files  # already sorted, and without duplicates
     files_by_path = {file.path: file for file in files}
     return sorted(files_by_path.values(), key=attrgetter("path"))
+
+
+def _reject_descriptor(pattern: str, *, in_process: bool) -> None:
+    """Raise InputError for a path such as /dev/stdin, which is a different file in each process.
+
+    Such a path is allowed if it exists and this process will read it (``in_process``).
+    """
+    if in_process and os.path.exists(pattern.removeprefix(FILE)):
+        return
+    if problem := descriptor_problem(pattern):
+        raise InputError(problem)
 
 
 def _abridged(names: list[str]) -> list[str]:

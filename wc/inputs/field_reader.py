@@ -47,9 +47,9 @@ class FieldReader(Iterator[bytes]):
         self._pieces = _closable(self._source) if reading.is_csv else self._fields()
 
     def part(self) -> Part | None:
-        """Prepare the chunks for the tweets-csv tokenizer, and return what it must know about them.
+        """Set this reader up to yield standard CSV, and return a description of that CSV.
 
-        For any other tokenizer, this does nothing and returns None.
+        Only the tweets-csv tokenizer reads CSV. For other tokenizers, do nothing and return None.
         """
         if not self._reading.is_csv:
             return None
@@ -60,7 +60,7 @@ class FieldReader(Iterator[bytes]):
             self._pieces = _closable(chunks)
             return csv_part
 
-        # The tokenizer cannot parse this format, so rewrite the values as CSV with one column.
+        # The file is JSON Lines or has other quoting, so rewrite the values as a one-column CSV.
         self._pieces = self._text(chunks, csv_part)
         self._is_converted = True
         return _ONE_COLUMN
@@ -93,7 +93,7 @@ class FieldReader(Iterator[bytes]):
         self._quotes: list[tuple[int, str]] = []
 
     def _begin(self) -> tuple[Iterator[bytes], Part | None]:
-        """Return the current file's chunks, and their description unless they are JSON Lines."""
+        """Return the current file's chunks, along with a Part for CSV or None for JSON Lines."""
         source = self._source
         if isinstance(source, RecordReader):
             csv_part = source.part()
@@ -152,14 +152,16 @@ class FieldReader(Iterator[bytes]):
             quoting=reading.quoting,
         )
 
-        # The reader only knows standard CSV, so other kinds of quoting are hidden from it.
-        for values in reader.read(csv_quoting.masked(chunks, reading.quoting)):
+        # The reader only knows standard CSV. So we replace any other quotes and escapes with
+        # placeholders ("masking"), and restore them in the values.
+        masked_chunks = csv_quoting.masked(chunks, reading.quoting)
+        for values in reader.read(masked_chunks):
             if for_tweets:
                 records, _ = csv_quoting.without_nulls(_as_records(values))
                 yield csv_quoting.unmask(records, quote=b'""')
             else:
-                lines, nulls = csv_quoting.without_nulls(self._as_lines(values))
-                missing = values.count(b"") + nulls
+                lines, null_count = csv_quoting.without_nulls(self._as_lines(values))
+                missing = values.count(b"") + null_count
                 self._notes.add(RecordNotes(records=len(values), missing=missing))
                 yield csv_quoting.unmask(lines)
 

@@ -147,7 +147,10 @@ class Walk(Iterable[Match]):
                     raise
 
     def _visit(self, folder: str, indexes: set[int]) -> Iterator[Match]:
-        """Try the parts at ``indexes`` in a directory. Yield matches, and queue subdirectories."""
+        """Yield the matching files in a directory, and queue its matching subdirectories.
+
+        ``indexes`` selects the slash-separated parts of the pattern to try in this directory.
+        """
         indexes = self._enter(folder or "/", indexes)
         wildcard_indexes = {index for index in indexes if index in self._wildcards}
 
@@ -188,6 +191,7 @@ class Walk(Iterable[Match]):
 
     def _list(self, folder: str, indexes: set[int]) -> Iterator[Match]:
         """Yield the files in a directory that match, and queue the subdirectories that do."""
+        # Only the last part of the pattern can match files.
         file_regex = self._wildcards[self._last_index] if self._last_index in indexes else None
         links = []
         for entry in _scan(folder or "/"):
@@ -205,14 +209,18 @@ class Walk(Iterable[Match]):
             self._queue(folder, link, indexes)
 
     def _queue(self, folder: str, entry: os.DirEntry[str], indexes: set[int]) -> None:
-        """Plan a visit to a subdirectory or symlink if it matches a part at one of ``indexes``."""
+        """Queue a subdirectory or symlink for a visit if its name matches a part of the pattern.
+
+        ``indexes`` selects the parts to try. A matching `**` is tried again inside the
+        subdirectory. After any other match, the next part is tried there.
+        """
         next_indexes = set()
         for index in sorted(indexes):
             if not self._wildcards[index].fullmatch(entry.name):
                 continue
             if self._parts[index] == "**":
-                if not entry.is_symlink():
-                    next_indexes.add(index)  # `**` can go on to match further directories
+                if not entry.is_symlink():  # `**` does not follow symlinks
+                    next_indexes.add(index)
             elif index < self._last_index:
                 next_indexes.add(index + 1)
 

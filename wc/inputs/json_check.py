@@ -28,29 +28,35 @@ def refusal(path: str, content: bytes, reading: Reading, findings: Findings | No
     ``content`` is the start of the decompressed file. Raises OSError or Damaged if more of the file
     is needed and cannot be read.
     """
-    codec, _ = codec_of(content, reading.encoding)
-    codec = codec or "utf-8"
-    text = content.decode(codec, "replace")
-    is_whole = len(content) < HEAD_BYTES
-
     try:
-        # Parse the first lines even if nobody needs the field, because that raises any BadRecord.
-        if not is_whole:
-            text = _complete_lines(text)
-        lines = text.encode()
-        has_value = _has_value(lines, reading.column)
-        if not findings or findings.has_field:
-            return ""
-
-        if has_value:
-            findings.has_field = True
-        elif is_whole:
-            _search(path, [lines], reading.column, findings)
-        else:
-            _search_file(path, codec, reading.column, findings)
+        _check(path, content, reading, findings)
     except BadRecord as error:
         return f"cannot be read as JSON Lines. {error}"
     return ""
+
+
+def _check(path: str, content: bytes, reading: Reading, findings: Findings | None) -> None:
+    """Raise BadRecord if a file's first lines are malformed, and then look for the field."""
+    codec, _ = codec_of(content, reading.encoding)
+    codec = codec or "utf-8"
+    text = content.decode(codec, "replace")
+    is_whole_file = len(content) < HEAD_BYTES
+    if not is_whole_file:
+        text = _complete_lines(text)
+
+    first_lines = text.encode()
+    has_value = _has_value(first_lines, reading.column)  # this also validates the lines
+
+    # The search is over as soon as one of the job's files has the field.
+    if not findings or findings.has_field:
+        return
+
+    if has_value:
+        findings.has_field = True
+    elif is_whole_file:
+        _search(path, [first_lines], reading.column, findings)
+    else:
+        _search_file(path, codec, reading.column, findings)
 
 
 def _complete_lines(text: str) -> str:
@@ -81,18 +87,22 @@ def _search_file(path: str, codec: str, name: str, findings: Findings) -> None:
 
 def _search(path: str, pieces: Iterable[bytes], name: str, findings: Findings) -> None:
     """Read a file until a record has the field, or the job has used up its SEARCHED_BYTES."""
-    lines = _LineObserver(findings)
+    observer = _LineObserver(findings)
     pieces = chain(pieces, [b"\n"])  # the observer only sees lines that end in a newline
 
-    for values in json_field.read_field(pieces, name, fast=lines.observe):
-        has_field = values.count(None) < len(values)
-        if values and not has_field and _should_list_fields(path, findings):
-            findings.keys[path] = _field_names(lines.latest)
-            has_field = name in findings.keys[path]  # It may be null, like an empty column.
-
-        if has_field:
+    for values in json_field.read_field(pieces, name, fast=observer.observe):
+        if values.count(None) < len(values):  # some record has a value
             findings.has_field = True
             return
+
+        # List the fields that the records do have. A field that is always null still exists.
+        if values and _should_list_fields(path, findings):
+            field_names = _field_names(observer.latest)
+            findings.keys[path] = field_names
+            if name in field_names:
+                findings.has_field = True
+                return
+
         if findings.json_bytes > SEARCHED_BYTES:
             findings.may_have_field = True
             return

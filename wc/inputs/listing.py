@@ -122,7 +122,10 @@ def _candidates(system: FileSystem, pattern: str) -> Iterator[FileInfo]:
 
 
 def _may_contain_matches(directory: str, pattern_parts: list[str]) -> bool:
-    """Return True if a directory is worth listing, given that its parent was."""
+    """Return True if a directory can contain files that match the pattern.
+
+    The parent directories have already passed this test, so only the last name is compared.
+    """
     names = directory.split("/")
     if "**" in pattern_parts[: len(names)]:
         return True

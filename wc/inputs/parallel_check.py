@@ -96,8 +96,9 @@ def _with_helpers(
 ) -> Iterator[Result]:
     """Yield the result for each batch, using helper processes where possible.
 
-    This process checks a batch itself if the helper died, or if the job-wide findings changed,
-    because those affect how later files are checked.
+    Job-wide findings, such as "some file has the column", affect how later files are checked. A
+    helper only has a copy of them, so its reply is discarded if they have changed. This process
+    then checks the batch itself, as it does if a helper dies.
     """
     with ThreadPoolExecutor(helpers) as threads, ExitStack() as stack:
         pool = _HelperPool(helpers, stack, _job_wide(findings))
@@ -132,16 +133,16 @@ class _HelperPool:
     def ask(self, check: Check[Batch, Result], batch: Batch) -> _Reply[Result] | None:
         """Have an idle helper check a batch. Returns None if the helper dies."""
         helper = self._idle.get()
-        before = self.job_wide
+        findings_before = self.job_wide
         try:
-            pickle.dump((check, batch, before), helper.stdin)
+            pickle.dump((check, batch, findings_before), helper.stdin)
             helper.stdin.flush()
-            result, after = pickle.load(helper.stdout)  # noqa: S301 - from our own helper
+            result, findings_after = pickle.load(helper.stdout)  # noqa: S301 - our own helper
         except (OSError, EOFError, ValueError, pickle.UnpicklingError):
             return None
         finally:
             self._idle.put(helper)
-        return _Reply(result, before, after)
+        return _Reply(result, findings_before, findings_after)
 
 
 def _job_wide(findings: Findings | None) -> Findings | None:

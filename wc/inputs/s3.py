@@ -68,7 +68,9 @@ def list_directory(directory: str) -> Iterator[FileInfo]:
             break
         query["continuation-token"] = token
 
-    if page.findtext("{*}IsTruncated") == "true" or "ListBucketResult" not in page.tag:
+    is_listing = "ListBucketResult" in page.tag
+    is_truncated = page.findtext("{*}IsTruncated") == "true"
+    if is_truncated or not is_listing:
         raise OSError("The listing is incomplete. Check that the store supports ListObjectsV2.")
 
 
@@ -139,18 +141,25 @@ def _request_url(method: str, bucket: str, key: str, query: str) -> str:
     if is_anonymous():
         return f"{address}{key}?{query}"
 
-    # The address is either "https://s3.example.com/bucket/" or "https://bucket.s3.example.com/".
-    endpoint = address.removesuffix(f"/{bucket}/")
-    bucket_is_in_host_name = endpoint == address
-    segments = [key] if bucket_is_in_host_name else [bucket, key]
-    path = "/".join(segment for segment in segments if segment)
+    if address.endswith(f"/{bucket}/"):  # https://s3.example.com/bucket/
+        endpoint = address.removesuffix(f"/{bucket}/")
+        segments = [bucket, key]
+    else:  # https://bucket.s3.example.com/
+        endpoint = address
+        segments = [key]
 
-    # obstore cannot add a query, but it signs "ENDPOINT/BUCKET/" whatever the bucket's name is. So
-    # we pass the path and query as that name, and end it with "#" to cut off the final slash.
-    fake_bucket = f"{path}?{query}#"
-    signed = _signed_url(
-        fake_bucket, method, endpoint=endpoint.rstrip("/"), virtual_hosted_style_request=False
-    )
+    path = "/".join(segment for segment in segments if segment)
+    return _signed_with_query(method, endpoint.rstrip("/"), path, query)
+
+
+def _signed_with_query(method: str, endpoint: str, path: str, query: str) -> str:
+    """Return a signed URL for "ENDPOINT/PATH?QUERY".
+
+    obstore has no option for adding a query. However, it signs "ENDPOINT/BUCKET/" without checking
+    the bucket's name, so we pass the path and the query as that name.
+    """
+    fake_bucket = f"{path}?{query}#"  # the "#" turns obstore's final slash into a fragment
+    signed = _signed_url(fake_bucket, method, endpoint=endpoint, virtual_hosted_style_request=False)
     url, _, _ = signed.partition("#")
     return url
 
@@ -181,6 +190,8 @@ def _request(method: str, bucket: str, key: str, query: dict[str, str]) -> bytes
         RETRIES, backoff_factor=0.2, status_forcelist=TRANSIENT_STATUSES, raise_on_status=False
     )
     proxy = os.environ.get("AWS_PROXY_URL")
+    proxies = {"http": proxy, "https": proxy} if proxy else None
+
     with requests.Session() as session:
         session.mount(url, requests.adapters.HTTPAdapter(max_retries=retry))
         try:
@@ -188,10 +199,11 @@ def _request(method: str, bucket: str, key: str, query: dict[str, str]) -> bytes
                 method,
                 url,
                 timeout=TIMEOUT_SECONDS,
-                proxies={"http": proxy, "https": proxy} if proxy else None,
+                proxies=proxies,
                 verify=ssl.get_default_verify_paths().cafile or True,  # the same CAs as obstore
             )
-        except requests.RequestException as error:  # its message includes the signature
+        except requests.RequestException as error:
+            # Hide the error's message, which includes the URL's secret signature.
             raise OSError(
                 f"The listing failed ({type(error).__name__}). Check that the store is reachable."
             ) from None

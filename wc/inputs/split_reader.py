@@ -105,7 +105,7 @@ class SplitReader(Iterator[bytes]):
         return self._as_utf8(chain([first_piece[self.start :]], later_pieces), codec)
 
     def _read_range(self, read_at: ReadAt) -> Iterator[bytes]:
-        """Yield the words that start in the split, by moving both of its ends to a boundary."""
+        """Yield the split's text, moving both of its ends forward so that no word is cut."""
         size = self._split.size
         start = self._split.offset
         end = start + self._split.length
@@ -113,17 +113,18 @@ class SplitReader(Iterator[bytes]):
 
         if codec:  # in encodings other than UTF-8, the boundaries are the starts of lines
             start, end = encodings.line_range(read_at, size, start, end, codec)
-            stops = iter([end])
+            read_targets = iter([end])
         else:
             first_boundary = _first_boundary(read_at, size, start, limit=end)
             if first_boundary is None:
                 return  # no word starts in this split
             start = first_boundary
-            # This search advances in steps, so we can read a long word before we know its end.
-            stops = find_boundary(read_at, size, end)
+            # The search yields each offset that it reaches, and finally the boundary. We read up
+            # to each offset in turn, so a long word can be passed on before its end is found.
+            read_targets = find_boundary(read_at, size, end)
 
         self.start = max(start, mark_bytes)
-        yield from self._as_utf8(self._until(read_at, stops), codec)
+        yield from self._as_utf8(self._until(read_at, read_targets), codec)
 
     def _codec(self, read_at: ReadAt) -> tuple[str, int]:
         """Return the file's codec ("" for UTF-8) and the length of its byte order mark."""
@@ -281,11 +282,11 @@ def require_unchanged(
     """
     actual = storage.status(planned.path, file)
     if actual != (planned.size, planned.mtime_ns):
-        version = "version {}" if storage.is_url(planned.path) else "mtime {} ns"
+        template = "version {}" if storage.is_url(planned.path) else "mtime {} ns"
         raise _changed(
             planned.path,
-            f"{planned.size} bytes ({version.format(planned.mtime_ns)})",
-            f"{actual.size} bytes ({version.format(actual.version)})",
+            f"{planned.size} bytes ({template.format(planned.mtime_ns)})",
+            f"{actual.size} bytes ({template.format(actual.version)})",
         )
 
 

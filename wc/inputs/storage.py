@@ -277,10 +277,10 @@ def require_writable(directory: str) -> None:
 
 
 def _passes_dry_run(system: FileSystem, path: str) -> bool:
-    """Return True if the store rejects an upload only because its checksum is wrong.
+    """Try to prove that we have write access, without creating an object that we cannot delete.
 
-    Stores check permissions first, so this tests write access without creating an object that we
-    may be unable to delete. False is inconclusive, because some stores ignore the checksum.
+    We upload an object with a wrong checksum. Stores check permissions first, so an error about the
+    checksum proves that we have access. False proves nothing, because some stores ignore checksums.
     """
     bucket, _, key = path.partition("/")
     options = {**client_options(str(system.protocol)), "default_headers": WRONG_CHECKSUM}
@@ -417,7 +417,8 @@ def translate_errors(url: str, action: str = "access") -> Iterator[None]:
         raise
     except BaseException as error:
         # obstore panics on some malformed settings, and a Rust panic is not an Exception.
-        if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
+        is_client_failure = isinstance(error, Exception) or type(error).__name__ == "PanicException"
+        if not is_client_failure:
             raise
         # Suppress the original exception, because its traceback would reveal the full URL.
         raise StorageError(f"{printable(url)}: {_explain(error, url, action)}") from None

@@ -132,7 +132,7 @@ def _zstd_window_size(frame_header: bytes) -> int:
 
     flags = frame_header[0]
     if not flags & ZSTD_SINGLE_SEGMENT:
-        # The next byte is a tiny floating-point number, which starts at 1 KiB.
+        # The next byte gives a power of two from 1 KiB up, plus some eighths of that power.
         exponent, eighths = divmod(frame_header[1], 8)
         base = 1024 << exponent
         return base + eighths * base // 8
@@ -156,7 +156,7 @@ def _xz_window_size(block: bytes) -> int:
     if not setting:
         return 0
 
-    # The setting is a tiny floating-point number, which starts at 4 KiB.
+    # The settings 0, 1, 2, 3, 4, ... stand for 4, 6, 8, 12, 16, ... KiB.
     exponent, halves = divmod(ord(setting[1]), 2)
     base = 4096 << exponent
     return base + halves * base // 2

@@ -23,8 +23,9 @@ class EmptyRows:
 
         For example, "a,b\n,\n" yields "a,b\n". The ",\n" follows if a later chunk has content.
         """
-        content_end = len(piece.rstrip(self._filler))
-        if content_end == 0 and not self._in_row:
+        content_end = len(piece.rstrip(self._filler))  # filler is separators and whitespace
+        has_only_empty_rows = content_end == 0 and not self._in_row
+        if has_only_empty_rows:
             self._hold_back(piece)
             return
 
@@ -32,12 +33,14 @@ class EmptyRows:
         yield from map(zlib.decompress, self._held)
         self._held = []
 
-        # The last row with content runs up to its line ending, which may be in a later chunk.
+        # Yield everything up to the end of the last row with content.
         newline = piece.find(self._newline, content_end)
         self._in_row = newline < 0
-        row_end = len(piece) if self._in_row else newline + 1
-        yield piece[:row_end]
-        self._hold_back(piece[row_end:])
+        if self._in_row:  # the row continues in the next chunk
+            yield piece
+        else:
+            yield piece[: newline + 1]
+            self._hold_back(piece[newline + 1 :])
 
     def _hold_back(self, rows: bytes) -> None:
         if rows:

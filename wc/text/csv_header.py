@@ -222,11 +222,13 @@ def separator_hint(text: str) -> tuple[int, str]:
 
 
 def readings(text: str, start: int, separators: str, column: str) -> list[Header] | None:
-    """Return a header for each cell of the row at ``start`` that could be the requested column.
+    """Parse the row at ``start``, and return a Header for each cell that could be ``column``.
 
-    Each separator is tried in turn. An exact match wins. Otherwise, we take the first separator
-    that gives any cells with a similar name, so the row `id;Text;TEXT` has two readings for "text".
-    Returns None if the row is incomplete.
+    Each separator is tried in turn, and a cell with the exact name wins. If there is no such cell,
+    we use the first separator that gives similar names. For example, looking for "text" in the row
+    `id;Text;TEXT` gives two headers.
+
+    Returns an empty list if no cell matches, or None if the row is incomplete.
     """
     similar: list[Header] = []
     for separator in separators:

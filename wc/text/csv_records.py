@@ -94,12 +94,13 @@ class Records:
             self._check_words(data, values)
         self._check_quotes(data[:parsed_bytes])
 
-        # Parsing only stops at a complete record if that record has too many fields.
+        # The rest should be an incomplete record. A complete record would have been parsed, unless
+        # it has too many fields.
         rest = self._advance(data, parsed_bytes, records=len(values))
-        if record := self._any_record.match(rest):
-            raise self.error(self._too_many_fields(record["text"]))
+        if wide_record := self._any_record.match(rest):
+            raise self.error(self._too_many_fields(wide_record["text"]))
 
-        if not self._verbatim:
+        if not self._verbatim:  # like pandas, turn missing values into "nan"
             values = [b"nan" if value in MISSING else value for value in values]
         return values, rest
 
@@ -108,7 +109,10 @@ class Records:
         return bad_record(self._number, self._line, problem)
 
     def _after_fast_path(self, data: bytes) -> bytes:
-        """Note any escapes, let the fast path read what it can, and return the rest of the data."""
+        """Let the fast parser consume as many records as it can, and return the remaining data.
+
+        Any backslash escapes and stray quotes in the consumed records are still noted.
+        """
         escaped_bytes = self._check_escapes(data)
         if not self._fast or QUOTED_ESCAPE in data:  # only Python handles Spark's escapes
             return data
@@ -143,7 +147,7 @@ class Records:
                 rows.pop()
                 end -= len(unparsed)
 
-        if QUOTED_ESCAPE in data:
+        if QUOTED_ESCAPE in data:  # the data has Spark's backslash escapes
             return [_spark_value(quoted, unquoted) for quoted, unquoted, _ in rows], end
         return [quoted.replace(b'""', b'"') + unquoted for quoted, unquoted, _ in rows], end
 
@@ -155,16 +159,17 @@ class Records:
         if width == 1:
             advice.append("For a TSV file with one column, add `sep=` and a tab as its first line.")
 
-        is_first_record = self._number == 2
-        if is_first_record and len(fields) == width + 1:
+        is_first_record = self._number == 2  # the header is record 1
+        header_may_lack_name = is_first_record and len(fields) == width + 1
+        if header_may_lack_name:
             advice += _advice_on_short_header(self.header.layout.separator, fields)
-            # The header is probably at fault, so only blame quotes that look wrong in any case.
+            # Only blame the quotes if they would look wrong even under a wide enough header.
             widened_header = self.header._replace(names=fields)
-            has_odd_quote = find_odd_quote(record, widened_header) is not None
+            may_be_misquoted = find_odd_quote(record, widened_header) is not None
         else:
-            has_odd_quote = b'"' in record
+            may_be_misquoted = b'"' in record
 
-        if has_odd_quote or b"\\" in record:
+        if may_be_misquoted or b"\\" in record:
             advice.append(OTHER_QUOTING)
         return " ".join(advice)
 

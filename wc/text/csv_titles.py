@@ -70,14 +70,17 @@ def find_header(text: str, column: str = COLUMN, final: bool = False) -> Header 
 
     # Usually, the first row names the column and looks like a header in every way.
     start, separators = csv_header.separator_hint(text)
-    readings = csv_header.readings(text, start, separators, column)
-    if readings is None:
+    candidates = csv_header.readings(text, start, separators, column)
+    if candidates is None:  # the first row is incomplete
         return None
-    header = csv_header.only_reading(text, readings, column) if readings else None
-    if header and _likeness(header, column).has_every_sign:
-        return header
 
-    # Otherwise, compare the first few rows, once we have all of them.
+    header = None
+    if candidates:
+        header = csv_header.only_reading(text, candidates, column)
+        if _likeness(header, column).has_every_sign:
+            return header
+
+    # The first row may be a title. Compare it with the next few rows, once we have all of them.
     rows = _first_rows(text)
     has_enough_text = final or len(rows) == _EXAMINED_ROWS or len(text) >= SEARCHED
     if not has_enough_text:
@@ -110,27 +113,28 @@ def _header_below_titles(text: str, rows: list[re.Match[str]], column: str) -> H
 def _reject_better_rival(text: str, header: Header, rows: list[re.Match[str]], column: str) -> None:
     """Raise BadRecord if a later row looks more like the header than ``header`` does."""
     for rival in _rivals(text, header, rows, column):
-        if not _likeness(rival, column).is_stronger_than(_likeness(header, column)):
-            continue
+        if _likeness(rival, column).is_stronger_than(_likeness(header, column)):
+            line = header.line(text)
+            raise BadRecord(
+                f"Lines {line} and {rival.line(text)} both look like a header with a column named "
+                f"{column!r}. If line {line} is a title, delete it. "
+                f"Otherwise, {_how_to_choose(header, column)}."
+            )
 
-        name = header.column_name
-        exact_name_would_settle_it = name != column and _likeness(header, name).has_every_sign
-        if exact_name_would_settle_it:
-            remedy = f"use --column {shlex.quote(name)}"
-        else:
-            remedy = "give the column a unique name and pass that name to --column"
 
-        line = header.line(text)
-        raise BadRecord(
-            f"Lines {line} and {rival.line(text)} both look like a header with a column named "
-            f"{column!r}. If line {line} is a title, delete it. Otherwise, {remedy}."
-        )
+def _how_to_choose(header: Header, column: str) -> str:
+    """Tell the user how to make us accept this row as the header."""
+    # If the user asked for "text" and the row has "Text", the exact spelling may be all it lacks.
+    exact_name = header.column_name
+    if exact_name != column and _likeness(header, exact_name).has_every_sign:
+        return f"use --column {shlex.quote(exact_name)}"
+    return "give the column a unique name and pass that name to --column"
 
 
 def _candidates(
     text: str, rows: list[re.Match[str]], column: str, first: int = 0
 ) -> Iterator[tuple[int, list[Header]]]:
-    """Yield the index of each row that names the column, and the ways to read it as a header.
+    """Yield the index of each row that names the column, with a Header for each matching cell.
 
     The search starts with the row at index ``first``.
     """
@@ -163,10 +167,14 @@ def _rivals(text: str, header: Header, rows: list[re.Match[str]], column: str) -
 
 
 def _is_record(header: Header, table: list[list[str]], row_index: int) -> bool:
-    """Return True if a row of the ``table`` below the header evidently holds values, not names."""
+    """Return True if a row is evidently a record, although it contains the column's name.
+
+    ``table`` holds the cells of the rows below the header, and ``row_index`` selects the row.
+    """
     row = table[row_index]
+    has_one_column = _width(header.names) < 2
     fits_header = header.column < len(row) <= header.width
-    if _width(header.names) < 2 or not fits_header:
+    if has_one_column or not fits_header:
         return False
 
     cells = _filled_cells(row)

@@ -59,13 +59,14 @@ def read_field(
 ) -> Iterator[list[str | None]]:
     """Yield the field's values after each chunk of valid UTF-8. A missing value is None.
 
-    ``fast`` may take any number of valid lines from the start of each chunk, and their values are
-    left out. Raises BadRecord for the first malformed line.
+    ``fast`` is an optional faster parser, which gets each chunk first. The lines that it consumes
+    are skipped here. Raises BadRecord for the first malformed line.
     """
     pending: list[bytes] = []  # the chunks of the current line
     line_bytes = 0
     line_number = 1
     for piece in pieces:
+        # Collect chunks until the current line is complete.
         newline = piece.find(b"\n")
         line_bytes += len(piece) if newline < 0 else newline + 1
         if line_bytes > LONGEST_LINE:
@@ -75,6 +76,7 @@ def read_field(
         if newline < 0:
             continue
 
+        # Parse all the complete lines, and keep the unfinished last line for the next round.
         data = b"".join(pending)
         consumed = fast(data, name) if fast else Consumed()
         line_number += consumed.lines
@@ -154,12 +156,14 @@ def _record_type(name: str) -> Any:
 
     - `value` reads the key "a.b.c".
     - `nested` reads the key "a", as a struct of the same kind for the name "b.c".
-    - `longer3` reads the key "a.b", and only accepts null. That leaves such lines to `_read_each`.
+    - `longer3` reads the three-character key "a.b". Any value but null makes decoding fail on
+      purpose, so that the caller falls back to the slower `_read_each`.
     """
     types: dict[str, Any] = {"value": str | None}
     keys = {"value": name}
 
     if "." in name:
+        # "a.b.c" divides into ("a", "b.c") and ("a.b", "c").
         first_division, *later_divisions = _divisions(name)
         outer_key, inner_name = first_division
         types["nested"] = _record_type(inner_name) | None
@@ -240,12 +244,12 @@ def _find(node: object, name: str) -> object:
         return None
 
     # A key with the exact name takes precedence. Then try dividing the name at each of its dots.
-    value = node.get(name)
+    if (value := node.get(name)) is not None:
+        return value
     for outer, inner in _divisions(name):
-        if value is not None:
-            break
-        value = _find(node.get(outer), inner)
-    return value
+        if (value := _find(node.get(outer), inner)) is not None:
+            return value
+    return None
 
 
 def _text(value: object, name: str, number: int) -> str:

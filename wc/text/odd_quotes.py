@@ -49,27 +49,32 @@ def escaped_characters(data: bytes) -> bytes:
 
 
 def find_escape(records: bytes, header: Header, escaped: bytes) -> Oddity | None:
-    r"""Find the first of the escapes that databases write.
+    r"""Find the first backslash escape which suggests that a database exported these records.
 
-    Escapes are ignored if a database would not have written the other backslashes, as in C:\Users.
-    CSV with commas often holds source code, so there, the only sign is a field that is just \N.
-
-    ``escaped`` is the result of `escaped_characters`, and must not be empty.
+    ``escaped`` holds each distinct byte that follows a backslash, and must not be empty.
     """
     separator = header.layout.separator.encode()
-    may_be_tsv = separator in (b"\t", b"|") or header.width == 1
-    if may_be_tsv and set(escaped) <= set(_DATABASE_ESCAPES):
-        return Oddity(records.index(b"\\"), "escaped")
-    if b"N" not in escaped:
-        return None
 
-    # Searching for the \N is fastest, so only then look back past it at the previous character.
-    field_ends = separator + rb"\r\n"
-    starts_field = rb"(?<![^%b]\\N)" % field_ends
-    ends_field = rb"[%b]" % field_ends
-    if null := re.search(rb"\\N" + starts_field + ends_field, records):
-        return Oddity(null.start(), "escaped")
+    # In TSV, any escape counts, unless some backslashes are evidently text, as in C:\Users.
+    may_be_tsv = separator in (b"\t", b"|") or header.width == 1
+    has_only_database_escapes = set(escaped) <= set(_DATABASE_ESCAPES)
+    if may_be_tsv and has_only_database_escapes:
+        return Oddity(records.index(b"\\"), "escaped")
+
+    # Other files often hold source code with backslashes, so only a null field counts.
+    if b"N" in escaped and (null_field := _find_null_field(records, separator)):
+        return Oddity(null_field.start(), "escaped")
     return None
+
+
+def _find_null_field(records: bytes, separator: bytes) -> re.Match[bytes] | None:
+    r"""Find the first field that is just \N, which is how databases write NULL."""
+    delimiters = separator + rb"\r\n"
+
+    # The search is fastest if the pattern starts with the \N, so look behind only after a match.
+    preceded_by_delimiter = rb"(?<![^%b]\\N)" % delimiters
+    followed_by_delimiter = rb"[%b]" % delimiters
+    return re.search(rb"\\N" + preceded_by_delimiter + followed_by_delimiter, records)
 
 
 def find_odd_quote(records: bytes, header: Header) -> Oddity | None:
@@ -108,10 +113,13 @@ def _seems_merged(
     """
     field_count = len(header.layout.fields(record.decode("latin-1")))
     fields_without_quoting = len(patterns.field_boundary.findall(record)) + 1
-    if fields_without_quoting <= field_count:
+    quotes_hide_separators = fields_without_quoting > field_count
+    if not quotes_hide_separators:
         return False
-    if field_count < header.width:
+    if field_count < header.width:  # the hidden separators would explain the missing fields
         return True
+
+    # The record has enough fields, but its quotes may still enclose several whole rows.
     return _looks_like_rows(record, header.layout, header.width) and not file_needs_quotes()
 
 
@@ -131,34 +139,39 @@ def _remedy(text: bytes) -> str:
 
 
 def _looks_like_rows(record: bytes, layout: Layout, width: int) -> bool:
-    """Return True if most of a record's lines would pass for records if quotes were text."""
+    """Return True if most lines of a multi-line record look like separate rows of the table.
+
+    Such a line has ``width`` fields, and starts in the same way as the record does.
+    """
     patterns = _patterns(layout, width)
     if patterns.deliberate_quotes.search(record):
         return False
 
     separator = layout.separator.encode()
     lines = [line for line in record.split(layout.newline.encode()) if line.strip()]
-    first_key = _first_field(lines[0], separator)
+    record_id = _first_field(lines[0], separator)
 
-    full_lines = [line for line in lines if len(patterns.field_boundary.findall(line)) == width - 1]
-    rows = [line for line in full_lines if _starts_like_row(line, separator, first_key)]
+    row_count = 0
+    for line in lines:
+        field_count = len(patterns.field_boundary.findall(line)) + 1
+        if field_count == width and _starts_like_row(line, separator, record_id):
+            row_count += 1
 
-    # Text can have a comma without a space, so two lines with one comma each prove little.
-    is_weak_evidence = width == 2 and separator != b"\t" and not first_key.isdigit()
+    # Two lines with one comma each could be ordinary text, unless they start with numeric IDs.
+    is_weak_evidence = width == 2 and separator != b"\t" and not record_id.isdigit()
     minimum_rows = 3 if is_weak_evidence else 2
-    return len(rows) >= minimum_rows and len(rows) > len(lines) / 2
+    return row_count >= minimum_rows and row_count > len(lines) / 2
 
 
-def _starts_like_row(line: bytes, separator: bytes, first_key: bytes) -> bool:
-    """Return True if a line's first field resembles ``first_key``, that of a real record."""
-    key = _first_field(line, separator)
-    if first_key and not key:
-        # A line that starts with a separator may just be indented, unless it has another one later.
+def _starts_like_row(line: bytes, separator: bytes, record_id: bytes) -> bool:
+    """Return True if a line's first field resembles ``record_id``, a real record's first field."""
+    line_id = _first_field(line, separator)
+    if record_id and not line_id:
+        # A separator at the start of the line may just be indentation, so require a second one.
         return separator in line[1:].lstrip()
 
-    has_numeric_ids = first_key.isdigit()
-    if has_numeric_ids:
-        return bool(re.search(rb"\d", key))
+    if record_id.isdigit():
+        return bool(re.search(rb"\d", line_id))
     return True
 
 

@@ -70,7 +70,7 @@ def find_boundary(read_at: ReadAt, size: int, offset: int) -> Iterator[int]:
 
 
 def _unit_boundary(data: bytes, index: int) -> int:
-    """Return ``index`` if a character starts there, or else the end of the character that it is in.
+    """Round ``index`` up to the nearest boundary between UTF-8 characters.
 
     An invalid UTF-8 sequence is treated as one character. ``data`` must include the three bytes
     before ``index``, unless they would be before the start of the file.

@@ -93,16 +93,16 @@ class ColumnReader:
         yield self.finish()
 
     def feed(self, piece: bytes) -> list[bytes]:
-        """Consume a chunk, and return the values of the records that have been parsed since."""
+        """Consume a chunk, and return the column's value in each newly parsed record."""
         values = []
 
-        # Until the header is known, we cannot tell which rows are empty.
+        # Read the header first, because we need its separator to recognize empty rows.
         while piece and not self.header:
-            piece = self._add(piece)
+            piece = self._add(piece)  # returns whatever did not fit in the buffer
             if self._buffer.is_due():
                 values += self.flush()
 
-        if not self._empty_rows:
+        if not self._empty_rows:  # there is no filter for empty rows
             return values + self._feed_records(piece)
 
         # Empty rows are held back, in case they turn out to be at the end of the file.
@@ -132,13 +132,13 @@ class ColumnReader:
     def _flush_header(self, data: bytes, final: bool) -> list[bytes]:
         """Try to parse the header from the start of a file, and return the values that follow."""
         parsed = _parse_header(data, self._rules, self._column, final)
-        if parsed is None:
+        if parsed is None:  # the header is incomplete, so wait for more data
             self._buffer.keep(data)
             return []
 
         header, header_bytes = parsed
         header_lines = data.count(header.layout.newline.encode(), 0, header_bytes)
-        self._buffer.keep(b"")
+        self._buffer.keep(b"")  # empty the buffer, because the records are fed in again below
         self._begin(header, line=header_lines + 1, last=True)
         return self.feed(data[header_bytes:])
 
@@ -210,7 +210,7 @@ def read_header(
         data = bytes(buffer)
         if header_and_size := _parse_header(data, rules, column, is_final):
             return header_and_size
-        buffer.keep(data)  # The header is incomplete, so try again with twice as much.
+        buffer.keep(data)  # The header is incomplete. Retry once the buffer has doubled.
     raise _bad_header(buffer.too_long)
 
 

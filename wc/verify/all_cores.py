@@ -54,13 +54,13 @@ def count(files: Sequence[File], reading: Reading, folder: Path, progress: Progr
         shares = _shares(files, reading, part_bytes=PART_BYTES)
         return _in_parallel(shares, reading, folder, progress)
     except ValueError:
-        may_have_cut_a_record = reading.has_records and any(
-            file.size > PART_BYTES for file in files
-        )
+        has_large_file = any(file.size > PART_BYTES for file in files)
+        may_have_cut_a_record = reading.has_records and has_large_file
         if not may_have_cut_a_record:
             raise
 
-    # Try again with whole files. If one really is malformed, this also finds the right line.
+    # Dividing a large file may have caused the error, so try again with whole files. If a file
+    # really is malformed, the new error also has the right line number.
     shares = _shares(files, reading, part_bytes=sys.maxsize)
     return _in_parallel(shares, reading, folder, progress)
 

@@ -86,12 +86,16 @@ def recount_table(
 def _recount(
     origins: Iterable[tuple[Manifest, bytes]], spec: JobSpec, folder: Path, progress: Progress
 ) -> tuple[Table, RecountReply]:
-    """Return the counts of the hosts' input, and a reply for which the caller fills in "words"."""
+    """Count the input of several hosts, and return the counts and a summary of the files.
+
+    The summary's "words" is a placeholder that the caller must fill in.
+    """
     times_counted: Counter[File] = Counter()
     files: list[File] = []
     for manifest, dropped in origins:
         inputs = _inputs_of(manifest, dropped)
-        times_counted.update(inputs)
+        times_counted.update(inputs)  # a stream may have sent the same input several times
+
         # A stream can have several batches from the same file, but we list each file once.
         files_by_path = {file.path: file for file in inputs}
         files.extend(files_by_path.values())
@@ -237,7 +241,8 @@ def _without_differences(
     published = dict(store.published())
     extent = store.extent()
 
-    # In one pass, compare the merged counts, and collect the words that ought to be published.
+    # ``table`` holds the expected counts. In a single pass, compare them with the replica's merged
+    # counts, and collect the most frequent words, which the replica should have published.
     cutoff = _publishing_cutoff(published, spec.publish)
     expected_top: dict[str, int] = {}
     distinct = 0
@@ -247,14 +252,18 @@ def _without_differences(
         expected_top |= _at_or_above(cutoff, words, counts)
         distinct += len(words)
 
-    merged_has_extra_words = merged is not None and len(merged) != distinct
-    expected_extent = Extent(len(expected_top), distinct, spec.publish)
-    has_wrong_extent = extent is not None and extent != expected_extent  # older versions have none
-    if merged_has_extra_words or has_wrong_extent:
+    if merged is not None and len(merged) != distinct:  # the replica has extra words
         return None
 
-    exceeds_limit = 0 < spec.publish < len(published)
-    if exceeds_limit or published != expected_top:
+    # The extent records how many of the words were published. Older versions do not store one.
+    expected_extent = Extent(len(expected_top), distinct, spec.publish)
+    if extent is not None and extent != expected_extent:
+        return None
+
+    has_limit = spec.publish > 0
+    if has_limit and len(published) > spec.publish:
+        return None
+    if published != expected_top:
         return None
 
     return {

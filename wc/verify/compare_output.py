@@ -136,7 +136,8 @@ def _summarize(paired: Iterable[_PairedCounts], limit: int) -> Comparison:
     different = 0
     first_differences: list[Difference] = []
     for counts in paired:
-        words += len(counts.expected) - counts.expected.count(0)
+        unexpected_words = counts.expected.count(0)  # these occur only in the output
+        words += len(counts.expected) - unexpected_words
         tokens += sum(counts.expected)
 
         if differences := counts.differences():

@@ -60,10 +60,12 @@ def text_of(disk: BufferedReader, part: Part, errors: str) -> TextIOWrapper:
     chunks = _streams(disk, kind) if kind else _until(disk, part.end or sys.maxsize)
     chunks = chain([csv_header], chunks)
 
-    # The manifest says whether there is a byte order mark, except in compressed files.
-    first_bytes = _take_at_least(chunks, len(codecs.BOM_UTF32))
+    first_bytes = _take_at_least(chunks, len(codecs.BOM_UTF32))  # enough for any byte order mark
+
+    # `part.marked` says whether a plain file has a mark. For a compressed file, we have to look.
     may_have_mark = part.marked or bool(kind)
-    codec = codec_of(first_bytes if may_have_mark else b"", part.encoding)
+    possible_mark = first_bytes if may_have_mark else b""
+    codec = codec_of(possible_mark, part.encoding)
     if part.marked and codec == "utf-8":  # the codecs for UTF-16 and UTF-32 skip their own marks
         first_bytes = first_bytes.removeprefix(codecs.BOM_UTF8)
 

@@ -222,13 +222,13 @@ def _letters_2(spaced_counts: Counter[str], rules: int = 2) -> Counter[str]:
 
 def _marked_letters(text: str, rules: int) -> list[str]:
     """Return the lowercased runs of letters in a text, including their marks and inner joiners."""
-    if rules > 2:
+    if rules > 2:  # from version 3 on, characters newer than Unicode 14 separate words
         text = later_character().sub(" ", text)
 
-    # Classify each character as a letter (L), a mark (M), a joiner (J) or something else.
+    # Write one code for each character: L for a letter, M for a mark, J for a joiner and so on.
     kinds = "".join("J" if character in _JOINERS else category(character)[0] for character in text)
 
-    # A word starts with a letter, and does not end with a joiner.
+    # Find the words in the codes. A word starts with a letter, and does not end with a joiner.
     runs = re.finditer("L[LMJ]*(?<!J)", kinds)
     return [_lower(text[run.start() : run.end()], rules) for run in runs]
 

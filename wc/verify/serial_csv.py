@@ -94,16 +94,16 @@ def tweets(texts: Iterable[str]) -> str:
 
 
 def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Part]:
-    """Divide a UTF-8 file into parts of roughly ``size`` bytes, where records probably start.
+    """Divide a UTF-8 file of CSV or JSON Lines into parts of roughly ``size`` bytes.
 
-    The guess assumes that quotes come in pairs, but the counts never depend on it. If the first
-    part does not end inside a quoted field, the second starts with a record, and so on. Otherwise,
-    reading the parts raises ValueError, and the caller must read the whole file instead.
+    We guess where records end by assuming that quotes come in pairs. A wrong guess cannot give
+    wrong counts, because the first bad cut leaves a part that ends inside a quoted field. Reading
+    that part raises ValueError, and the caller must then read the whole file instead.
     """
     begin = disk.read(HEADER_CHARACTERS).decode(errors="surrogateescape")
     is_json = serial_json.is_json(begin, has_titles=not whole.by_field)
     header_bytes = 0 if is_json else _header_bytes(begin, whole, rules)
-    if header_bytes is None:
+    if header_bytes is None:  # the file is not suitable for dividing
         yield whole
         return
 
@@ -115,7 +115,7 @@ def cut(disk: BufferedReader, whole: Part, rules: int, size: int) -> Iterator[Pa
             continue
 
         yield part._replace(end=end)
-        part = whole._replace(start=end, header=header_bytes, encoding="")
+        part = whole._replace(start=end, header=header_bytes, encoding="")  # "" means UTF-8
         if is_json:  # There are no quotes to count, so let the search jump to the next cut.
             disk.seek(end + size)
     yield part
@@ -284,16 +284,17 @@ def _csv_values(chunks: Iterator[str], rules: int, part: Part) -> Iterator[list[
 def _column(chunks: Iterator[str], dialect: _Dialect, *, is_masked: bool) -> Iterator[list[str]]:
     """Yield the column's values.
 
-    A regular expression reads the records as long as they are regular, because it is several times
-    as fast as the csv module. That module takes over at the first record that is not.
+    Simple records are read with a regular expression, which is several times as fast as the csv
+    module. The csv module takes over at the first unusual record, such as one with missing fields.
     """
     unread = ""
-    if dialect.width > 1 and not dialect.padded and not dialect.marks_quotes:
+    needs_csv_module = dialect.width <= 1 or dialect.padded or dialect.marks_quotes
+    if not needs_csv_module:
         reader = _RegularReader(dialect)
         for chunk in chunks:
             texts, unread = reader.read(unread + chunk)
             yield [_unmasked(text) for text in texts] if is_masked else texts
-            if len(unread) >= CHUNK:  # the reader seems to be stuck at an irregular record
+            if len(unread) >= CHUNK:  # the reader seems to be stuck at an unusual record
                 break
 
     for _, fields in _rows(chain([unread], chunks), dialect):
@@ -310,14 +311,16 @@ class _RegularReader:
     def read(self, text: str) -> tuple[list[str], str]:
         """Return the values of the regular records at the start of ``text``, and the remainder."""
         # Each row is (quoted value, unquoted value, unread text), and at most one of them is set.
-        rows = _record(self._dialect, self._is_careful).findall(text)
+        # Only the last row can have unread text, in which case that row is not a record.
+        pattern = _record(self._dialect, self._is_careful)
+        rows = pattern.findall(text)
         unread = ""
         if rows:
             _, _, unread = rows[-1]
         if unread:
             rows.pop()
 
-        # The fast pattern can mistake two lines for one record. If it has, stop using it.
+        # The fast pattern can mistake two lines for one record. If so, switch to the careful one.
         if not self._is_careful and self._overran_a_line(text, rows, unread):
             self._is_careful = True
             return self.read(text)
@@ -337,8 +340,8 @@ def _record(dialect: _Dialect, is_careful: bool) -> re.Pattern[str]:
 
     Its three groups are the column's quoted text, its unquoted text and that remaining text.
 
-    Unless ``is_careful`` is set, only the last field stops at a line break, because excluding just
-    the separator is twice as fast. The other fields can then wrongly run into the next line.
+    With ``is_careful``, every unquoted field stops at a line break. Without it, only the last field
+    does. That is twice as fast, but the other fields can wrongly run into the next line.
     """
     separator = re.escape(dialect.separator)
     fields = []
@@ -440,7 +443,8 @@ def _dialect(begin: str, rules: int, column: str, quoting: str) -> _Dialect:
         return _plain_dialect(text, column)._replace(start=mark_length)
 
     dialect = _detect(text, column, rules)
-    if quoting == "escaped" and dialect.width == 1:  # TSV, whose commas are not escaped
+    if quoting == "escaped" and dialect.width == 1:
+        # This is TSV with one column, so its commas are text although they are not escaped.
         dialect = dialect._replace(separator="\t")
     return dialect._replace(start=mark_length + dialect.start, marks_quotes=quoting == "spark")
 
@@ -482,8 +486,9 @@ def _skip_blank_lines(text: str, start: int) -> int:
 def _as_header(begin: str, start: int, separators: str, column: str) -> _Dialect | None:
     """Return the dialect of the row at offset ``start``, or None if it does not name the column.
 
-    An exact match with any separator wins. Otherwise, the first separator that gives any similar
-    names must give exactly one.
+    Each separator is tried in turn, and a cell with the exact name wins. If there is no such cell,
+    we ignore case and spaces, and use the first separator that gives a match. Several matches are
+    ambiguous, so they give None.
     """
     wanted = column.strip().lower()
     similar: list[_Dialect] = []
@@ -553,10 +558,10 @@ def _end_of_title(begin: str, start: int) -> int:
 
 
 def _place_after(character: str, place: _Place) -> _Place:
-    """Return where the scan of a title row is after it reads one more character."""
+    """Return the next state of the scanner that tracks whether a title row is inside quotes."""
     if place is _Place.IN_QUOTES:
         return _Place.BEFORE_TEXT if character == '"' else _Place.IN_QUOTES
-    if character == '"' and place is not _Place.IN_TEXT:
+    if character == '"' and place is not _Place.IN_TEXT:  # a quote within text opens nothing
         return _Place.IN_QUOTES
 
     is_padding = character == " " and place is _Place.AFTER_SEPARATOR
@@ -577,7 +582,8 @@ def _rows(chunks: Iterable[str], dialect: _Dialect) -> Iterator[tuple[int, list[
             raise ValueError("The file ends inside a quoted field.")
 
         if len(fields) <= 1:
-            # Only the line itself shows whether this is a blank line or a quoted blank field.
+            # A line of spaces is blank, but a quoted field of spaces is a record. The csv module
+            # returns the same fields for both, so look at the original line.
             line = lines.block[rows.line_num - lines.first_number]
             is_blank = not line.rstrip("\r\n").lstrip(whitespace)
             if is_blank:

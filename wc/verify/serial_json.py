@@ -17,7 +17,7 @@ _DECODER = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=_CONS
 def is_json(begin: str, *, has_titles: bool) -> bool:
     """Return True if a file that starts with this text holds JSON Lines.
 
-    If ``has_titles`` is set, an object that is followed by something else is a CSV file's title.
+    Set ``has_titles`` if the file may be CSV with title rows, because a title can look like JSON.
     For example, the line `{"version": 2}` may be followed by the header `id,text`.
     """
     head = begin.lstrip("\ufeff \t\r\n")[:4096]
@@ -28,7 +28,8 @@ def is_json(begin: str, *, has_titles: bool) -> bool:
 
     first_ends_object = "}" in first
     second_is_not_json = bool(second) and not second.startswith("{")
-    if has_titles and first_ends_object and second_is_not_json:
+    first_looks_like_title = first_ends_object and second_is_not_json
+    if has_titles and first_looks_like_title:
         return False
 
     # In pretty-printed JSON, the first key is on the second line.
@@ -53,10 +54,11 @@ def _texts(lines: list[str], name: str, first_number: int) -> list[str]:
     """Return the field's text on each line that is not blank. Raises ValueError like `values`."""
     keys = name.split(".")
     texts = []
-    for index, values_on_line in enumerate(_decode_all(lines)):
+    for index, decoded_in_bulk in enumerate(_decode_all(lines)):
         try:
-            # Unless decoding all lines at once gave one value for this line, decode it separately.
-            records = values_on_line if len(values_on_line) == 1 else _decode(lines[index])
+            # Decoding in bulk is faster, but only reliable if it gave one value for this line.
+            records = decoded_in_bulk if len(decoded_in_bulk) == 1 else _decode(lines[index])
+
             for record in records:  # there is one, or none if the line is blank
                 if not isinstance(record, dict):
                     raise ValueError("It is not an object.")

@@ -61,23 +61,25 @@ def _judge_remote(urls: Collection[str], listed: float) -> dict[str, Uncounted]:
 
 
 def _judge_local(paths: set[str], counted: set[str], listed: float) -> dict[str, Uncounted]:
-    """Say whether each path was "missed", or appeared "later" than the time ``listed``.
+    """Say whether each uncounted path was "missed", or appeared "later" than the time ``listed``.
 
-    A directory with several names is only counted under one of them, so a path is left out if its
-    file is among the ``counted`` under another name.
+    Symlinks can give a directory several names, but a job counts its files under only one. A path
+    is left out of the result if the same file is in ``counted`` under another directory name.
     """
     counted_directories = {os.path.dirname(path) for path in counted if not storage.is_url(path)}
     existing_directories = _with_ancestors(counted_directories)
 
     real_path = cache(os.path.realpath)
-    aliases: defaultdict[str, list[str]] = defaultdict(list)
+    aliases: defaultdict[str, list[str]] = defaultdict(list)  # the counted names, by real path
     for directory in counted_directories:
         aliases[real_path(directory)].append(directory)
 
     reasons: dict[str, Uncounted] = {}
     for path in paths:
         directory, name = os.path.split(path)
-        if any(f"{alias}/{name}" in counted for alias in aliases[real_path(directory)]):
+        directory_names = aliases[real_path(directory)]
+        was_counted = any(f"{alias}/{name}" in counted for alias in directory_names)
+        if was_counted:
             continue
         reasons[path] = "missed" if _was_there(path, listed, existing_directories) else "later"
     return reasons
@@ -139,7 +141,7 @@ def _walk(root: str, parts: list[str], skipped: tuple[str, ...]) -> Iterator[str
     while pending:
         directory, remaining_parts = pending.pop()
         part, *later_parts = remaining_parts
-        if part == "**":  # it can match zero directories
+        if part == "**":  # `**` can match zero directories, so also try the pattern without it
             pending.append((directory, later_parts))
 
         try:
@@ -152,6 +154,7 @@ def _walk(root: str, parts: list[str], skipped: tuple[str, ...]) -> Iterator[str
             yield from (entry.path for entry in entries if not entry.is_directory)
             continue
 
+        # `**` can match further levels, so it stays in the pattern for the subdirectories.
         parts_below = remaining_parts if part == "**" else later_parts
         for entry in entries:
             if entry.is_directory and not entry.path.endswith(skipped):
@@ -166,13 +169,13 @@ def _has_wildcard(part: str) -> bool:
 def _matches(directory: str, part: str, *, is_last: bool) -> list[_Entry]:
     """Return the entries of a directory that match one component of a pattern."""
     is_remote = storage.is_url(directory)
-    # Avoid listing where we can, since that may be forbidden. Only a listing can tell us whether a
-    # remote file exists, though.
-    needs_listing = _has_wildcard(part) or (is_remote and is_last)
-    if needs_listing:
+    # We may lack permission to list the directory, so list it only if we must. That is the case for
+    # a wildcard, and to find out whether a remote file exists.
+    is_remote_file = is_remote and is_last
+    if _has_wildcard(part) or is_remote_file:
         return _remote_matches(directory, part) if is_remote else _local_matches(directory, part)
 
-    name = re.sub(r"\[(.)\]", r"\1", part)  # remove the escapes
+    name = re.sub(r"\[(.)\]", r"\1", part)  # remove the escapes, so "[*]" becomes "*"
     path = f"{directory}/{name}"
     if is_last and os.path.isfile(path):
         return [_Entry(path, is_directory=False)]
@@ -252,8 +255,8 @@ def _changed_after(path: str | PurePath, listed: float) -> bool:
 def _remote_age(url: str, listed: float) -> Uncounted:
     """Return "later" if a remote file was written after the time ``listed``, or else "unclear".
 
-    An earlier time does not prove that the file was missed, because a store has its own clock, and
-    dates a large upload by its start.
+    An earlier timestamp does not prove that the job missed the file. The store's clock may differ
+    from ours, and the timestamp of a large upload is the time at which the upload began.
     """
     system, name = storage.source(url)
     with storage.translate_errors(url):
