@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from faultline_common.reporting.exit_codes import ProvisionError
-from faultline_common.waiting import wait_until
+from faultline_common.waiting import Deadline, wait_until
 from provision import own_namespaces, system_programs
 from provision.connect.contract import COMMAND_CHARACTERS, ConnectionFailed
 from provision.connect.factory import capabilities
@@ -80,13 +80,13 @@ def results_lock(cluster: Hosts, warn: Callable[[str], None]) -> Iterator[None]:
 
 
 def _wait_for_results_lock(cluster: Hosts, warn: Callable[[str], None]) -> ExitStack:
-    deadline = time.monotonic() + RESULTS_SECONDS
+    deadline = Deadline(RESULTS_SECONDS)
     has_warned = False
     while True:
         try:
             return _lock_results(cluster)
         except Locked as error:
-            if time.monotonic() >= deadline:
+            if deadline.has_passed:
                 raise
             if not has_warned:
                 warn(f"{error} This command will then continue.")

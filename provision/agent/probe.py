@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterable, Sequence
 from functools import partial
 
+from faultline_common.waiting import Deadline
 from provision.agent import accounts
 from provision.agent.protocol import Request
 
@@ -102,9 +103,9 @@ def _connect(targets: Sequence[str], seconds: float) -> dict[str, int]:
 def _await_handshakes(pending: selectors.BaseSelector, seconds: float) -> dict[str, int]:
     """Return the errno, or 0, of each connection attempt that finishes within `seconds`."""
     codes = {}
-    deadline = time.monotonic() + seconds
+    deadline = Deadline(seconds)
     while pending.get_map():
-        seconds_left = max(0.0, deadline - time.monotonic())
+        seconds_left = deadline.seconds_left
         for key, _ in pending.select(seconds_left):
             target, connection = key.data
             codes[target] = connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)

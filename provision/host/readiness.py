@@ -16,6 +16,7 @@ from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from faultline_common.waiting import Deadline
 from provision.agent.programs.capture import STAMP
 from provision.agent.programs.lifecycle import log_offset_file
 from provision.agent.programs.ready import AwaitReady, NotReady
@@ -117,7 +118,7 @@ class _Poller:
     ) -> None:
         self._cluster = cluster
         self._inventory = cluster.inventory
-        self._deadline = time.monotonic() + seconds
+        self._deadline = Deadline(seconds)
         self._includes_word_count = includes_word_count
         self._selected_programs = selected_programs
         self._steady = steady
@@ -142,7 +143,7 @@ class _Poller:
         return True
 
     def has_timed_out(self) -> bool:
-        return time.monotonic() >= self._deadline
+        return self._deadline.has_passed
 
     def poll_until_settled(self) -> None:
         """Return once all programs are ready, one of them is broken, or the time is up."""
@@ -166,8 +167,7 @@ class _Poller:
         if not checks:
             return {}
 
-        seconds_left = max(0.0, self._deadline - time.monotonic())
-        seconds = min(ROUND_SECONDS, seconds_left)
+        seconds = min(ROUND_SECONDS, self._deadline.seconds_left)
         request = AwaitReady(checks=checks, seconds=seconds, steady=self._steady)
         return self._cluster.call(host, request)
 

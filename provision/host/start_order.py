@@ -12,10 +12,10 @@ them all, and then call `release`.
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
+from faultline_common.waiting import Deadline
 from provision.agent.inspection import FindListeningPrograms
 from provision.agent.programs.deferral import DeferPrograms
 from provision.agent.programs.ready import AwaitReady, NotReady
@@ -171,7 +171,7 @@ class _Startup:
     def _await_program(self, name: str) -> bool:
         """Wait for a program on all its hosts. Return False if it stalls or takes too long."""
         ready_seconds = self._cluster.inventory.cluster.ready_seconds
-        deadline = time.monotonic() + ready_seconds * MAX_WAIT_SHARE
+        deadline = Deadline(ready_seconds * MAX_WAIT_SHARE)
         probe = _ReadinessProbe(self._cluster, name)
         unready_hosts = self.hosts_of(name)
 
@@ -183,8 +183,8 @@ class _Startup:
             # Give up sooner if the program has stalled on every unready host. One host is not
             # enough, because a standby may exit just because its primary is still starting.
             if probe.stalled_hosts.issuperset(unready_hosts):
-                deadline = min(deadline, time.monotonic() + STALLED_SECONDS)
-            if time.monotonic() >= deadline:
+                deadline = Deadline(min(deadline.seconds_left, STALLED_SECONDS))
+            if deadline.has_passed:
                 return False
 
     def _find_unready_hosts(self, probe: _ReadinessProbe, hosts: list[Host]) -> list[Host]:

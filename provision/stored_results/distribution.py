@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from faultline_common.waiting import attempts
+from faultline_common.waiting import Deadline, attempts
 from faultline_common.wording import plural, sentence
 from provision.connect.contract import ConnectorError
 from provision.connect.host_to_host import RemoteFile
@@ -155,7 +155,7 @@ class Results:
         Give up after `seconds` without progress. Return the problems that remain, if any.
         """
         activity = f"catching up on {plural(len(self.reports.revisions), 'job')}"
-        deadline = time.monotonic() + seconds
+        deadline = Deadline(seconds)
         while True:
             self._reporter.waiting(host.name, activity)
             report = host_reports.call(self._cluster, host, request)
@@ -164,11 +164,11 @@ class Results:
             missing_jobs = self._lacking(host)
             has_copied, copy_errors = self._copy_all(missing_jobs, host)
             if has_copied:
-                deadline = time.monotonic() + seconds
+                deadline = Deadline(seconds)
                 continue  # the next request makes the host load the new files
 
             problems = _describe_missing(missing_jobs, copy_errors) + report["errors"]
-            if not problems or time.monotonic() >= deadline:
+            if not problems or deadline.has_passed:
                 return problems
             time.sleep(POLL_SECONDS)
 

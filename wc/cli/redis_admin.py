@@ -20,7 +20,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NotRequired, TypedDict
 
-from faultline_common.waiting import wait_until
+from faultline_common.waiting import Deadline, wait_until
 from wc.backends.modes import admin_server, open_replicas, own_server
 from wc.backends.redis import background_save, keys, running_settings
 from wc.backends.redis.replica import USERS_CHANGED, Replica
@@ -112,7 +112,7 @@ def load(config: Config, wait_seconds: float) -> LoadReply:
     A read-only server receives the library from its primary. Raises Unavailable if the library is
     still missing from the local server after ``wait_seconds``.
     """
-    deadline = time.monotonic() + wait_seconds
+    deadline = Deadline(wait_seconds)
     changed = False
     while True:
         # Use a new client each time, so that its circuit breaker does not delay the retry.
@@ -133,9 +133,9 @@ def load(config: Config, wait_seconds: float) -> LoadReply:
         time.sleep(POLL_SECONDS)
 
 
-def _should_give_up(error: Unavailable, deadline: float) -> bool:
+def _should_give_up(error: Unavailable, deadline: Deadline) -> bool:
     """Return True once the deadline has passed, unless Redis is still loading its data."""
-    return time.monotonic() > deadline and "LOADING" not in error.reason
+    return deadline.has_passed and "LOADING" not in error.reason
 
 
 def _load_on_primary(config: Config) -> bool:

@@ -23,6 +23,7 @@ from collections.abc import Hashable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
+from faultline_common.waiting import Deadline
 from faultline_common.wording import plural
 from wc import plugins
 from wc.backends.replica_set import ReplicaSet
@@ -321,9 +322,9 @@ class Driver:
             for name, ended in self._ended.items()
             if ended.audited_version != version or self._is_due_for_compaction(ended)
         ]
-        deadline = time.monotonic() + POLL_SECONDS  # new jobs cannot start during an audit
+        deadline = Deadline(POLL_SECONDS)  # new jobs cannot start during an audit
         for name in due[:AUDIT_JOBS]:
-            if time.monotonic() > deadline:
+            if deadline.has_passed:
                 break
             self._audit_job(name, version, is_open=name in open_jobs)
 

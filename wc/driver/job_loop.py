@@ -27,6 +27,7 @@ from dataclasses import replace
 
 from faultline_common import host_speed
 from faultline_common.files import atomic_file
+from faultline_common.waiting import Deadline
 from wc import hold_points
 from wc.backends.redis.replica import Replica
 from wc.counts.delta import DeltaError
@@ -150,21 +151,21 @@ class JobRun:
         """Wait up to ``seconds`` for the next iteration, or less if the job can probably finish."""
         if self._interval.has_just_settled:  # the other replicas are about to settle too
             seconds = min(seconds, host_speed.scaled(GLANCE_SECONDS))
-        deadline = time.monotonic() + seconds
+        deadline = Deadline(seconds)
 
         may_finish_soon = self._interval.is_near_end and self.is_batch
         if may_finish_soon and self._settles_before(deadline):
             return
-        time.sleep(max(0.0, deadline - time.monotonic()))
+        time.sleep(deadline.seconds_left)
 
-    def _settles_before(self, deadline: float) -> bool:
+    def _settles_before(self, deadline: Deadline) -> bool:
         """Watch the local replica, and return True as soon as it has no outstanding splits.
 
         This is much cheaper than an iteration. If the replica is slow, we check it less often.
         """
         pause = host_speed.scaled(GLANCE_SECONDS)
         with suppress(Unavailable):  # the next iteration reports it
-            while time.monotonic() + pause < deadline:
+            while deadline.seconds_left > pause:
                 time.sleep(pause)
                 asked_at = time.monotonic()
                 if self.job.store.status(self.job.origins).settled:

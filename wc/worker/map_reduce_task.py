@@ -12,7 +12,6 @@ import math
 import os
 import re
 import signal
-import time
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import suppress
 from multiprocessing import get_context
@@ -21,6 +20,7 @@ from multiprocessing.process import BaseProcess
 from typing import Any, cast
 
 from faultline_common.files.redaction import printable
+from faultline_common.waiting import Deadline
 from wc.backends.backend_types import Claim
 from wc.backends.replica_set import ReplicaSet
 from wc.counts import delta
@@ -140,7 +140,7 @@ class Task:
         process.start()
         sender.close()
 
-        deadline = time.monotonic() + self._tasks.seconds
+        deadline = Deadline(self._tasks.seconds)
         try:
             yield b""
             yield from self._wait_for_result(process, receiver, deadline)
@@ -150,7 +150,7 @@ class Task:
             self._remove_log_if_empty()
 
     def _wait_for_result(
-        self, process: BaseProcess, receiver: Connection, deadline: float
+        self, process: BaseProcess, receiver: Connection, deadline: Deadline
     ) -> Iterator[bytes]:
         """Wait for the process to send its counters. Raises TaskFailed if the task fails.
 
@@ -170,8 +170,8 @@ class Task:
                 case [_, reason]:  # It has failed.
                     raise TaskFailed(reason)
 
-    def _check_deadline(self, deadline: float) -> None:
-        if time.monotonic() > deadline:
+    def _check_deadline(self, deadline: Deadline) -> None:
+        if deadline.has_passed:
             raise TaskFailed(
                 f"{printable(self._tasks.app)}: The task timed out after "
                 f"{self._tasks.seconds:g} s. Increase --task-timeout if it needs more time."

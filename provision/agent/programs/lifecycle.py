@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cgroups import processes
-from faultline_common.waiting import attempts
+from faultline_common.waiting import Deadline, attempts
 from provision.agent.fault_records import Record, Records
 from provision.agent.programs import process_tree, supervisord
 from provision.agent.programs.deferral import DeferPrograms
@@ -201,11 +201,11 @@ def await_stop(folder: str, name: str, *, kill: bool) -> None:
     If `kill` is set, kill the program at once. A program that runs under a reaper is also killed if
     it is still stopping after PATIENCE_SECONDS.
     """
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = Deadline(PATIENCE_SECONDS)
     has_resent_sigterm = False
     while (program := supervisord.info(folder, name))["statename"] == "STOPPING":
         pid = program["pid"]
-        reaper_is_late = time.monotonic() > deadline and process_tree.is_reaper(pid)
+        reaper_is_late = deadline.has_passed and process_tree.is_reaper(pid)
 
         if kill or reaper_is_late:
             process_tree.kill_program(process_tree.main_process(pid), with_children=True)

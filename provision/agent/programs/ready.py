@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import NotRequired, TypedDict
 
 from cgroups import processes
+from faultline_common.waiting import Deadline
 from provision.agent.programs import process_tree, supervisord
 from provision.agent.programs.capture import unstamped
 from provision.agent.programs.deferral import is_deferred
@@ -81,11 +82,11 @@ class AwaitReady(Request[dict[str, NotReady]]):
 
     def _wait(self, folder: str) -> dict[str, NotReady]:
         """Wait up to `seconds` for every check to pass. Return the programs that are not ready."""
-        deadline = time.monotonic() + self.seconds
+        deadline = Deadline(self.seconds)
         checks = self.checks
         while True:
             failures = _examine_all(folder, checks)
-            if not failures or time.monotonic() >= deadline:
+            if not failures or deadline.has_passed:
                 return failures
 
             checks = {name: checks[name] for name in failures}  # repeat only the failed ones

@@ -27,6 +27,7 @@ from typing import NoReturn
 from cgroups import processes
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import Hierarchy
+from faultline_common.waiting import Deadline
 from provision.agent import history
 from provision.agent.programs import process_tree
 from provision.agent.programs.capture import Capture
@@ -153,17 +154,16 @@ class Reaper:
 
         Stop waiting at once if we are asked to kill the program.
         """
-        deadline = time.monotonic() + STOP_SECONDS
+        deadline = Deadline(STOP_SECONDS)
         targets = self._tree.members()
         while self._reap():  # some children are still running
             self._terminate_once(targets)
 
-            seconds_left = deadline - time.monotonic()
-            if seconds_left <= 0:
+            if deadline.has_passed:
                 self._report_timeout()
                 return
 
-            received = signal.sigtimedwait(AWAITED, seconds_left)
+            received = signal.sigtimedwait(AWAITED, deadline.seconds_left)
             if received and received.si_signo == KILL_PROGRAM:
                 return
 

@@ -246,3 +246,10 @@ def test_error_counts_are_summed_across_restarts_and_processes(tmp_path):
     error_counts.ErrorFile(tmp_path, "worker-0").write(earlier)
     total = error_counts.read(tmp_path)
     assert total == {"h3": {"OOM": {"count": 5, "text": "OOM last", "at": 2.0}}}
+
+
+def test_a_file_of_error_counts_without_a_message_is_ignored(tmp_path):
+    path = tmp_path / error_counts.FOLDER / "driver"
+    path.parent.mkdir()
+    path.write_text('{"h3": {"OOM": {"count": 2, "at": 1.0}}}')
+    assert error_counts.read(tmp_path) == {}

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import redis
 from redis.client import Pipeline
 
+from faultline_common.waiting import Deadline
 from wc.backends.backend_types import Argument
 from wc.backends.raft.node_info import NodeInfo
 from wc.backends.redis import keys
@@ -146,9 +147,9 @@ class Nodes:
     def find_leader(self, seconds: float = LEADER_SECONDS) -> None:
         """Poll the nodes until a leader is found, or raise ConnectionError after ``seconds``."""
         # A round of probes can take seconds, so unlike `attempts`, add none after the deadline.
-        deadline = time.monotonic() + seconds
+        deadline = Deadline(seconds)
         while not any(self._leads(address) for address in self._leader_first()):
-            if time.monotonic() > deadline:
+            if deadline.has_passed:
                 raise redis.ConnectionError(self._why_no_leader())
             time.sleep(PAUSE_SECONDS)
 

@@ -28,6 +28,7 @@ from redis.client import Pipeline
 from redis.retry import Retry
 
 from faultline_common import host_speed
+from faultline_common.waiting import Deadline
 from wc.backends import breaker
 from wc.backends.breaker import Breaker
 from wc.backends.error_counts import ErrorCounts
@@ -274,8 +275,8 @@ class Replica:
     def await_writes(self, seconds: float) -> None:
         """Wait up to ``seconds`` for the replica to accept writes."""
         # A probe can take seconds, so unlike `wait_until`, start none after the deadline.
-        deadline = time.monotonic() + seconds
-        while time.monotonic() < deadline and self.write_error():
+        deadline = Deadline(seconds)
+        while not deadline.has_passed and self.write_error():
             time.sleep(POLL_SECONDS)
 
     def available(self) -> bool:

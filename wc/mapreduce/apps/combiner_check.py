@@ -10,7 +10,6 @@ import math
 import random
 import re
 import reprlib
-import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -19,6 +18,7 @@ from itertools import chain, islice
 from typing import Any, NamedTuple, TypeVar
 
 from faultline_common.files.redaction import printable
+from faultline_common.waiting import Deadline
 from wc.errors import AppError
 from wc.jobs.manifests.manifest import InputFile, Manifest
 from wc.jobs.manifests.splits import Split
@@ -86,10 +86,10 @@ def check(app: App, splits: Sequence[Split], encoding: str) -> list[str]:
     groups = _sample_groups(app, splits, encoding)
     most_varied_keys = sorted(groups, key=lambda key: _variety(groups[key]), reverse=True)
 
-    deadline = time.monotonic() + SECONDS
+    deadline = Deadline(SECONDS)
     warnings = []
     for key in most_varied_keys[:MAX_KEYS]:
-        if time.monotonic() >= deadline:
+        if deadline.has_passed:
             break
         values = [decode(value) for value in sorted(groups[key])]
         warnings += _check_key(app, decode(key), values)
@@ -122,7 +122,7 @@ def _sample_groups(app: App, splits: Sequence[Split], encoding: str) -> _Groups:
 def _map_splits(app: App, splits: Sequence[Split], encoding: str, limits: _Limits) -> _Groups:
     """Map the start of each split, and group the values by key. The splits share ``limits``."""
     split_limits = _Limits(limits.pairs // len(splits), limits.characters // len(splits))
-    deadline = time.monotonic() + SECONDS
+    deadline = Deadline(SECONDS)
 
     groups: _Groups = defaultdict(list)
     for split in splits:
@@ -132,13 +132,13 @@ def _map_splits(app: App, splits: Sequence[Split], encoding: str, limits: _Limit
 
         # The `file` reader cannot read part of a file, so one large file has to do.
         has_read_large_file = app.reader == "file" and split.length > PIECE_BYTES
-        if has_read_large_file or time.monotonic() > deadline:
+        if has_read_large_file or deadline.has_passed:
             break
     return groups
 
 
 def _map_split(
-    app: App, split: Split, encoding: str, limits: _Limits, deadline: float
+    app: App, split: Split, encoding: str, limits: _Limits, deadline: Deadline
 ) -> list[Pair]:
     """Return a split's first pairs, encoded. Errors are left for the map tasks to report."""
     try:
@@ -153,7 +153,7 @@ def _map_split(
             for key, value in islice(app.map(*record), room):
                 pairs.append((encode(key), encode(value)))
 
-        if len(pairs) == limits.pairs or time.monotonic() > deadline:
+        if len(pairs) == limits.pairs or deadline.has_passed:
             break
     return pairs
 
