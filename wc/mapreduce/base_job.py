@@ -22,6 +22,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
+from enum import Enum, auto
 from pathlib import Path
 from typing import Any, BinaryIO, ClassVar, Protocol, Self, TypedDict, cast
 
@@ -50,6 +51,14 @@ class Attempt(TypedDict):
     seconds: float
     same: bool
     again: bool
+
+
+class _EarlierOutput(Enum):
+    """What an attempt at a task finds out about the output of earlier attempts."""
+
+    NO_CONFLICT = auto()  # There is no earlier output, or it is identical to the new output.
+    DAMAGED = auto()  # The earlier output must be replaced.
+    DIFFERENT = auto()  # The task is not deterministic.
 
 
 class TaskInput(Protocol):
@@ -188,8 +197,8 @@ class Job(ABC):
     ) -> Iterator[tuple[BinaryIO, Path]]:
         """Yield an output file and a scratch directory for one attempt at a task.
 
-        On success, the file is moved to ``path`` unless another attempt finished first. Set
-        ``again`` to replace that attempt's file.
+        On success, the file is moved to ``path``, unless an earlier attempt's output is already
+        there. Set ``again`` if the earlier output is known to be damaged and must be replaced.
         """
         # Only the output of reduce tasks needs syncing. Map output can be regenerated.
         is_reduce_task = path.parent == self.output
@@ -201,23 +210,30 @@ class Job(ABC):
             with atomic_file.replacing(new_file, durable=is_reduce_task) as file:
                 yield file, scratch
 
-            # If an earlier attempt left a different file, either that file is corrupt or the task
-            # is not deterministic.
-            differs = not again and _differs_from_earlier_attempt(new_file, path)
-            earlier_is_corrupt = differs and not is_reduce_task and not self._is_intact(path)
-            is_deterministic = not differs or earlier_is_corrupt
-
-            replaces_earlier = again or earlier_is_corrupt
+            earlier = _EarlierOutput.DAMAGED if again else self._compare_outputs(new_file, path)
+            replaces_earlier = earlier is _EarlierOutput.DAMAGED
             if replaces_earlier or not path.exists():
                 new_file.rename(path)
             if is_reduce_task:
                 atomic_file.sync(self.output)
 
             seconds = round(time.monotonic() - began, 3)
+            is_deterministic = earlier is not _EarlierOutput.DIFFERENT
             note = Attempt(seconds=seconds, same=is_deterministic, again=replaces_earlier)
             json_lines.append(self.folder / "notes" / name, [note], durable=False)
         finally:
             shutil.rmtree(scratch, ignore_errors=True)
+
+    def _compare_outputs(self, new_file: Path, earlier_file: Path) -> _EarlierOutput:
+        """Compare an attempt's output with the file that an earlier attempt may have left."""
+        if not earlier_file.exists() or filecmp.cmp(new_file, earlier_file, shallow=False):
+            return _EarlierOutput.NO_CONFLICT
+
+        # The files differ, so either the earlier file is corrupt or the task is not deterministic.
+        is_map_output = earlier_file.parent != self.output
+        if is_map_output and not self._is_intact(earlier_file):
+            return _EarlierOutput.DAMAGED
+        return _EarlierOutput.DIFFERENT
 
     def notes(self) -> dict[str, list[Attempt]]:
         """Return the recorded attempts at each task, by task name."""
@@ -232,7 +248,3 @@ class Job(ABC):
             if attempts:  # A power cut can leave the file empty.
                 notes[path.name] = attempts
         return notes
-
-
-def _differs_from_earlier_attempt(new_file: Path, earlier_file: Path) -> bool:
-    return earlier_file.exists() and not filecmp.cmp(new_file, earlier_file, shallow=False)

@@ -209,13 +209,12 @@ class MapReduceJob(Job):
     def _reduce_groups(self, key_groups: Iterable[Group], file: BinaryIO) -> Counters:
         """Write a line for each result of the app's reduce function, and count the lines.
 
-        Yielding the key as part of each result is a common mistake. If the app seems to do that,
-        every line is also counted under "repeats".
+        A common mistake is `yield key, total`, which puts the key in a line twice. If each of the
+        first CHECKED_LINES results repeats its key, all the lines are also counted as "repeats".
         """
         app = self.app
         format_line = self._line_formatter()
-        # Suspect the mistake until one of the first lines disproves it.
-        may_repeat_key = self.version >= 3 and app.reduce_uses_key
+        always_repeats_key = self.version >= 3 and app.reduce_uses_key  # until a result does not
         line_count = 0
         for key, values in key_groups:
             for result in app.reduce(key, values):
@@ -225,10 +224,11 @@ class MapReduceJob(Job):
                     raise app.failure("reduce", error, f"key {key!r}") from error
 
                 line_count += 1
-                if may_repeat_key and line_count <= CHECKED_LINES:
-                    may_repeat_key = repeats_key(key, result)
+                if always_repeats_key and line_count <= CHECKED_LINES:
+                    always_repeats_key = repeats_key(key, result)
 
-        return Counter(lines=line_count, repeats=line_count if may_repeat_key else 0)
+        repeat_count = line_count if always_repeats_key else 0
+        return Counter(lines=line_count, repeats=repeat_count)
 
     def _line_formatter(self) -> Callable[[Value, Value], bytes]:
         """Return the function that turns a key and a result into a line of output."""
@@ -250,13 +250,14 @@ def groups(pairs: Iterable[sorted_runs.Pair], scratch: Path | None = None) -> It
         encoded_values: Iterator[bytes] = map(itemgetter(1), pairs_of_key)
 
         if type(key) is not str:
-            # A key such as 4.0 is stored as 4. The map tasks add its original form as an extra
-            # value, which sorts before the real ones.
+            # The key 4.0 is stored as 4. To let us restore the float, map tasks put the original
+            # key in front of its values, with the prefix TYPED_KEY.
             first_value = next(encoded_values)
             while first_value.startswith(TYPED_KEY):
                 key = decode(first_value.removeprefix(TYPED_KEY))
                 first_value = next(encoded_values)
-            encoded_values = chain((first_value,), encoded_values)  # Put the real one back.
+            # The loop has also consumed the first real value, so put that value back.
+            encoded_values = chain((first_value,), encoded_values)
 
         if scratch:
             yield key, stored(encoded_values, scratch)

@@ -115,7 +115,7 @@ def require_usable_records(counters: Counters) -> None:
     if not skipped or _shuffled_bytes(counters) > 0:
         return
 
-    # Even a broken app may accept a header or an empty line, so do not expect every record to fail.
+    # A broken app may still accept some records, such as headers and empty lines.
     at_least_half_failed = 2 * counters["failed"] >= counters["records"]
     if at_least_half_failed:
         raise AppError(
@@ -130,11 +130,13 @@ def maps_warning(maps: int | None, files: Sequence[InputFile]) -> list[str]:
         return []
 
     split_size = sum(file.size for file in files) // maps + 1
-    has_oversized_file = any(file.whole and file.size > split_size for file in files)
-    if not has_oversized_file:
+    unsplittable_files = [file for file in files if file.whole]
+    if all(file.size <= split_size for file in unsplittable_files):
         return []
 
-    task_count = sum(1 if file.whole else file.size // split_size + 1 for file in files)
+    splittable_files = [file for file in files if not file.whole]
+    split_count = sum(file.size // split_size + 1 for file in splittable_files)
+    task_count = split_count + len(unsplittable_files)
     if task_count > maps / 2:
         return []
     return [

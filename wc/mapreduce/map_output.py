@@ -123,7 +123,7 @@ class MapOutput:
         self.size = size
 
     def _add_to_sums(self, pairs: Iterable[KeyValue]) -> None:
-        """Add each value to the running total for its key."""
+        """Add each value to the total for its key, and add the memory of new keys to ``size``."""
         sums = self._sums
         keys_before = len(sums)
         for key, value in pairs:
@@ -141,23 +141,26 @@ class MapOutput:
             self.size += new_key_count * (KEY_BYTES + ITEM_BYTES) + sum(map(len, new_names))
 
     def _group_name(self, key: Value) -> GroupName:
-        """Return the name to group a key under. Equal keys, such as 4 and 4.0, share a name."""
+        """Return the name to group a key's values under. This is usually the key's encoding.
+
+        Equal keys of different types, such as 4 and 4.0, get the same name.
+        """
         typed = encode_typed(key)
-        if self._is_typed:
+        if self._is_typed:  # Version 1 jobs keep 4 and 4.0 apart.
             return typed
         if isinstance(key, str):
             return str.__str__(key)  # Convert a subclass, such as NumPy's, to a plain string.
 
-        # Only floats and named tuples have a separate comparable form. Searching for their type
-        # bytes is quick, and a false positive is harmless.
+        # Only floats and named tuples need converting. Searching for their type bytes is quick,
+        # and a false positive is harmless.
         if FLOAT not in typed and NAMED not in typed:
             return typed
 
-        # The name loses the type of a key such as 4.0, so remember its original form. If equal
-        # keys have different forms, keep the greatest, which does not depend on the input's order.
-        name, original_form = comparable(key, typed)
-        if original_form > self._typed_keys.get(name, b""):
-            self._typed_keys[name] = original_form
+        # The key 4.0 gets the name of 4, so save the typed key in order to restore the float later.
+        # If several typed keys share a name, the greatest wins, whatever the order of the input.
+        name, typed_key = comparable(key, typed)
+        if typed_key > self._typed_keys.get(name, b""):
+            self._typed_keys[name] = typed_key
         return name
 
     def limit(self) -> None:
@@ -191,7 +194,11 @@ class MapOutput:
     def _combine(self) -> None:
         """Replace each key's values with the results of the app's combine function."""
         for name, values in self._groups.items():
-            key = name if isinstance(name, str) else decode(self._typed_keys.get(name, name))
+            if isinstance(name, str):  # A string key is its own group name.
+                key: Value = name
+            else:
+                # The name is an encoded key. Prefer the typed key, which tells 4.0 from 4.
+                key = decode(self._typed_keys.get(name, name))
             values[:] = self._app.combine(key, self._in_order(values))
 
         # Drop the keys that have no values left, so that they are not combined again.
@@ -226,14 +233,14 @@ class MapOutput:
                 raise self._app.failure("map", error, f"key {decode(key)!r}") from error
 
     def _encode_groups(self, part: Iterable[tuple[bytes, list[Value]]]) -> Iterator[Pair]:
-        """Yield an encoded pair for each of each key's values, in sorted order.
+        """Yield a (key, encoded value) pair for every value. Each key's values are sorted.
 
-        If a key needs its typed form to be restored, an extra pair with that form comes first.
+        A key such as 4.0, which is stored as 4, first gets an extra pair with its original type.
         """
         encode = self._encode
         typed_keys = self._typed_keys
 
-        # Many keys may have the same single value, such as a path, so remember its encoding.
+        # Consecutive keys often have the same single value, such as a path. Encode it only once.
         cached_value: object = _NO_VALUE
         cached_encoding = b""
         for key, values in part:
@@ -272,7 +279,7 @@ class MapOutput:
 
 
 def _partition(buffered: Mapping[GroupName, T], reduces: int) -> Iterator[list[tuple[bytes, T]]]:
-    """Divide the keys among the reduce tasks, and yield each task's share, by encoded key."""
+    """Divide the keys among the reduce tasks. Yield each task's share, sorted by encoded key."""
     parts: list[list[tuple[bytes, T]]] = [[] for _ in range(reduces)]
     for name, values in buffered.items():
         key = encode_typed(name) if isinstance(name, str) else name

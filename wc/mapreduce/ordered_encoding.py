@@ -80,7 +80,10 @@ def comparable(value: object, typed: bytes) -> tuple[bytes, bytes]:
 
 
 def _comparable(value: object, lossy_items: list[Value]) -> bytes:
-    """Return the comparable form, and add the items whose types it loses to ``lossy_items``."""
+    """Encode a value so that equal values get the same bytes, even if their types differ.
+
+    For example, 4.0 is encoded as 4. Each item that loses its type is appended to ``lossy_items``.
+    """
     if isinstance(value, tuple):
         if hasattr(value, "_fields"):  # A named tuple is stored as a plain tuple.
             lossy_items.append(value)
@@ -90,7 +93,7 @@ def _comparable(value: object, lossy_items: list[Value]) -> bytes:
     if not isinstance(value, float):
         return encode_typed(value)
 
-    # A float must sort among the ints, so it starts with its whole part.
+    # A float must sort among the ints, so its encoding starts with its whole part.
     if value.is_integer():
         lossy_items.append(value)
         return encode_typed(int(value))
@@ -318,17 +321,21 @@ def _decode_negative_infinity(data: bytes, start: int) -> tuple[Value, int]:
 
 
 def _decode_number(data: bytes, start: int) -> tuple[Value, int]:
-    """Decode the number that starts with an integer, and return it with the offset after it."""
+    """Decode the int or float at ``start``, and return it with the offset after it.
+
+    An int consists of a type byte and a magnitude. The type byte is ZERO plus the magnitude's size
+    in bytes, or ZERO minus that size for a negative int.
+    """
     type_byte = data[start]
     is_negative = type_byte < ZERO
     size = abs(type_byte - ZERO)
     position = start + 1
-    if size > SHORT_INT_BYTES:  # The length has a byte of its own, which is inverted if negative.
+    if size > SHORT_INT_BYTES:  # The real size is in the next byte, inverted for a negative int.
         size = data[position] ^ 0xFF if is_negative else data[position]
         position += 1
 
     end = position + size
-    if data.startswith(FRACTION, end):  # The integer is only the whole part of a float.
+    if data.startswith(FRACTION, end):  # This int is only the whole part of a float.
         return _decode_float(data, end + 1)
 
     magnitude = data[position:end]

@@ -136,6 +136,7 @@ def copy_part(source: BinaryIO, target: BinaryIO, part: int) -> None:
 
 def _seek_to_part(file: BinaryIO, part: int) -> int:
     """Move to the start of a part, and return the offset at which it ends."""
+    # The file ends with a block that lists the parts' offsets, followed by the size of that block.
     file.seek(-TAIL.size, os.SEEK_END)
     (offsets_bytes,) = TAIL.unpack(file.read())
 
@@ -187,7 +188,8 @@ def _merge_blocks(runs: Iterable[Blocks]) -> Blocks:
     # Each run that still has pairs, with what is left of its current block.
     active = [(block, run) for run in runs if (block := next(run, []))]
     while active:
-        # No later block can have a smaller pair than this, so everything up to it is ready.
+        # Each run's unread pairs come after the last pair of its current block. So all the pairs
+        # up to the smallest of those last pairs are ready to be yielded.
         cutoff = min(block[-1] for block, _ in active)
 
         ready: list[Pair] = []

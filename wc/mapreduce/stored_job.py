@@ -79,8 +79,8 @@ class StoredJob:
         s3.abort_uploads(f"{self.url}/")
         try:
             system, path = storage.filesystem(self.url)
-            # The list has each directory before its files. On a file system, those are gone by
-            # the time their turn comes, which raises FileNotFoundError.
+            # On a file system, rm() removes a directory together with its files. It then raises
+            # FileNotFoundError when it reaches those files in the list.
             with storage.translate_errors(self.url), suppress(FileNotFoundError):
                 if names := system.find(path, withdirs=True):
                     system.rm(names, recursive=True)

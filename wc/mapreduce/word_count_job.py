@@ -102,7 +102,7 @@ class WordCountJob(Job):
             sorted_runs.write_parts(file, kernel.divide(packed, self.reduces))
 
         counters = Counter(bytes=sum(split.length for split in splits), shuffled=len(packed))
-        # A task can only report counters, so its notes travel in the name of one.
+        # A task can only report counters, so we encode the notes in a counter's name.
         notes_json = msgspec.json.encode(notes).decode()
         counters[f"{NOTES_PREFIX}{notes_json}"] = 1
         return counters + _kernel_warning()
@@ -110,7 +110,8 @@ class WordCountJob(Job):
     def _reduce(self, number: int) -> Counters:
         """Write the totals of a reduce task's words, and return its top words as counters."""
         name = PART.format(number)
-        tally = new_tally(self.reduces)  # It is faster if it knows how the deltas were divided.
+        # A tally is faster if it knows how many parts the map output was divided into.
+        tally = new_tally(self.reduces)
         with self._attempt(name, self.output / name) as (file, _):
             self._add_map_outputs(number, tally)
             file.writelines(tally.tsv(0))  # A limit of 0 means all the words.
@@ -221,14 +222,14 @@ def _reason_for_python_kernel() -> str:
 def map_tasks(
     files: Sequence[InputFile], reading: Reading, task_bytes: int = 0
 ) -> dict[str, Batch]:
-    """Divide the input into map tasks of up to ``task_bytes`` each, or of a size that suits it.
+    """Divide the input into map tasks of up to ``task_bytes`` each, and return them by name.
 
-    Raises CannotRunJob if there would be too many tasks.
+    By default, the size of the tasks is chosen from the size of the input. Raises CannotRunJob if
+    there would be too many tasks.
     """
-    total_cost = sum(max(_cost(file, file.size), MIN_FILE_BYTES) for file in files)
+    total_cost = _total_cost(files)
     if not task_bytes:
-        even_share = total_cost // DEFAULT_MAPS + 1
-        task_bytes = min(max(even_share, MIN_TASK_BYTES), MAX_TASK_BYTES)
+        task_bytes = _default_task_bytes(total_cost)
 
     files_per_split = 1 if reading.is_csv else FILES_PER_SPLIT
     manifest = Manifest(task_bytes, group_small_files(files, files_per_split, task_bytes))
@@ -237,7 +238,7 @@ def map_tasks(
     tasks: dict[str, Batch] = {}
     for number, batch in enumerate(_batches(splits, task_bytes)):
         if number >= MAX_MAPS:
-            # Suggest twice the even share, because batches may be only half full.
+            # Tasks may be only half full, so double the size that would just be enough.
             suggested_bytes = 2 * total_cost // MAX_MAPS + 1
             raise CannotRunJob(
                 f"The input would be divided into more than {MAX_MAPS:,} map tasks. Set "
@@ -247,9 +248,24 @@ def map_tasks(
     return tasks
 
 
+def _total_cost(files: Sequence[InputFile]) -> int:
+    """Estimate the work of counting all the files, in bytes of local text."""
+    return sum(max(_cost(file, file.size), MIN_FILE_BYTES) for file in files)
+
+
+def _default_task_bytes(total_cost: int) -> int:
+    """Choose a task size that gives DEFAULT_MAPS tasks, within the limits on a task's size."""
+    even_share = total_cost // DEFAULT_MAPS + 1
+    return min(max(even_share, MIN_TASK_BYTES), MAX_TASK_BYTES)
+
+
 def _batches(splits: Iterable[Split], task_bytes: int) -> Iterator[Batch]:
-    """Group consecutive splits into batches that cost up to ``task_bytes`` to count."""
-    # A small --split-size must not give every tiny file a task of its own.
+    """Group consecutive splits into batches, each with a cost of up to ``task_bytes``.
+
+    A split's cost is the work of counting it, measured in bytes of local text.
+    """
+    # Even a tiny file has a minimum cost. Keep that cost low enough for many files to fit in one
+    # batch, however small --split-size is.
     min_file_cost = min(MIN_FILE_BYTES, task_bytes // FILES_PER_SPLIT)
 
     batch: list[Split] = []
@@ -257,7 +273,7 @@ def _batches(splits: Iterable[Split], task_bytes: int) -> Iterator[Batch]:
     for split in splits:
         if isinstance(split, FileSplit):
             cost = max(_cost(split, split.length), min_file_cost)
-        else:
+        else:  # The split consists of several small files.
             cost = max(split.length, min_file_cost * len(split.files))
 
         if batch and batch_cost + cost > task_bytes:

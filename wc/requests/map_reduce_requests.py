@@ -265,14 +265,16 @@ class RerunTasks(WordCountRequest[RerunReply], command="expect-output", timeout=
         _, spec = find_spec(self.job, host.replicas)
         if spec.tasks is None or spec.tasks.kind == "map":
             raise ValueError(f"Job {self.job} has no reduce tasks.")
-        splits = splits_of(spec.tasks.maps, host.replicas)
+        map_phase = spec.tasks.maps  # The map phase ran as a job of its own.
+        splits = splits_of(map_phase, host.replicas)
 
+        # Rerun the tasks in a scratch directory, to leave the job's real files alone.
         job_folder = host.folder(self.job).path
         _remove_abandoned_reruns(job_folder)
         scratch = job_folder / f"verify-{os.getpid()}"
         tasks = msgspec.structs.replace(spec.tasks, folder=str(scratch))
         try:
-            if tasks.shipped:
+            if tasks.shipped:  # The app needs its files in the scratch directory too.
                 _restore(_saved_app(host, self.job), Shipment(tasks.uploads))
             return {"digests": _rerun(host, tasks, splits)}
         finally:

@@ -53,21 +53,23 @@ class Overrides:
         self._globals[HOOK] = self.apply
 
     def apply(self, keep_changes: bool = False) -> None:
-        """Override the defaults that the app has defined so far.
+        """Put the --arg values in the app's `arguments` dict, for the names that it has so far.
 
-        Set ``keep_changes`` after a statement such as `arguments["n"] = int(arguments["n"])`.
+        This is called repeatedly while the app loads. Set ``keep_changes`` if the app has just
+        converted a value, as in `arguments["n"] = int(arguments["n"])`.
         """
-        app_dict = self._globals.get(ARGUMENTS)
-        if not isinstance(app_dict, MutableMapping):
+        app_arguments = self._globals.get(ARGUMENTS)
+        if not isinstance(app_arguments, MutableMapping):
             return
 
-        for name in self._overrides.keys() & app_dict.keys():
-            if name not in self._applied:  # The app's dict still has the default.
-                self._overrides[name] = self._watched(name, default=app_dict[name])
+        for name in self._overrides.keys() & app_arguments.keys():
+            is_still_default = name not in self._applied
+            if is_still_default:
+                self._overrides[name] = self._watched(name, default=app_arguments[name])
                 self._applied.add(name)
-            elif keep_changes:  # From now on, use the value as the app has converted it.
-                self._overrides[name] = app_dict[name]
-            app_dict[name] = self._overrides[name]
+            elif keep_changes:  # Later calls must not undo the app's conversion.
+                self._overrides[name] = app_arguments[name]
+            app_arguments[name] = self._overrides[name]
 
     def _watched(self, name: str, default: object) -> str:
         """Return an argument's value, which warns if the app uses it like a non-string default."""
@@ -84,7 +86,8 @@ class Overrides:
 def _watched_text(text: str, is_bool: bool, warn: Callable[[str], None]) -> str:
     """Return ``text`` as a string that calls ``warn`` if it is mistaken for a bool or a number.
 
-    These mistakes raise no exception: "false" is true, and "3" == 3 is false.
+    These mistakes raise no exception: `bool("false")` is True, and `"3" == 3` is False. ``is_bool``
+    says whether the argument's default is a bool rather than a number.
     """
     means_false = is_bool and text.lower() in FALSE_WORDS
     intended_number = None if is_bool else _as_number(text)
@@ -125,7 +128,7 @@ def insert_hooks(tree: ast.Module) -> None:
 
 class _HookInserter(ast.NodeTransformer):
     def visit(self, node: ast.AST) -> ast.AST | list[ast.stmt]:
-        """Return the node, followed by a call to the hook if it may have changed `arguments`."""
+        """Insert a call to the hook after each module-level statement that mentions `arguments`."""
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.expr):
             return node  # These contain no module-level statements.
 
@@ -133,7 +136,8 @@ class _HookInserter(ast.NodeTransformer):
         if not isinstance(node, ast.stmt) or not _mentions_arguments(node):
             return node
 
-        # An assignment that also reads `arguments` is probably converting one of our values.
+        # In `arguments["n"] = int(arguments["n"])`, the app converts a value. The hook must keep
+        # the result of such an assignment.
         keep_changes = isinstance(node, ast.Assign) and _mentions_arguments(node.value)
         hook_call = ast.parse(f"{HOOK}({keep_changes})")
         return [node, *hook_call.body]

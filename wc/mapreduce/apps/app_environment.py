@@ -81,7 +81,10 @@ def restored() -> Iterator[None]:
 
 
 def _forget_app_modules(new_modules: Iterable[str]) -> None:
-    """Remove the apps' finders, and unload those of ``new_modules`` that they provided."""
+    """Remove the import hooks that ``enter`` has installed, and unload the apps' own modules.
+
+    ``new_modules`` are the names of all the modules that were imported in the meantime.
+    """
     app_packages: set[str] = set()
     for finder in sys.meta_path.copy():
         if isinstance(finder, _Finder):
@@ -134,9 +137,10 @@ def missing_packages(requirements: Iterable[str]) -> list[str]:
 
 
 def _is_installed(text: str, parents: tuple[str, ...] = ()) -> bool:
-    """Return True if a requirement is satisfied, including the dependencies of its extras.
+    """Return True if a requirement such as "requests[socks]>=2" is satisfied.
 
-    ``parents`` are the dependencies that led to this one. They are skipped, to avoid cycles.
+    The dependencies of its extras are checked recursively. ``parents`` are the dependencies that
+    are already being checked, which are skipped to avoid cycles.
     """
     # These are slow to import, and hosts do not have `packaging`.
     from importlib import metadata  # noqa: PLC0415
@@ -145,20 +149,27 @@ def _is_installed(text: str, parents: tuple[str, ...] = ()) -> bool:
 
     requirement = Requirement(text)
     try:
-        installed = metadata.distribution(requirement.name)
+        distribution = metadata.distribution(requirement.name)
     except metadata.PackageNotFoundError:
         return False
 
-    dependencies = set(installed.requires or ()) - set(parents)
-    for extra in requirement.extras:
-        for dependency in dependencies:
-            # An extra's dependency has a marker, as in `PySocks; extra == "socks"`.
-            marker = Requirement(dependency).marker
-            belongs_to_extra = marker is not None and marker.evaluate({"extra": extra})
-            if belongs_to_extra and not _is_installed(dependency, (*parents, dependency)):
-                return False
+    dependencies = set(distribution.requires or ()) - set(parents)
+    for dependency in _needed_by_extras(dependencies, requirement.extras):
+        if not _is_installed(dependency, (*parents, dependency)):
+            return False
 
-    return requirement.specifier.contains(installed.version, prereleases=True)
+    return requirement.specifier.contains(distribution.version, prereleases=True)
+
+
+def _needed_by_extras(dependencies: set[str], extras: set[str]) -> Iterator[str]:
+    """Yield the dependencies that the extras need, such as `PySocks; extra == "socks"`."""
+    from packaging.requirements import Requirement  # noqa: PLC0415
+
+    for extra in extras:
+        for dependency in dependencies:
+            marker = Requirement(dependency).marker
+            if marker is not None and marker.evaluate({"extra": extra}):
+                yield dependency
 
 
 @contextmanager

@@ -36,7 +36,7 @@ def load(
 ) -> App:
     """Load an app in its workspace, with ``arguments`` overriding its defaults.
 
-    ``version`` selects the rules that it follows (wc/jobs/tasks.py).
+    ``version`` is the job's version, which decides how the app is run (see wc/jobs/tasks.py).
     Raises AppError if the app or its arguments are invalid.
     """
     app_file, app_modules = app_environment.enter(source, workspace)
@@ -59,6 +59,7 @@ def load(
     reader = _choose_reader(reader, module, source.path)
     warnings.update(import_checks.shadowing_warnings(source, workspace, locations))
 
+    # Find the functions that may iterate over their values more than once.
     rereads = {name for name in functions if not reads_once(functions[name], source.path, tree)}
     return App(
         locations=locations,
@@ -98,11 +99,12 @@ def _new_module(file: str) -> ModuleType:
     module.__file__ = file
     sys.modules[module.__name__] = module  # Dataclasses look up their module there.
 
-    # If this process has loaded the app before, forget that copy.
-    if getattr(sys.modules.get(name), "__file__", None) == file:
+    # If this process has loaded the app before, forget the earlier module.
+    earlier_module = sys.modules.get(name)
+    if getattr(earlier_module, "__file__", None) == file:
         del sys.modules[name]
 
-    # If one of the app's modules imports the app, it must get this copy, with the --arg values.
+    # A helper module may import the app. It must get this module, which has the --arg values.
     if _would_import(name, file):
         sys.modules[name] = module
     return module
@@ -150,7 +152,8 @@ def _wrap_functions(
             continue
 
         wrapped[name] = must_yield(name, function, source.text, locations)
-        if version < 3 and name != "reduce":  # These jobs do not pass on named tuples.
+        # Before version 3, named tuples from map() and combine() turn into plain tuples.
+        if version < 3 and name != "reduce":
             wrapped[name] = _with_plain_tuples(wrapped[name])
     return wrapped
 

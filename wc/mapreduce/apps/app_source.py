@@ -79,14 +79,17 @@ class AppSource:
             raise AppError(f"Cannot copy the files of {printable(self.path)}. {error}") from None
 
     def workspace(self, arguments: Mapping[str, str]) -> Workspace:
-        """Return the app's workspace. If it is a copy, the caller must add the directory.
+        """Describe where the app will find its modules and data files.
+
+        An app that declares `files` runs in a copy of those files. The caller must make the copy,
+        and set the workspace's directory. Any other app runs in the current directory.
 
         Raises CannotRunJob if a relative path in ``arguments`` would refer to the wrong file.
         """
         working_directory = os.getcwd()
         if self.files:
             self._require_unambiguous(arguments, working_directory)
-            # Local engines use a copy too, so that a forgotten file shows up without a cluster.
+            # Even local engines use a copy, so that the user notices an undeclared file early.
             return Workspace(is_copy=True)
 
         directories = [working_directory, os.path.dirname(self.path)]
@@ -106,8 +109,11 @@ class AppSource:
                 )
 
     def warnings(self, arguments: Mapping[str, str]) -> list[str]:
-        """Describe the arguments that name a file which the app's copy will not have."""
-        if not self.files:  # The app does not run in a copy.
+        """Return a warning for each argument that names a file which the app will not find.
+
+        An app that declares `files` runs in a copy of those files, where other relative paths fail.
+        """
+        if not self.files:
             return []
 
         relative_paths = {}
@@ -155,12 +161,18 @@ class AppSource:
                 raise ValueError(f"`{name}` must be a literal list of strings, such as {example}.")
             check(strings)
         except (ValueError, OSError) as error:
-            # If the app reads the variable itself, it only happens to have the same name.
-            module_scope = symtable.symtable(self.text, self.path, "exec")
-            if _reads_global(module_scope, name):
+            if self._is_ordinary_variable(name):
                 return ()
             raise AppError(f"{printable(self.path)}, line {node.lineno}: {error}") from None
         return strings
+
+    def _is_ordinary_variable(self, name: str) -> bool:
+        """Return True if the app reads a variable such as `files` in its own code.
+
+        The app then has its own use for the name, and may not have meant to declare anything.
+        """
+        module_scope = symtable.symtable(self.text, self.path, "exec")
+        return _reads_global(module_scope, name)
 
     def _check_files(self, names: tuple[str, ...]) -> None:
         """Raise ValueError or OSError if the declared files cannot be copied or imported."""
@@ -170,9 +182,13 @@ class AppSource:
         app = Path(self.path)
         reserved_names = {"wc", *sys.stdlib_module_names}
         for path in archive.members(names, app.parent, "app"):
-            # The members include the contents of directories, which cannot hide a module.
-            is_listed_module = path.name in names and path.suffix == ".py" and path != app
-            if is_listed_module and path.stem in reserved_names:
+            # Skip the contents of listed directories, which cannot hide a module.
+            is_listed = path.name in names
+            if not is_listed or path == app:
+                continue
+
+            # For example, a file named json.py would hide Python's json module.
+            if path.suffix == ".py" and path.stem in reserved_names:
                 raise ValueError(
                     f"{path.name} has the same name as a module in Python or faultline. Rename it."
                 )

@@ -77,8 +77,9 @@ def sample(files: Sequence[InputFile], reader: str) -> dict[str, Split]:
 def check(app: App, splits: Sequence[Split], encoding: str) -> list[str]:
     """Return a warning if the app's combine function changes its result.
 
-    Raises AppError if it makes a computed number depend on how the input is divided. Other changes
-    may be intentional, as in an app that keeps only a sample of the values.
+    Raises AppError if combine() computes numbers that depend on how the input is divided. Other
+    changes only get a warning, because they may be intentional. For example, an app may keep only
+    a sample of the values.
     """
     if not splits:
         return []
@@ -93,7 +94,7 @@ def check(app: App, splits: Sequence[Split], encoding: str) -> list[str]:
             break
         values = [decode(value) for value in sorted(groups[key])]
         warnings += _check_key(app, decode(key), values)
-    return warnings[:1]
+    return warnings[:1]  # Report only the first key whose result changes.
 
 
 def _variety(values: list[bytes]) -> tuple[int, int]:
@@ -102,21 +103,28 @@ def _variety(values: list[bytes]) -> tuple[int, int]:
 
 
 def _sample_groups(app: App, splits: Sequence[Split], encoding: str) -> _Groups:
-    """Map a small sample of the input, or a large one if few keys recur in the small one."""
-    groups = _map_splits(app, splits, encoding, SMALL_SAMPLE)
+    """Run map() on a sample of the input, and return the values of each key.
 
-    # It takes three values to expose a wrong average, so a key's first two do not count.
-    useful_value_count = sum(max(0, len(values) - 2) for values in groups.values())
-    if useful_value_count >= MAX_KEYS:
+    Starts with a small sample, and takes a large one if the small one has too few values.
+    """
+    groups = _map_splits(app, splits, encoding, SMALL_SAMPLE)
+    if _has_enough_values(groups):
         return groups
 
-    # A larger sample cannot help if the input is too short to have reached the limit on pairs.
     input_bytes = sum(split.length for split in splits)
     pairs_per_split = SMALL_SAMPLE.pairs // len(splits)
-    if input_bytes < pairs_per_split:
+    is_tiny_input = input_bytes < pairs_per_split
+    if is_tiny_input:  # The small sample has not reached its limits, so raising them cannot help.
         return groups
 
     return _map_splits(app, splits, encoding, LARGE_SAMPLE)
+
+
+def _has_enough_values(groups: _Groups) -> bool:
+    """Return True if the keys in a sample recur often enough to test combine()."""
+    # It takes three values to expose a wrong average, so ignore the first two values of each key.
+    useful_value_count = sum(len(values[2:]) for values in groups.values())
+    return useful_value_count >= MAX_KEYS
 
 
 def _map_splits(app: App, splits: Sequence[Split], encoding: str, limits: _Limits) -> _Groups:
@@ -159,7 +167,7 @@ def _map_split(
 
 
 def _first_records(split: Split, reader: str, encoding: str, characters: int) -> list[Record]:
-    """Return a split's records, up to the first that brings their size above ``characters``."""
+    """Return a split's first records. Stops once their total length exceeds ``characters``."""
     if reader == "chunk":
         return _first_chunk(split, encoding, characters)
 
@@ -193,15 +201,19 @@ class _Simulation:
         #: The results of each call to combine().
         self.combine_outputs: list[list[Value]] = []
 
-    def result(self, batches: list[list[Value]], rounds: int = 1) -> _Result:
-        """Return what reduce() yields after some ``rounds`` of combining, or None if the app fails.
+    def result(self, batches: list[list[Value]], rounds: int) -> _Result:
+        """Combine the values ``rounds`` times, and return what reduce() then yields.
 
-        The first round combines each batch separately. Later rounds combine all of the results.
+        The first round combines each batch separately. Its results form a single batch for the
+        next round. Returns None if the app fails.
         """
         try:
             for _ in range(rounds):
-                outputs = [self._combine(batch) for batch in batches if batch]
-                batches = [list(chain.from_iterable(outputs))]
+                combined = []
+                for batch in batches:
+                    if batch:
+                        combined += self._combine(batch)
+                batches = [combined]
 
             values = sorted(chain.from_iterable(batches), key=encode)
             if not values:
@@ -240,21 +252,24 @@ class _Trial:
 
     @classmethod
     def run(cls, app: App, key: Value, values: list[Value]) -> _Trial | None:
-        """Try the app on a key's sorted values. Returns None if its results vary anyway."""
+        """Combine a key's sorted values in several ways, and collect the app's results.
+
+        Returns None if the app is not deterministic, because its results cannot be compared.
+        """
         simulation = _Simulation(app, key)
-        random_state = random.getstate()
+        random_state_before = random.getstate()
 
         uncombined = simulation.result([values], rounds=0)
         together = simulation.result([values], rounds=1)
         twice = simulation.result([values], rounds=2)
-        first_batch_sizes = sorted({1, len(values) // 3, len(values) - 1})
-        divided = [simulation.result([values[:size], values[size:]]) for size in first_batch_sizes]
+        divided = [simulation.result(batches, rounds=1) for batches in _ways_to_divide(values)]
 
-        uses_random_numbers = random.getstate() != random_state
+        uses_random_numbers = random.getstate() != random_state_before
         if uses_random_numbers:
             return None
-        is_repeatable = simulation.result([values], rounds=1) == together
-        if not is_repeatable:
+
+        together_again = simulation.result([values], rounds=1)
+        if together_again != together:
             return None
 
         return cls(
@@ -315,6 +330,13 @@ class _Trial:
         return not _is_same(first, second, largest_float=max(magnitudes, default=0))
 
 
+def _ways_to_divide(values: list[Value]) -> Iterator[list[list[Value]]]:
+    """Yield pairs of batches. The first batch has one value, a third of them, or all but one."""
+    cut_points = {1, len(values) // 3, len(values) - 1}
+    for cut in sorted(cut_points):
+        yield [values[:cut], values[cut:]]
+
+
 def _check_key(app: App, key: Value, values: list[Value]) -> list[str]:
     """Return a warning if combining a key's sorted values changes its result.
 
@@ -370,24 +392,36 @@ class _PrintedNumber(NamedTuple):
 def _is_same(first: list[Value], second: list[Value], largest_float: float) -> bool:
     """Return True if two results would be printed alike, apart from order and rounding.
 
-    To ignore the order even within a joined string, texts are compared by sorting their characters.
+    ``largest_float`` is the largest float in the computation, which limits the rounding error.
     """
     first_text = " ".join(fields(tuple(first)))
     second_text = " ".join(fields(tuple(second)))
-    if sorted(first_text) == sorted(second_text):
+    if _has_same_characters(first_text, second_text):
         return True
 
-    # Only the numbers may differ.
-    if sorted(_NUMBER.sub("", first_text)) != sorted(_NUMBER.sub("", second_text)):
+    first_without_numbers = _NUMBER.sub("", first_text)
+    second_without_numbers = _NUMBER.sub("", second_text)
+    if not _has_same_characters(first_without_numbers, second_without_numbers):
         return False
+    return _has_same_numbers(first_text, second_text, largest_float)
 
+
+def _has_same_characters(first_text: str, second_text: str) -> bool:
+    """Compare texts in a way that ignores order, even in a joined string: "a,b" matches "b,a"."""
+    return sorted(first_text) == sorted(second_text)
+
+
+def _has_same_numbers(first_text: str, second_text: str, largest_float: float) -> bool:
+    """Return True if two texts contain the same numbers, apart from order and rounding."""
     first_numbers = _sorted_numbers(first_text)
     second_numbers = _sorted_numbers(second_text)
     if len(first_numbers) != len(second_numbers):
         return False
 
-    number_pairs = zip(first_numbers, second_numbers, strict=True)
-    return not any(_numbers_differ(*pair, largest_float) for pair in number_pairs)
+    for first, second in zip(first_numbers, second_numbers, strict=True):
+        if _numbers_differ(first, second, largest_float):
+            return False
+    return True
 
 
 def _sorted_numbers(text: str) -> list[_PrintedNumber]:

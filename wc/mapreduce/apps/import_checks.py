@@ -38,12 +38,11 @@ def require_importable(tree: ast.Module) -> None:
 
 
 def _nodes_run_by_tasks(tree: ast.Module) -> Iterator[ast.AST]:
-    """Yield the unconditional nodes in the app's FUNCTIONS, and in the definitions they use."""
-    definitions: dict[str, list[ast.stmt]] = defaultdict(list)
-    for statement in tree.body:
-        for name in _names_defined_by(statement):
-            definitions[name].append(statement)
+    """Yield the nodes in map(), reduce() and combine(), and in every definition that they use.
 
+    Code that may never run, such as the body of an `if`, is left out.
+    """
+    definitions = _definitions_by_name(tree)
     pending_names = list(FUNCTIONS)
     while pending_names:
         name = pending_names.pop()
@@ -52,6 +51,15 @@ def _nodes_run_by_tasks(tree: ast.Module) -> Iterator[ast.AST]:
             nodes = list(_unconditional_nodes(statement))
             pending_names += [node.id for node in nodes if isinstance(node, ast.Name)]
             yield from nodes
+
+
+def _definitions_by_name(tree: ast.Module) -> dict[str, list[ast.stmt]]:
+    """Return the top-level statements that define each of a module's names."""
+    definitions: dict[str, list[ast.stmt]] = defaultdict(list)
+    for statement in tree.body:
+        for name in _names_defined_by(statement):
+            definitions[name].append(statement)
+    return definitions
 
 
 def _names_defined_by(statement: ast.stmt) -> list[str]:
@@ -115,17 +123,20 @@ def _imports_one_of(name: str, user_modules: list[Path], locations: Locations) -
 
 
 def _shadowed_packages(source: AppSource, app_packages: str) -> Iterator[str]:
-    """Yield a warning for each versioned requirement whose package is loaded in another version.
+    """Yield a warning for each package that the app gets in a different version than it asked for.
 
-    ``app_packages`` is the directory in which the app's requirements are installed.
+    The app's requirements are installed in the directory ``app_packages``. If faultline has already
+    imported a package from another directory, the app gets faultline's version instead.
     """
     other_directories = [entry for entry in sys.path if entry != app_packages]
     for requirement in source.pip:
         match = VERSIONED_REQUIREMENT.fullmatch(requirement)
-        if not match or not _is_loaded_from_elsewhere(match["package"], app_packages):
+        if not match:  # The app accepts any version.
+            continue
+        package = match["package"]
+        if not _is_loaded_from_elsewhere(package, app_packages):
             continue
 
-        package = match["package"]
         wanted = _installed_version(package, [app_packages])
         used = _installed_version(package, other_directories)
         if wanted and used and wanted != used:

@@ -64,7 +64,7 @@ class Locations:
             if self._is_user_code(file):
                 return self.format(file, line)
 
-        # The app was not running, but the error may name a line (see import_checks.py).
+        # The error did not come from the user's code. Our import checks set `lineno` themselves.
         return self.format(self.app, getattr(error, "lineno", None))
 
     def _is_user_code(self, file: str) -> bool:
@@ -146,7 +146,7 @@ class App:
 
         try:
             for result in self.functions[function](key, iterator):
-                # Try to encode the result, unless its type shows that this would succeed.
+                # Check that the result can be encoded. For speed, skip the types that always can.
                 if type(result) not in PLAIN:
                     is_plain_tuple = type(result) is tuple and PLAIN.issuperset(map(type, result))
                     if not is_plain_tuple:

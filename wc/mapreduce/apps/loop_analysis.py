@@ -60,7 +60,10 @@ class Loops:
         return loops.get(line, Loop.WHOLE)
 
     def _classify_file(self, file: str) -> dict[int, Loop] | None:
-        """Classify the lines whose loops may stop early. Returns None if there is no source."""
+        """Return the kind of each loop in a file that may stop early, by line number.
+
+        Returns None if the file's source is unavailable or cannot be parsed.
+        """
         is_app = file == self._app_path
         source = self._app_source if is_app else "".join(linecache.getlines(file))
         if not source:
@@ -86,7 +89,7 @@ class _EarlyStop(NamedTuple):
 
 
 def _classify_lines(tree: ast.Module) -> dict[int, Loop]:
-    """Return the kind of loop on each line where one may stop early."""
+    """Find the loops that may stop early, and return their kinds by line number."""
     partial_readers = _partial_readers(tree)
     kinds: dict[int, Loop] = {}
     for node in ast.walk(tree):
@@ -122,7 +125,7 @@ def _early_stop(node: ast.AST, partial_readers: Mapping[str, Loop]) -> _EarlySto
 
 
 def _kind_of_call(call: ast.Call, partial_readers: Mapping[str, Loop]) -> Loop | None:
-    """Return the kind of loop that a call begins, or None unless it may stop early."""
+    """Classify the loop that a call begins. Returns None if the call cannot stop a loop early."""
     match call:
         case ast.Call(func=ast.Name("next"), args=[ast.Name(), *_]):
             return None  # `next(values)` does not begin a loop.
@@ -134,8 +137,8 @@ def _kind_of_call(call: ast.Call, partial_readers: Mapping[str, Loop]) -> Loop |
 
 
 def _kind_of_for_loop(loop: ast.For) -> Loop | None:
-    """Return the kind of a `for` loop, or None unless it may stop early."""
-    if _is_copy(loop.iter):
+    """Classify how a `for` loop may stop early. Returns None if it always reads all the values."""
+    if _is_copy(loop.iter):  # For example, `for value in sorted(values)` reads them all first.
         return None
 
     nodes = list(ast.walk(loop))
@@ -157,27 +160,37 @@ def _is_copy(node: ast.expr) -> bool:
 
 
 def reads_once(function: object, path: str, tree: ast.Module) -> bool:
-    """Return True if an app's function clearly makes a single pass, so values need not be kept.
+    """Return True if an app's function clearly iterates over its values only once.
 
-    ``path`` and ``tree`` are the app's path and syntax tree.
+    The values for such a function need not be stored. ``path`` and ``tree`` are the app's path and
+    syntax tree.
     """
-    if not isinstance(function, FunctionType) or function.__code__.co_filename != path:
+    if not isinstance(function, FunctionType):
+        return False
+    is_defined_in_app = function.__code__.co_filename == path
+    if not is_defined_in_app:
         return False
 
     definition = _simple_definition(tree, function.__code__.co_firstlineno)
-    if definition is None or _calls_a_namesake(function):
+    if definition is None or _uses_redefined_function(function):
         return False
+    return _only_iterates_over_values(definition)
 
+
+def _only_iterates_over_values(definition: ast.FunctionDef) -> bool:
+    """Return True if a function mentions its `values` parameter once, to make one pass over it."""
     _, values_parameter = definition.args.args
     variables = [node for node in ast.walk(definition) if isinstance(node, ast.Name)]
     uses = [variable for variable in variables if variable.id == values_parameter.arg]
     if len(uses) != 1:
         return False
-    return any(uses[0] in _iterated_once(statement) for statement in definition.body)
+
+    only_use = uses[0]
+    return any(only_use in _iterated_once(statement) for statement in definition.body)
 
 
-def _calls_a_namesake(function: FunctionType) -> bool:
-    """Return True if a function uses a name in SINGLE_PASS that the app has redefined."""
+def _uses_redefined_function(function: FunctionType) -> bool:
+    """Return True if a function uses the app's own version of a SINGLE_PASS function, like sum."""
     for name in function.__code__.co_names:
         if name in SINGLE_PASS and name in function.__globals__:
             module = getattr(function.__globals__[name], "__module__", "")
@@ -209,7 +222,10 @@ def _iterated_once(node: ast.AST) -> Iterator[ast.AST]:
 
 
 def _direct_iterables(node: ast.AST) -> list[ast.expr] | None:
-    """Return the expressions that a node makes one pass over, or None if it is not such a node."""
+    """Return the expressions that a node iterates over once, such as `values` in `sum(values)`.
+
+    Returns None if the node is neither a loop nor a call to a SINGLE_PASS function.
+    """
     match node:
         case ast.For(iter=iterable) | ast.YieldFrom(value=iterable):
             return [iterable]

@@ -56,25 +56,36 @@ def _imported_names(nodes: Iterable[ast.AST]) -> set[str]:
 def mentioned(
     tree: ast.Module, app: str, directories: Sequence[str], arguments: Iterable[str] = ()
 ) -> list[str]:
-    """Return the paths in ``directories`` that an app imports, or names in a string or argument.
+    """Return the paths of the modules and data files in ``directories`` that an app refers to.
 
-    An app might check whether a file exists and carry on without it. Unless we look for the file in
-    advance, a worker that lacks it would silently produce different output.
+    These files must be found before the job starts. An app might ignore a missing file, so a
+    worker without the file would silently produce different output.
     """
     imports = modules(tree, app, directories)
     user_modules = [path for name, path in imports.items() if name not in sys.stdlib_module_names]
-    paths = {str(path) for path in user_modules}
+    data_files = _data_files(_all_nodes(tree, user_modules), directories, arguments)
 
-    nodes = _all_nodes(tree, user_modules)
-    identifiers = _identifiers(nodes)
-    if identifiers & FILE_ACCESS:
-        app_searches = bool(identifiers & SEARCHES)
-        strings = {_as_path(node) for node in nodes} | set(arguments)
-        for string in filter(_may_be_relative_path, strings):
-            paths.update(_existing_paths(string, directories, app_searches))
-
+    paths = [str(path) for path in user_modules] + data_files
     normalized_paths = {os.path.normpath(path) for path in paths}
     return sorted(normalized_paths - {app})
+
+
+def _data_files(
+    nodes: list[ast.AST], directories: Sequence[str], arguments: Iterable[str]
+) -> list[str]:
+    """Return the paths in ``directories`` that are named by an app's strings or arguments."""
+    identifiers = _identifiers(nodes)
+    accesses_files = bool(identifiers & FILE_ACCESS)
+    if not accesses_files:
+        return []
+
+    app_searches = bool(identifiers & SEARCHES)
+    strings = {_as_path(node) for node in nodes} | set(arguments)
+    paths = []
+    for string in strings:
+        if _may_be_relative_path(string):
+            paths += _existing_paths(string, directories, app_searches)
+    return paths
 
 
 def _identifiers(nodes: Iterable[ast.AST]) -> set[str]:

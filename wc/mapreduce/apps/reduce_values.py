@@ -64,7 +64,12 @@ class Values:
         self._latest_loop: SourceLine | None = None
 
     def __iter__(self) -> Iterator[Value]:
-        """Begin a loop, which either starts a new pass or continues the current one."""
+        """Return an iterator for one of the app's loops.
+
+        The loop either begins a new pass from the first value, or continues where the app's latest
+        loop stopped. The choice depends on the source code of that latest loop.
+        """
+        # A loop is identified by its file and line.
         caller = sys._getframe(1)
         new_loop = (caller.f_code.co_filename, caller.f_lineno)
 

@@ -70,7 +70,8 @@ class _Definition:
         return len(result) == 2 and not self.always_calls_tuple
 
     def refusal(self, result: object) -> AppError:
-        """Return the error for a returned result, naming the lines that may have returned it."""
+        """Build the error for a function that has returned ``result`` instead of yielding it."""
+        # Point to the `return` statements that may be at fault. Returning a list is always fine.
         suspects = [node for node in self.returned if not isinstance(node, SEQUENCES)]
         if suspects:
             lines = " or ".join(str(node.lineno) for node in suspects)

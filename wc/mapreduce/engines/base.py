@@ -83,7 +83,7 @@ class PoolEngine(Engine, ABC):
         else:
             pickled_jobs = [_pickle_without_splits(job)] * len(names)
 
-        damaged = []  # the reduce tasks that cannot read a map task's output
+        damaged = []  # the reduce tasks that have found a map task's output damaged
         for name, reply in self._send(pickled_jobs, phase, names):
             _, outcome, _ = reply
             if outcome == "damaged":
@@ -91,7 +91,8 @@ class PoolEngine(Engine, ABC):
             else:
                 yield _result(job, reply, _activity(job, phase, name))
 
-        # Send those tasks again with all the splits, so that they can rerun the map task.
+        # A reduce task can repair damaged map output by rerunning the map task. It needs the
+        # splits for that, so send it again with the whole job.
         if damaged:
             whole_jobs = [pickle.dumps(job)] * len(damaged)
             for name, reply in self._send(whole_jobs, phase, damaged):

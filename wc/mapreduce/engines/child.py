@@ -60,8 +60,8 @@ class TaskRunner:
         if self._unpacked:
             job = job.unpacked_in(self._unpacked)
 
-        # Each request brings a new copy of the job. Fill in its cached property `app`, so that
-        # this process only loads the app once.
+        # `job.app` is a cached property, but each request brings a new copy of the job. Carry the
+        # cached value over from one copy to the next, so that the app is only loaded once.
         if self._loaded_app:
             vars(job)["app"] = self._loaded_app
 
@@ -72,7 +72,7 @@ class TaskRunner:
             runner = StoredJob(job)
 
         result = getattr(runner, method)(*arguments)
-        self._loaded_app = vars(job).get("app")  # Unlike `job.app`, this does not load it.
+        self._loaded_app = vars(job).get("app")  # Reading `job.app` would load the app.
         return result
 
 

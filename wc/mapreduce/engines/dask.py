@@ -62,10 +62,15 @@ class Dask(PoolEngine):
         self._futures: list[Future] = []
 
     def install(self, code: str | bytes) -> None:
-        """Give each worker a pool that runs ``code``, and have the scheduler clean up after us."""
+        """Register this job's two Dask plugins.
+
+        The worker plugin gives each worker a pool of processes that run ``code``. The scheduler
+        plugin cleans up after the job.
+        """
         name = self._plugin_name
 
-        # The cluster may not have faultline, so it gets source code that builds these objects.
+        # The cluster may not have faultline installed, so each of these objects is sent as source
+        # code, with an expression that creates the object.
         pool_class = Remote("pool.py", "Pool")
         cleanup = RemoteSchedulerPlugin(PLUGINS, "Cleanup(*args)", args=(name, self._client.id))
         job_plugin = RemoteWorkerPlugin(PLUGINS, "JobPlugin(*args)", args=(name, pool_class, code))
@@ -116,7 +121,7 @@ class Dask(PoolEngine):
 
         Yields each scope's index and the expression's value, as they arrive.
         """
-        # The scheduler cannot unpickle a function of ours, but it does have eval().
+        # The scheduler could not unpickle one of our functions, so send the built-in eval().
         evaluate = partial(eval, expression, {})
         prefix = f"faultline-{secrets.token_hex(8)}"
         task_keys = [f"{prefix}-{index}" for index in range(len(scopes))]
@@ -188,11 +193,12 @@ class Dask(PoolEngine):
 @contextmanager
 def start(address: str, job: Job) -> Iterator[Dask]:
     """Connect to the Dask scheduler at ``address``, or start a local one if it is empty."""
-    # A closed client can leave timeouts behind, which asyncio logs whenever they are collected.
+    # Silence asyncio, which would log a closed client's timeouts when they are garbage collected.
     logging.getLogger("asyncio").setLevel(logging.CRITICAL)
 
     with quiet(), ExitStack() as stack:
-        # Dask leaves a directory behind, and would connect to a configured scheduler if it had one.
+        # Give Dask a temporary directory that we remove, because Dask does not clean up its own.
+        # Also ignore any scheduler address in the user's Dask configuration.
         scratch = stack.enter_context(TemporaryDirectory())
         settings = {"temporary-directory": scratch, "scheduler-address": None}
         stack.enter_context(import_module("dask.config").set(settings))

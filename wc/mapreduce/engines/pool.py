@@ -38,7 +38,7 @@ class Child:
 
     def __init__(self, root: str) -> None:
         self.connection, child_connection = Pipe()
-        # Nothing is sent through this pipe. It closes when the current process dies.
+        # The lifeline is a pipe that carries no data. It closes when the current process dies.
         child_lifeline, self._lifeline = Pipe(duplex=False)
 
         environment = {**os.environ, "PYTHONHASHSEED": "0"}
@@ -52,14 +52,12 @@ class Child:
                 pass_fds=(child_connection.fileno(), child_lifeline.fileno()),
                 start_new_session=True,
             )
-            # Have the kernel send SIGIO, which is fatal, to the child's process group when the
-            # lifeline closes. Unlike a watchdog thread, this works even if the app holds the GIL.
-            fcntl.fcntl(child_lifeline, fcntl.F_SETOWN, -self.process.pid)
-            fcntl.fcntl(child_lifeline, fcntl.F_SETFL, os.O_ASYNC)
+            _kill_group_on_close(child_lifeline.fileno(), process_group=self.process.pid)
 
     def call(self, request: Request, archive_directory: str) -> tuple[Outcome, bytes | str | int]:
-        """Return a request's outcome and payload, or "exited" and the status if the process dies.
+        """Send a request to the process, and return the outcome and payload of its reply.
 
+        If the process dies, the outcome is "exited" and the payload is the exit status.
         ``archive_directory`` is where the job's archive has been unpacked, or "" if it has none.
         """
         with suppress(EOFError, OSError):
@@ -80,6 +78,15 @@ class Child:
         self._lifeline.close()
 
 
+def _kill_group_on_close(pipe: int, process_group: int) -> None:
+    """Have the kernel send a fatal SIGIO to a process group when a pipe's other end closes.
+
+    Unlike a watchdog thread, this works even if the app holds the GIL.
+    """
+    fcntl.fcntl(pipe, fcntl.F_SETOWN, -process_group)  # A negative ID means a process group.
+    fcntl.fcntl(pipe, fcntl.F_SETFL, os.O_ASYNC)
+
+
 class Pool:
     """Starts a task process for each concurrent call, and reuses it for later calls.
 
@@ -92,11 +99,11 @@ class Pool:
     def __init__(
         self, code: str | bytes, directory: str = "", worker: str = "", attempts: int = 3
     ) -> None:
-        # Task processes import `wc` from the root directory.
-        if isinstance(code, bytes):  # The first call unpacks the archive there.
+        # `_root` is the directory from which task processes import `wc`.
+        if isinstance(code, bytes):  # The code is an archive, which we unpack into `_root` later.
             self._archive = code
             self._root = os.path.abspath(directory)
-        else:
+        else:  # The code is already in a directory on this machine.
             self._archive = b""
             self._root = code
 

@@ -52,7 +52,7 @@ def _task_function(ray: ModuleType, code: str | bytes) -> Callable[[Request], Re
     module_name = f"job_{secrets.token_hex(8)}"
 
     def task(request: Request) -> Reply:
-        # A worker process keeps the pool between tasks, in a module that only this job uses.
+        # The pool must outlive this task, so store it in a dummy module that belongs to this job.
         job_module = sys.modules.setdefault(module_name, ModuleType(module_name))
         state = vars(job_module)
         if "pool" not in state:

@@ -82,8 +82,8 @@ class Spark(PoolEngine):
     def _find_python(self, job: Job) -> str:
         """Return a Python with which the workers can run the job.
 
-        If there is none, return the one that gets furthest, so that the caller's checks can explain
-        what it is missing.
+        If no Python works, return the one that comes closest. The caller's checks will then tell
+        the user what that Python is missing.
         """
         # The last candidate is for clusters that have the same virtual environment everywhere.
         candidates = ["python3", f"python{PYTHON_VERSION}", sys.executable]
@@ -103,8 +103,11 @@ class Spark(PoolEngine):
                 return python
             with_job_problems.append(python)
 
-        furthest_first = with_job_problems + with_unusable_workers + candidates
-        return furthest_first[0]
+        if with_job_problems:
+            return with_job_problems[0]
+        if with_unusable_workers:
+            return with_unusable_workers[0]
+        return candidates[0]
 
     def broadcast(self, request: Request) -> list[Reply]:
         """Run a request on every executor, and return the replies."""
@@ -125,14 +128,15 @@ class Spark(PoolEngine):
             spark_job, arrived = self._submit(requests)
             pending = set(range(len(requests)))
             while pending:
-                # Check this before reading the replies, or the job could end in between.
+                # Check for the end of the job first. In the opposite order, we could miss a
+                # reply that arrives between the two steps.
                 has_ended = bool(wait([spark_job], timeout=POLL_SECONDS).done)
                 for index, reply in list(arrived.value):
                     if index in pending:
                         pending.remove(index)
                         yield index, reply
 
-                # Spark delivers all replies before it ends a job, so the job must have failed.
+                # Spark delivers all replies before it ends a job, so this job has failed.
                 if has_ended and pending:
                     raise _failure_of(spark_job)
                 self._watch.update(self._executors())
@@ -270,7 +274,8 @@ def connect(master: str) -> Iterator[SparkContext]:
 
         context = _start_application(master, conf, gateway)
         if _is_local(master):
-            # The app prints to the driver's output. Tell our reader to show it from here on.
+            # A local app prints to the driver's output. This marker tells the `output` thread to
+            # show the user everything that follows.
             gateway.jvm.System.err.println(STARTED)
         yield context
 

@@ -64,15 +64,16 @@ def _is_output(directory: str) -> bool:
     if not part_numbers and not contents:
         return False
 
-    distinct_parts = len(set(part_numbers))
+    distinct_part_count = len(set(part_numbers))
     if not contents:
-        # An output without a record, such as Hadoop's, only needs consecutive parts and _SUCCESS.
-        contents = Contents(parts=distinct_parts, size=0, escapes=True)
+        # Tools such as Hadoop do not record an output's contents. We can still check that the
+        # part numbers have no gaps.
+        contents = Contents(parts=distinct_part_count, size=0, escapes=True)
     _require_parts(directory, names, contents)
 
     if SUCCESS not in names:
         raise _incomplete(directory, f"{SUCCESS} is missing")
-    if len(part_numbers) > distinct_parts:  # For example, part-00000 and part-00000.gz.
+    if len(part_numbers) > distinct_part_count:  # For example, part-00000 and part-00000.gz.
         raise InputError(
             f"{printable(directory)} has several files for the same part. Remove the copies, or "
             "select the files with a glob."
@@ -86,7 +87,10 @@ def _part_numbers(names: set[str]) -> list[int]:
 
 
 def _require_parts(directory: str, names: set[str], contents: Contents) -> None:
-    """Raise InputError if a part is missing or has been cut short."""
+    """Raise InputError if the parts in a directory are fewer or smaller than ``contents`` says.
+
+    ``names`` are the names of the directory's files.
+    """
     hint = ""
     if contents.name in names:
         hint = f" If you changed it on purpose, remove {contents.name}."
@@ -95,9 +99,10 @@ def _require_parts(directory: str, names: set[str], contents: Contents) -> None:
     if missing := expected_numbers - set(_part_numbers(names)):
         raise _incomplete(directory, f"{PART.format(min(missing))} is missing", hint)
 
-    # Parts that were renamed may have been compressed, so their size would tell us nothing.
+    # Only check the size if no part has been renamed, because a renamed part may be compressed.
     original_names = {PART.format(number) for number in expected_numbers}
-    if contents.size and original_names <= names:
+    has_original_names = original_names.issubset(names)
+    if contents.size and has_original_names:
         paths = [f"{directory.rstrip('/')}/{name}" for name in original_names]
         size = sum(storage.status(path).size for path in paths)
         if size < contents.size:

@@ -76,10 +76,16 @@ def _already_exists(output: str) -> FileExistsError:
 
 def _is_taken(url: str) -> bool:
     """Return True if the URL holds anything other than the parts of an interrupted upload."""
-    if names := _remote_names(url):
-        return not all(PART_NAME.fullmatch(name) or _is_metadata(name) for name in names)
+    names = _remote_names(url)
+    if not names:
+        return _is_remote_file(url)
 
-    # Nothing is stored under the URL, but it may be a file itself.
+    is_interrupted_upload = all(PART_NAME.fullmatch(name) or _is_metadata(name) for name in names)
+    return not is_interrupted_upload
+
+
+def _is_remote_file(url: str) -> bool:
+    """Return True if the URL is known to name a file, rather than a directory or nothing."""
     system, path = storage.filesystem(url)
     is_bucket = "/" not in path
     if is_bucket:
@@ -88,7 +94,8 @@ def _is_taken(url: str) -> bool:
         with storage.translate_errors(url):
             return bool(system.info(path)["type"] == "file")
     except storage.StorageError:
-        # Reading may be forbidden. That is safe, because we never write to this exact path.
+        # We may not be allowed to look. Overlooking a file is safe, because we only write to
+        # paths below the URL.
         return False
 
 
@@ -130,7 +137,9 @@ def _upload(folder: Path, url: str) -> None:
     remote_metadata = {name for name in remote_names if _is_metadata(name)}
     if from_another_job := remote_metadata - our_metadata:
         raise _conflict(url, min(from_another_job))
-    if missing_parts and SUCCESS in remote_names:  # That output is complete without our parts.
+
+    # If the remote output is marked as complete but lacks some of our parts, it is not ours.
+    if missing_parts and SUCCESS in remote_names:
         raise _conflict(url, SUCCESS)
 
     for part in missing_parts:
@@ -141,21 +150,23 @@ def _upload(folder: Path, url: str) -> None:
 
 
 def _parts_to_upload(folder: Path, url: str, remote_names: set[str]) -> list[Path]:
-    """Return the parts that the URL lacks, or only has the beginning of.
+    """Return the parts in ``folder`` that have not been completely uploaded to the URL yet.
 
-    Raises FileExistsError if it has a part of a different output.
+    Raises FileExistsError if the URL holds a part of a different output.
     """
-    parts = {part.name: part for part in sorted(folder.iterdir()) if PART_NAME.match(part.name)}
+    paths = sorted(folder.iterdir())
+    pending_parts = {path.name: path for path in paths if PART_NAME.match(path.name)}
     remote_parts = sorted(name for name in remote_names if PART_NAME.fullmatch(name))
     for name in remote_parts:
+        local_part = pending_parts.get(name)
         part_url = f"{url}/{name}"
-        if name not in parts or not _starts_with(parts[name], part_url):
+        if local_part is None or not _starts_with(local_part, part_url):
             raise _conflict(url, name)
 
-        is_complete = storage.status(part_url).size == parts[name].stat().st_size
+        is_complete = storage.status(part_url).size == local_part.stat().st_size
         if is_complete:
-            del parts[name]
-    return list(parts.values())
+            del pending_parts[name]
+    return list(pending_parts.values())
 
 
 def _upload_part(part: Path, url: str) -> None:

@@ -149,13 +149,15 @@ def _with_first_line_at_zero(file_records: Iterator[Record], source: _Source) ->
 
 def _source(file: BufferedReader, split: FileSplit, encoding: str, options: ReadOptions) -> _Source:
     """Determine a file's encoding, and move to the first line of the split."""
-    # Planning records "none" only for a file without a byte order mark, which saves a read here.
+    # The compression "none" also means that the planner found no byte order mark, so we can
+    # avoid reading the start of such a file.
     may_have_mark = split.compression != "none"
     first_bytes = file.peek(encodings.MARK_BYTES) if may_have_mark else b""
     codec, mark_bytes = encodings.codec_of(first_bytes, encoding)
 
     if split.compression in DECOMPRESSORS:  # A compressed file is always a single split.
-        begin = len(file.read(mark_bytes))
+        mark = file.read(mark_bytes)
+        begin = len(mark)
         end = END_OF_FILE
     elif codec:
         begin, end = _seek_in_other_encoding(file, split, codec, mark_bytes)
@@ -165,31 +167,37 @@ def _source(file: BufferedReader, split: FileSplit, encoding: str, options: Read
 
 
 def _seek_in_utf8(file: BinaryIO, split: FileSplit, mark_bytes: int) -> tuple[int, int]:
-    """Move to a split's first line, and return the range of offsets in which its lines start."""
+    """Move to a split's first line, and return the offsets (begin, end).
+
+    The split consists of the lines that start at or after `begin`, and before `end`.
+    ``mark_bytes`` is the length of the file's byte order mark, if it has one.
+    """
     end = split.offset + split.length
     if split.offset > 0:
-        # Skip the rest of the previous split's last line. Going back one byte ensures that a line
-        # which starts exactly at the offset is not skipped.
-        last_byte = file.seek(split.offset - 1)
-        return last_byte + len(file.readline()), end
+        # Skip the rest of the previous split's last line. Start one byte early, so that we do not
+        # skip a whole line if the split begins right after a newline.
+        previous_offset = file.seek(split.offset - 1)
+        skipped = file.readline()
+        return previous_offset + len(skipped), end
 
     if mark_bytes:
         file.seek(mark_bytes)
-        end = max(end, mark_bytes + 1)  # Even a tiny first split owns the first line.
+        # The first line belongs to the first split, even if the split ends within the mark.
+        end = max(end, mark_bytes + 1)
     return mark_bytes, end
 
 
 def _seek_in_other_encoding(
     file: BinaryIO, split: FileSplit, codec: str, mark_bytes: int
 ) -> tuple[int, int]:
-    """Move to a split's first line. Return that offset, and the one at which its last line ends."""
+    """Move to a split's first line, and return the offsets at which its lines begin and end."""
 
     def read_at(offset: int, length: int) -> bytes:
         file.seek(offset)
         return file.read(length)
 
     begin, end = line_range(read_at, split.size, split.offset, split.offset + split.length, codec)
-    begin = max(begin, mark_bytes)
+    begin = max(begin, mark_bytes)  # Skip the byte order mark.
     file.seek(begin)
     return begin, end
 
@@ -255,7 +263,7 @@ def _numbered_lines(source: _Source) -> Iterator[Record]:
 
 def _fields(source: _Source) -> Iterator[Record]:
     """Yield each line of another job's output as a tuple of fields. May raise BadInput."""
-    # Answering these means listing the directory, so wait until a line needs the answer.
+    # These two checks list the file's directory, so only run them once, when a line needs them.
     has_quoted_words = cache(partial(_has_quoted_words, source))
     has_escapes = cache(partial(_has_escapes, source))
 
@@ -297,7 +305,7 @@ def _has_quoted_words(source: _Source) -> bool:
 
 def _has_escapes(source: _Source) -> bool:
     """Return True if the backslashes in a file should be read as escapes."""
-    if source.options.version < 3:  # These jobs do not look for a record of the output's format.
+    if source.options.version < 3:  # Older jobs always assume escapes.
         return True
     if contents := chaining.contents_of(source.path):
         return contents.escapes
@@ -322,16 +330,20 @@ def _chunk(source: _Source) -> Iterator[Record]:
 
 
 def _all_text(source: _Source) -> tuple[int, str]:
-    """Return the offset and text of a source's lines, without any that are skipped."""
-    if source.codec:
+    """Read all of a source's lines as one text, and return the text's offset and the text.
+
+    Invalid lines are left out if the source's options allow skipping them.
+    """
+    if source.codec:  # The file is not UTF-8.
         return _joined(_transcoded(source), source.begin)
 
     size = None if source.end == END_OF_FILE else max(0, source.end - source.begin)
     block = _whole_lines(source.file, source.begin, size)
     with suppress(UnicodeDecodeError):
-        return source.begin, _clean(block.decode("utf-8", source.options.errors))
+        text = block.decode("utf-8", source.options.errors)
+        return source.begin, _clean(text)
 
-    # Decode the lines separately, so that the invalid ones can be skipped or reported.
+    # The block has invalid lines. Decode each line separately, to skip or report the invalid ones.
     return _joined(_valid_lines(source, block), source.begin)
 
 
@@ -363,7 +375,8 @@ def _transcoded(source: _Source) -> Iterator[tuple[int, str]]:
     carriage_return = "\r".encode(source.codec)
 
     for piece in _divide(source.file, newline, source.end - offset):
-        # If the file's first piece has no newline, it is the whole file, and lines end with "\r".
+        # A piece is normally one line. But a file without any newline arrives as a single piece,
+        # and its lines end with "\r" instead.
         uses_carriage_returns = offset <= encodings.MARK_BYTES and not piece.endswith(newline)
         lines: Iterable[bytes] = [piece]
         if uses_carriage_returns:
@@ -410,16 +423,16 @@ def _divide(file: BinaryIO, newline: bytes, size: int) -> Iterator[bytes]:
 
 
 def _whole_lines(file: BinaryIO, offset: int, size: int | None) -> bytes:
-    """Read ``size`` bytes plus the rest of the line, or everything if ``size`` is None.
+    """Read ``size`` bytes, and then continue to the end of the line.
 
-    ``offset`` is the file's current position.
+    Reads the rest of the file if ``size`` is None. ``offset`` is the file's current position.
     """
     block = file.read() if size is None else file.read(size)
     if block and not block.endswith(b"\n"):
         block += file.readline()
 
-    # If the file's first block has no newline, it is the whole file, and lines end with "\r".
-    is_first_block = offset <= len(encodings.MARK)
+    # A file without any newline is read as a single block. Its lines end with "\r" instead.
+    is_first_block = offset <= len(encodings.MARK)  # A byte order mark may come first.
     if is_first_block and b"\n" not in block:
         return block.replace(b"\r", b"\n")
     return block
@@ -431,7 +444,10 @@ def _clean(text: str) -> str:
 
 
 def _decode_or_skip(source: _Source, line: bytes, offset: int) -> str | None:
-    """Decode a line of UTF-8. If it is invalid, skip it and return None, or raise BadInput."""
+    """Decode a line of UTF-8.
+
+    Returns None for an invalid line that may be skipped. Raises BadInput if it may not.
+    """
     try:
         return line.decode("utf-8", source.options.errors)
     except UnicodeDecodeError as error:

@@ -50,8 +50,8 @@ def line(key: Value, value: Any) -> bytes:
 def raw_line(key: Value, value: Value, warn: Callable[[str], object] = lambda _: None) -> bytes:
     """Format a line for an app with `escape = False`.
 
-    Only newlines are escaped, and tabs in a key that is followed by a value. This cannot be
-    reversed, so ``warn`` is told about it.
+    Newlines are still escaped. So are tabs in the key, if a value follows the key. These escapes
+    cannot be reversed, so ``warn`` is called whenever one is needed.
     """
     key_fields = fields(key)
     value_fields = fields(value)

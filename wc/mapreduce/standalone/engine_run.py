@@ -35,7 +35,7 @@ class Target(NamedTuple):
         """Raise CannotRunJob if the options conflict, or OSError if the output cannot be used."""
         output_directory.require_available(self.output)
 
-        if self.folder and (storage.is_url(self.folder) or os.path.isfile(self.folder)):
+        if self.folder and _is_url_or_file(self.folder):
             raise CannotRunJob(
                 f"--folder must be a directory, got {self.folder}. To keep the intermediate files "
                 "in an object store, use a URL for --output and leave out --folder."
@@ -71,12 +71,16 @@ class Target(NamedTuple):
         return f"{self.output.rstrip('/')}/_temporary-{secrets.token_hex(4)}"
 
 
+def _is_url_or_file(path: str) -> bool:
+    return storage.is_url(path) or os.path.isfile(path)
+
+
 @contextmanager
 def running(job: J, target: Target, cleanup: ExitStack) -> Iterator[tuple[Engine, J]]:
-    """Start an engine, and yield it with a version of the job that all of its workers can run.
+    """Start an engine, and yield the engine and the job, adapted to the engine's workers.
 
-    The block must run the map and reduce tasks. Afterwards, the parts are in `job.output` until
-    ``cleanup`` removes the working directory. Raises CannotRunJob or OSError.
+    The caller must run the map and reduce tasks inside the `with` block. Afterwards, the output is
+    in `job.output` until ``cleanup`` removes the working directory. Raises CannotRunJob or OSError.
     """
     cleanup.callback(shutil.rmtree, job.folder, ignore_errors=True)
     job.make_folder()
@@ -92,30 +96,36 @@ def running(job: J, target: Target, cleanup: ExitStack) -> Iterator[tuple[Engine
                 "Run `pip install '/path/to/faultline[engines]'` to install it."
             ) from None
 
-        if job.url:
+        if job.url:  # The tasks have left their output in an object store.
             _fetch_output(job, stored_files)
 
 
 def _check_workers(engine: Engine, job: J, target: Target, cleanup: ExitStack) -> J:
-    """Return a version of the job that every worker can run, or raise CannotRunJob."""
-    sees_folder = engine.ask_workers(job, "sees_folder")
-    without_folder = sorted(worker for worker, sees in sees_folder.items() if not sees)
+    """Choose where the job keeps its intermediate files, and check that the workers can run it.
 
-    # Prefer the store even if these workers see our directory, because others may join later.
-    has_workers = bool(sees_folder)
+    Returns the job, with its `url` set if the files go to an object store instead of the job's
+    folder. Raises CannotRunJob if the workers can use neither.
+    """
+    folder_access = engine.ask_workers(job, "sees_folder")
+    workers_without_folder = sorted(
+        worker for worker, sees_folder in folder_access.items() if not sees_folder
+    )
+
+    # Try the store even if all the workers see the folder, because more workers may join later.
+    has_workers = bool(folder_access)
     if has_workers and target.prefers_object_store:
         stored_job = job.replace(url=target.new_temporary_url())
         cleanup.callback(StoredJob(stored_job).remove_stored_files)
         store_problem = _problem(engine, stored_job)
         if not store_problem:
             return stored_job
-        if without_folder:  # There is nothing to fall back on.
+        if workers_without_folder:  # We cannot fall back on the folder.
             raise CannotRunJob(store_problem)
 
-    if without_folder:
+    if workers_without_folder:
         raise CannotRunJob(
-            f"{_workers(without_folder)} cannot write to {job.folder}. Set --folder to a directory "
-            "that is shared with all workers, or use an object store for --output."
+            f"{_workers(workers_without_folder)} cannot write to {job.folder}. Set --folder to a "
+            "directory that is shared with all workers, or use an object store for --output."
         )
     if problem := _problem(engine, job):
         raise CannotRunJob(problem)
@@ -138,13 +148,16 @@ def _workers(names: list[str]) -> str:
 
 
 def _fetch_output(job: Job, stored_files: ExitStack) -> None:
-    """Download the reduce tasks' output and notes. ``stored_files`` would remove the originals."""
+    """Download the reduce tasks' output and notes from the object store.
+
+    ``stored_files`` holds the callback that deletes the job's files from the store.
+    """
     parts = [PART.format(number) for number in range(job.reduces)]
     names = [f"output/{part}" for part in parts] + [f"notes/{part}" for part in parts]
     try:
         StoredJob(job).fetch(names)
     except OSError as error:
-        stored_files.pop_all()  # Keep the files, so that the user can still collect them.
+        stored_files.pop_all()  # Cancel the deletion, so that the user can collect the files.
         raise CannotRunJob(
             f"Cannot collect the output. {sentence(error)} "
             f"The complete output was saved in {job.url}/output."

@@ -172,9 +172,9 @@ def main(words: list[str] | None = None, out: Callable[..., None] = print) -> in
         return exit_code
 
     # With --json, send whatever the app prints to stderr, to keep it out of the JSON.
-    reserved_for_json = [STDOUT] if options.json else []
+    streams_to_redirect = [STDOUT] if options.json else []
     try:
-        with redirected(reserved_for_json, to=STDERR):
+        with redirected(streams_to_redirect, to=STDERR):
             summary = _run(options)
     except (CannotRunJob, InputError, OSError) as error:
         return fail(str(error), EXIT_USAGE_ERROR)
@@ -267,7 +267,10 @@ def _run_tasks(engine: Engine, job: MapReduceJob, keep: Path | None) -> Counters
 
 
 def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Plan:
-    """Check the app and divide the input into map tasks. ``cleanup`` removes the app's copy."""
+    """Check the app and divide the input into map tasks.
+
+    If the app runs in a temporary copy of its files, ``cleanup`` removes that copy.
+    """
     if options.packages and not os.path.isdir(options.packages):
         raise CannotRunJob(f"--packages must be a directory, got {options.packages}.")
 
@@ -275,10 +278,11 @@ def _plan(options: argparse.Namespace, folder: Path, cleanup: ExitStack) -> _Pla
     globs = _input_globs(options)
     job = _job_without_input(options, source, folder, cleanup)
 
-    # Loading the app changes our working directory and imports, so undo that right away.
+    # Loading the app changes our working directory and imports. Restore both right away.
     with app_environment.restored():
         app = job.app
-    # The sequential engine will load it again to run the tasks. Undo that when the job ends.
+
+    # The sequential engine loads the app again to run the tasks, so also restore both at the end.
     cleanup.enter_context(app_environment.restored())
 
     findings = Findings()
@@ -363,14 +367,18 @@ def _input_files(
 
 
 def _splits(files: list[InputFile], maps: int, *, skips_bad_records: bool) -> dict[str, Split]:
-    """Divide the files into about ``maps`` map tasks, or into a number that suits their size."""
+    """Divide the files into about ``maps`` map tasks, and return each task's split by name.
+
+    If ``maps`` is not set, the number of tasks is chosen from the size of the input.
+    """
     total_size = sum(file.size for file in files)
     if not maps:
         maps = min(MAX_MAPS, total_size // SPLIT_BYTES + 1)
     split_size = total_size // maps + 1  # The MIT course uses the same formula.
 
     if skips_bad_records:
-        # The limit on bad records is per task, so grouping files would allow fewer in total.
+        # Each task may skip a limited number of records. Files that shared a task would have to
+        # share that limit.
         files_per_task = 1
     else:
         files_per_task = max(FILES_PER_TASK, math.ceil(len(files) / MAX_MAPS))
