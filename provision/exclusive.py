@@ -123,12 +123,14 @@ def exclusive_hosts(cluster: Hosts, hosts: list[Host], kind: str = PROVISIONING)
         def lock(host: Host) -> None:
             lease = Lease(cluster.connector(host), f"/run/faultline-{name}-{host.name}.{kind}")
             leases.callback(lease.release)
-            if holder := lease.acquire(ENDING_SECONDS):
+            other_holder = lease.acquire(ENDING_SECONDS)  # None if the lock is now ours
+            if other_holder:
                 raise Locked(
                     f"{host.name}: Another {HOLDERS[kind]} is using cluster {name}."
-                    f" {_explain_host_lock(host, holder)}"
+                    f" {_explain_host_lock(host, other_holder)}"
                 )
 
+        # An unreachable host is not an error yet. The commands for that host will report it.
         _, errors = split_results(cluster.each(lock, hosts))
         for error in errors.values():
             if not isinstance(error, ConnectionFailed):

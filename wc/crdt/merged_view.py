@@ -193,14 +193,14 @@ class RunningSum(Generic[T]):
         return fetched
 
     def _start_adding(self, batch: list[_Split]) -> None:
-        """Have the background thread add a batch to the sum, once the batch has been checked."""
+        """Check a batch, and have the background thread add it to the sum."""
 
         def check_and_add() -> None:
             add = self._prepare(batch)
             add()
 
         if self._adding.is_running():
-            # This thread would have to wait for the previous batch, so let it do the checking.
+            # The background thread is still busy, so use the wait to check the batch here.
             add = self._prepare(batch)
             self._adding.run(add)
         else:

@@ -164,7 +164,7 @@ class CounterStore:
         digest: str,
         negatives: Deltas = (),
     ) -> bool:
-        """Replace an origin's base. Return False if the current base is the same or longer.
+        """Replace an origin's base. Return False if the replica has this base, or a longer one.
 
         - ``base``: the summed counts of dots 1 to ``through``.
         - ``excluded``: a bitmap of the dots whose counts were left out of that sum.

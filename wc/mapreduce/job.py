@@ -157,12 +157,14 @@ class MapReduceJob(Job):
     ) -> int:
         """Add the app's pairs for each record to ``output``, and return the number of records."""
         app = self.app
+        may_skip_records = self.most_bad > 0
         record_count = 0
         for key, value in inputs:
             record_count += 1
             try:
                 pairs = app.map(key, value)
-                if self.most_bad:  # A record that is skipped must not leave partial output.
+                if may_skip_records:
+                    # Check all pairs before adding any, so that a skipped record leaves no output.
                     pairs = _validated(pairs, app)
                 output.add(pairs)
             except AppError:  # The app is at fault, so the record must not be skipped.

@@ -180,7 +180,7 @@ class Recount(WordCountRequest[RecountReply], command="recount", timeout=None):
         """Return an origin's manifest from this host's disk, or else from its replica."""
         from wc.jobs.manifests import manifest_file
 
-        # Our own manifest may be missing from disk, if this host replaced one of the same name.
+        # This host's manifest is on its disk, unless the host was rebuilt after the job started.
         folder = host.folder(spec.name)
         if origin == host.name and folder.manifest_path.exists():
             return folder.manifest()

@@ -97,6 +97,7 @@ class Pause(Fault):
         _resume(record)
 
     def check(self, folder: str, record: Record) -> str:
+        """Return RESUMED if someone else has resumed the program, or "" if all is as expected."""
         tree = process_tree.of(target(record))
         if not _was_resumed(tree):
             return ""

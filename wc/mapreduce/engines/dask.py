@@ -122,6 +122,7 @@ class Dask(PoolEngine):
         Yields each scope's index and the expression's value, as they arrive.
         """
         # The scheduler could not unpickle one of our functions, so send the built-in eval().
+        # Each task calls eval(expression, {}, scope).
         evaluate = partial(eval, expression, {})
         prefix = f"faultline-{secrets.token_hex(8)}"
         task_keys = [f"{prefix}-{index}" for index in range(len(scopes))]
