@@ -125,8 +125,11 @@ class ReplicaSet:
 
         calls = {self._pool.submit(_result_by_name, replica, work): replica for replica in replicas}
         late_calls = _wait_with_grace(calls, self._grace_seconds(replicas))
-        for call in late_calls:
-            calls[call].mark_slow()
+
+        # A set has no fixed order, so loop over `calls`. A simulation must be able to replay this.
+        for call, replica in calls.items():
+            if call in late_calls:
+                replica.mark_slow()
 
         # Each call returns {name: result}, or {} if its replica was unavailable.
         results: dict[str, T] = {}
