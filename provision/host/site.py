@@ -19,7 +19,7 @@ from provision.host.roles.base_role import BaseRole
 from provision.host.roles.host_context import HostContext
 from provision.host.roles.host_role import HostRole, TemplateValues
 from provision.host.roles.raft_role import RaftRole
-from provision.host.roles.redis_role import AnyRedisRole, NoRedisRole, RedisClientRole, RedisRole
+from provision.host.roles.redis_role import AnyRedisRole, NoRedisRole, RedisRole
 from provision.host.roles.sentinel_role import SentinelRole
 from provision.host.roles.supervisord_role import SupervisordRole
 from provision.host.roles.tls_role import PlaintextRole, TlsRole
@@ -73,10 +73,8 @@ class Site:
         yield self.supervisord
 
     def _choose_redis_role(self) -> AnyRedisRole:
-        if not self.inventory.cluster.counting:
-            return NoRedisRole(self.context)
         if self.host not in self.inventory.redis_hosts:
-            return RedisClientRole(self.context)
+            return NoRedisRole(self.context)
         if self.inventory.redis.replication == "wait":
             return SentinelRole(self.context)
         if self.inventory.redis.replication == "raft":

@@ -1,6 +1,6 @@
 """A host's Redis server, or the lack of one.
 
-Every host has exactly one Redis role: one of the three here, `SentinelRole` or `RaftRole`.
+Every host has exactly one Redis role: one of the two here, `SentinelRole` or `RaftRole`.
 """
 
 from __future__ import annotations
@@ -43,17 +43,11 @@ class AnyRedisRole(HostRole):
 
     def has_damaged_data(self, facts: Facts) -> bool:
         """Return True if the data must be set aside before Redis can start on this host."""
-        return facts.damaged and not facts.library.responds
+        # Without a server, any such log is an old one, or belongs to a user program named redis.
+        return False
 
     def set_data_aside(self, facts: Facts) -> Iterator[Action]:
-        """Stop Redis, and move its damaged data out of the way."""
-        # supervisord keeps retrying. An attempt that has opened the damaged data would still fail
-        # after the move, and the next attempt may be minutes away.
-        if facts.has_program(REDIS):
-            yield supervision.kill(self.folder, REDIS)
-
-        saved_data = "appendonlydir" if facts.append_only == "yes" else "dump.rdb"
-        yield from operations.quarantine_data(f"{self.folder}/redis/{saved_data}")
+        yield from ()
 
     def finish_starting(self, facts: Facts, *, has_restarted: bool) -> Iterator[Action]:
         """Bring the running server's settings and function library up to date."""
@@ -61,14 +55,11 @@ class AnyRedisRole(HostRole):
 
 
 class NoRedisRole(AnyRedisRole):
-    """A host of a cluster that does not run the word count."""
+    """A host without a server.
 
-    def has_damaged_data(self, facts: Facts) -> bool:
-        return False  # any log that says so belongs to a user program named redis
-
-
-class RedisClientRole(AnyRedisRole):
-    """A host that uses the server of another host, with `replication = "single"`."""
+    Either the cluster does not run the word count, or `replication = "single"` makes this host use
+    the server of another host.
+    """
 
 
 class RedisRole(AnyRedisRole):
@@ -174,6 +165,19 @@ class RedisRole(AnyRedisRole):
             f"{self._durability_command('convert')} --redis-config {self.folder}/etc/redis.conf"
             f" --user {self.inventory.redis_user} --server {shlex.quote(facts.server)}",
         )
+
+    def has_damaged_data(self, facts: Facts) -> bool:
+        return facts.damaged and not facts.library.responds
+
+    def set_data_aside(self, facts: Facts) -> Iterator[Action]:
+        """Stop Redis, and move its damaged data out of the way."""
+        # supervisord keeps retrying. An attempt that has opened the damaged data would still fail
+        # after the move, and the next attempt may be minutes away.
+        if facts.has_program(REDIS):
+            yield supervision.kill(self.folder, REDIS)
+
+        saved_data = "appendonlydir" if facts.append_only == "yes" else "dump.rdb"
+        yield from operations.quarantine_data(f"{self.folder}/redis/{saved_data}")
 
     def finish_starting(self, facts: Facts, *, has_restarted: bool) -> Iterator[Action]:
         """Undo runtime changes to Redis's settings, and load the current function library."""

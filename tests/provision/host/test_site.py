@@ -219,6 +219,22 @@ def test_redis_is_stopped_before_its_damaged_data_is_moved(tmp_path: Path, state
     assert f"damaged {site.context.folder}/redis/dump.rdb" in move
 
 
+def test_a_host_that_no_longer_runs_redis_ignores_damage_in_its_old_log(tmp_path: Path) -> None:
+    text = INVENTORY.format(connection="netns") + '[redis]\nreplication = "single"\n'
+    text += '[[hosts]]\nname = "h2"\naddress = "198.18.0.2"\n'
+    (tmp_path / "inventory.toml").write_text(text)
+    inventory = load(tmp_path / "inventory.toml")
+    site = Site(inventory, inventory.host("h2"), PASSWORDS)
+    facts = Facts(
+        python=sys.version_info[:3],
+        machine=platform.machine(),
+        damaged=True,
+        programs=dict.fromkeys(program_names(inventory, site.host), "RUNNING"),
+    )
+    actions = site.start_programs(facts)
+    assert [action.reason for action in actions if isinstance(action, Command)] == []
+
+
 def _acl(values: dict[str, Any]) -> list[str]:
     return config_files.render("users.acl", values).decode().splitlines()
 
