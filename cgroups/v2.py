@@ -175,7 +175,7 @@ class V2(Hierarchy):
 
     def _move_to_leaf(self, path: Path) -> None:
         """Move the processes that are directly in `path` into a leaf group."""
-        self._mkdir(path / LEAF)
+        self._make(path / LEAF)
         for pid in (path / "cgroup.procs").read_text().split():
             try:
                 self._put(path / LEAF / "cgroup.procs", pid)

@@ -260,6 +260,14 @@ def test_a_limit_is_set_even_if_the_units_processes_change_meanwhile(
     assert tree.limit(GROUP) == 50
 
 
+def test_an_error_names_the_leaf_that_cannot_be_created(tree: Cgroup2, systemd: Systemd) -> None:
+    leaf = systemd.start(SERVICE) / "supervisord"
+    tree.fail_once(leaf, errno.EACCES)
+    with pytest.raises(GroupError) as caught:
+        tree.create(GROUP)
+    assert str(caught.value) == f"Cannot create {leaf}: Permission denied"
+
+
 def test_a_unit_does_not_become_threaded_if_its_process_cannot_be_moved(
     tree: Cgroup2, systemd: Systemd
 ) -> None:
