@@ -20,7 +20,6 @@ import threading
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import cache, lru_cache, partial
-from http import HTTPStatus
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, NamedTuple, cast
@@ -39,6 +38,12 @@ VERSIONS = ("e_tag", "ETag", "etag", "mtime", "last_modified", "modificationTime
 VERSION_BYTES = 7
 #: Bytes per request to a store.
 BUFFER_BYTES = 4 << 20
+
+# HTTP status codes. Importing them from `http` would hide a map-reduce app's own http.py.
+UNAUTHORIZED = 401
+FORBIDDEN = 403
+TOO_MANY_REQUESTS = 429
+FIRST_SERVER_ERROR = 500
 
 #: The file that tests write access. It remains only if a store accepts it but will not delete it.
 PROBE = "_WRITE_TEST"
@@ -469,11 +474,11 @@ def _explain_response(text: str, url: str, action: str) -> str:
 
 def _remedy(status: int, text: str, url: str, action: str) -> str:
     """Suggest what to do about an HTTP error status. ``text`` is the client's error message."""
-    if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS:
+    if status >= FIRST_SERVER_ERROR or status == TOO_MANY_REQUESTS:
         return "Try again later."
     if is_link(url):
         return "Check that the URL is complete and has not expired."
-    if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+    if status in (UNAUTHORIZED, FORBIDDEN):
         return _remedy_for_denial(url, action)
 
     if message := re.search("<Message>(.{1,200}?)</Message>", text):

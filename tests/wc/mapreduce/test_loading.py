@@ -130,9 +130,10 @@ def test_a_job_is_not_affected_by_the_hash_seed_or_by_unrelated_files(tmp_path, 
     assert (tmp_path / "out/part-00000").read_text() == f"{hash_with_seed_zero('a')}\t1\n"
 
 
-def test_an_app_can_import_its_own_module_named_cgroups(tmp_path):
-    app, module = f"from cgroups import map\n{REDUCE}", "def map(place, line): yield 'mine', 1"
-    write(tmp_path, {"app.py": app, "cgroups.py": module, "in": "a"})
+@pytest.mark.parametrize("name", ["cgroups", "http"])
+def test_an_app_can_import_its_own_module_instead_of_an_installed_one(tmp_path, name):
+    app, module = f"from {name} import map\n{REDUCE}", "def map(place, line): yield 'mine', 1"
+    write(tmp_path, {"app.py": app, f"{name}.py": module, "in": "a"})
     words = [sys.executable, "-m", "wc.mapreduce", "--engine", "processes"]
     words += ["--app", "app.py", "--input", "in", "--output", "out"]
     subprocess.run(words, cwd=tmp_path, env=os.environ | {"PYTHONPATH": str(CHECKOUT)}, check=True)
