@@ -83,11 +83,11 @@ def read_field(
 
         lines = BytesIO(data[consumed.size :]).readlines()  # faster than `split`
         unfinished = b"" if data.endswith(b"\n") else lines.pop()
-        yield _read_all(lines, name, line_number)
-
-        line_number += len(lines)
-        pending = [unfinished] if unfinished else []
+        pending = [unfinished] if unfinished else []  # frees the chunks before the parsing starts
         line_bytes = len(unfinished)
+
+        yield _read_all(lines, name, line_number)
+        line_number += len(lines)
 
     if line_bytes:  # the last line has no newline
         yield _read_all([b"".join(pending)], name, line_number)

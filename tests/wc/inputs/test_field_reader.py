@@ -10,10 +10,11 @@ import random
 import re
 import subprocess
 import sys
+import tracemalloc
 from collections import Counter
 from contextlib import suppress
+from itertools import chain, product
 from itertools import count as numbers
-from itertools import product
 
 import pytest
 
@@ -401,3 +402,19 @@ def test_a_split_can_be_counted_without_the_cluster_s_packages():
         "import sys; sys.modules.update(redis=None, bitarray=None); import " + split_counts.__name__
     )
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_the_chunks_of_a_long_json_line_are_freed_before_it_is_parsed():
+    """The joined chunks, the decoded line and the value each take up the line's size."""
+    chunk_bytes = 64 << 10
+    chunk_count = 128
+    text = (b"x" * chunk_bytes for _ in range(chunk_count))
+    pieces = chain([b'{"text": "'], text, [b'"}\n'])
+    tracemalloc.start()
+    try:
+        ((value,),) = json_field.read_field(pieces, "text")
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert len(value) == chunk_bytes * chunk_count
+    assert peak_bytes < 3.5 * len(value)
