@@ -177,16 +177,29 @@ class Vandal:
 
 
 def delete(path):
-    """Delete a file or directory. Running programs may add files to it in the meantime."""
+    """Delete a file or directory. Like `rm -rf`, leave any mount points and their parents.
+
+    Running programs may add files to the directory in the meantime.
+    """
 
     def is_deleted():
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path, ignore_errors=True)
         else:
             path.unlink(missing_ok=True)
-        return not os.path.lexists(path)
+        return not os.path.lexists(path) or has_only_mount_points(path)
 
     poll(is_deleted)
+
+
+def has_only_mount_points(path):
+    """Return True if `path` is an empty mount point, or contains nothing but such mount points."""
+    if not path.is_dir():
+        return False
+    children = list(path.iterdir())
+    if not children:
+        return path.is_mount()
+    return all(has_only_mount_points(child) for child in children)
 
 
 def play(seed):
