@@ -260,7 +260,7 @@ class Timer:
         return has_ended
 
     def _sleep_until(self, moment: float) -> None:
-        """Sleep until a time since boot, but wake early for the deadline or the next check."""
+        """Sleep until a time since boot, but not past the deadline or LONGEST_SLEEP_SECONDS."""
         seconds = max(0.0, moment - since_boot())
         time.sleep(min(seconds, self._record.seconds_left, LONGEST_SLEEP_SECONDS))
 

@@ -114,7 +114,7 @@ def _sample_groups(app: App, splits: Sequence[Split], encoding: str) -> _Groups:
     input_bytes = sum(split.length for split in splits)
     pairs_per_split = SMALL_SAMPLE.pairs // len(splits)
     is_tiny_input = input_bytes < pairs_per_split
-    if is_tiny_input:  # The small sample has not reached its limits, so raising them cannot help.
+    if is_tiny_input:  # The small sample has probably covered all of the input.
         return groups
 
     return _map_splits(app, splits, encoding, LARGE_SAMPLE)
