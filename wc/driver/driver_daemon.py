@@ -352,8 +352,13 @@ class Driver:
 
     def _is_published(self, ended: EndedJob) -> bool:
         status = self._own.job(ended.spec.name).status(ended.spec.origins)
-        if status.origins[self.config.host].copied_revision > ended.revision:
+        local_splits = status.origins[self.config.host]
+        if local_splits.copied_revision > ended.revision:
             return False  # a later backup was imported
+        if local_splits.revision < ended.revision:
+            # The replica has lost the revision. The digest does not show this if the revision
+            # changed no counts, but the other hosts cannot finish without it.
+            return False
         return status.is_published and status.settled and status.digest == ended.digest
 
     def _is_due_for_compaction(self, ended: EndedJob) -> bool:

@@ -43,15 +43,20 @@ def simulate(new: Callable[[], Schedules], runs: int, seed: int) -> None:
     try:
         run(new, runs, seed, shrink=False)
     except Exception as error:
-        steps = [note for note in getattr(error, "__notes__", []) if note.startswith("state.")]
-        for index in reversed(range(1, len(steps) - 1)):  # keep the start and the teardown
-            if fails_like(error, shorter := steps[:index] + steps[index + 1 :]):
-                steps = shorter
-        test = "\n    ".join(
-            ["def test_regression(stepped):", "state = Schedules(stepped)", *steps]
-        )
-        error.__notes__ = [f"Seed {seed} failed. To reproduce it:\n\n{test}\n"]
-        raise
+        failure = error
+    else:
+        return
+
+    # Shrink outside the `except` block, because a teardown skips its checks during an exception.
+    steps = [note for note in getattr(failure, "__notes__", []) if note.startswith("state.")]
+    for index in reversed(range(1, len(steps) - 1)):  # keep the start and the teardown
+        shorter = steps[:index] + steps[index + 1 :]
+        if fails_like(failure, shorter):
+            steps = shorter
+
+    test = "\n    ".join(["def test_regression(stepped):", "state = Schedules(stepped)", *steps])
+    failure.__notes__ = [f"Seed {seed} failed. To reproduce it:\n\n{test}\n"]
+    raise failure
 
 
 def _origin(error: Exception) -> tuple[type[Exception], str, int | None]:

@@ -98,6 +98,27 @@ def test_shrinking_does_not_turn_one_bug_into_another():
     assert "state.open()" in caught.value.__notes__[0]
 
 
+def test_a_schedule_is_shrunk_even_if_it_only_fails_in_its_final_check():
+    class FailsAtTheEnd(RuleBasedStateMachine):
+        steps = 0
+
+        @initialize()
+        def start(self):
+            pass
+
+        @rule()
+        def step(self):
+            self.steps += 1
+
+        def teardown(self):
+            if sys.exception() is None:  # as in `Machine`
+                assert self.steps < 2
+
+    with pytest.raises(AssertionError) as caught:
+        simulate(FailsAtTheEnd, runs=10, seed=1)
+    assert caught.value.__notes__[0].count("state.step()") == 2
+
+
 def test_a_job_finishes_even_if_a_counted_split_is_retracted_and_then_lost(stepped):
     """h1's driver has split h2/3 in its running sum, but every replica has lost that split."""
     state = Schedules(stepped)
@@ -109,4 +130,15 @@ def test_a_job_finishes_even_if_a_counted_split_is_retracted_and_then_lost(stepp
     state.settle()
     state.heal()
     state.crash(name="h1", checkpoint=False)
+    state.teardown()
+
+
+def test_a_job_finishes_even_if_every_replica_forgets_a_revision_that_changed_no_counts(stepped):
+    """h3's checkpoint has the right counts, but the other hosts need it to confirm the revision."""
+    state = Schedules(stepped)
+    state.start(head_start=None, compact_bytes=1 << 40)
+    state.checkpoint(name="h3")
+    state.revise(origin="h2", retracted=[], adds=False)
+    state.settle()
+    state.cut_power(hosts=("h1", "h2", "h3"))
     state.teardown()
