@@ -10,7 +10,7 @@ from redis import RedisError
 
 from tests import forked
 from tests.disks import give_disks
-from tests.end_to_end.support import JOB_SECONDS, admin, count_of, job_files, same
+from tests.end_to_end.support import JOB_SECONDS, admin, count_of, job_files, same, wait_for_job
 from tests.large import large
 from tests.netns import CHECKOUT, netns_cluster, poll
 from wc.counts.delta import pack
@@ -141,6 +141,7 @@ def test_a_valid_job_survives_a_power_cut_without_its_input(cluster, files):
         return dict(json.loads(done.stdout).get("words", ()))
 
     poll(lambda: counts() == expected)
+    wait_for_job(cluster, "valid")  # `top` only needs one of the replicas to have recovered
     cluster.fab("delete-job", "--job", "valid")
 
 
