@@ -171,15 +171,27 @@ def _decode(inventory: Inventory, roster_text: str, config_text: str) -> Roster:
     if "members" not in document:  # the roster is missing, or from an older version
         document = old_installations.upgraded_roster(document, _json_object(config_text))
 
-    hosts = [host for entry in document["hosts"] if (host := _decode_host(inventory, entry))]
     member_names = document["members"]
-    project = Project(**document["project"]) if document["project"] else None
+    settings = document["settings"]
+    if not isinstance(member_names, list) or not isinstance(settings, dict):
+        raise TypeError("A roster's members must be a list, and its settings must be an object.")
+
+    hosts = [host for entry in document["hosts"] if (host := _decode_host(inventory, entry))]
+    project = _decode_project(document["project"]) if document["project"] else None
     return Roster(
         members=tuple(host for host in hosts if host.name in member_names),
         orphans=tuple(host for host in hosts if host.name not in member_names),
-        settings=document["settings"],
+        settings=settings,
         project=project,
     )
+
+
+def _decode_project(entry: Mapping[str, str]) -> Project:
+    """Decode a roster's project. Raises TypeError if it is damaged."""
+    project = Project(**entry)
+    if not all(isinstance(value, str) for value in entry.values()):
+        raise TypeError("Every field of a roster's project must be a string.")
+    return project
 
 
 def _decode_host(inventory: Inventory, entry: Mapping[str, Any]) -> Host | None:

@@ -104,3 +104,24 @@ def test_an_orphan_does_not_inherit_the_ssh_user_or_port_of_another_host(invento
 def test_an_invalid_entry_is_ignored(inventory):
     roster = json.dumps({"hosts": [H1, H2 | {"user": "not a login name"}]})
     assert rosters.orphans(inventory(H1), read(inventory(H1), roster)) == []
+
+
+PROJECT = {"machine": "laptop", "inventory": "/inventory.toml", "programs": "", "checksum": "0"}
+
+
+@pytest.mark.parametrize(
+    "damage",
+    [
+        {"hosts": 7},
+        {"members": "h1"},
+        {"settings": None},
+        {"settings": ["[redis] port"]},
+        {"project": "laptop"},
+        {"project": PROJECT | {"inventory": None}},
+    ],
+)
+def test_a_roster_with_a_field_of_the_wrong_type_is_ignored(inventory, damage):
+    cluster = inventory(H1, H2)
+    document = json.loads(roster_of(cluster)) | {"project": PROJECT}
+    assert list(read(cluster, json.dumps(document))) == ["h1"]
+    assert read(cluster, json.dumps(document | damage)) == {}
