@@ -18,7 +18,7 @@ from typing import Any
 
 import psutil
 
-from faultline.dispatch.temporary_cluster import write_inventory
+from faultline.cluster.dispatch.temporary_cluster import write_inventory
 
 REPOSITORY = Path(__file__).resolve().parent.parent
 

@@ -13,20 +13,22 @@ record and check client operations. A command that fails raises `Error`. For exa
 from importlib import import_module
 
 from faultline.imports import InstalledFirst
+from faultline_common import old_names
 
 TYPE_CHECKING = False  # `typing` imports many modules, which a user's files could shadow
 if TYPE_CHECKING:
     from faultline.api import Cluster
+    from faultline.cluster.commands.command import Error
     from faultline.history.recording import History
-    from faultline.tasks.command import Error
 
 __all__ = ["Cluster", "Error", "History"]
 _MODULES = {
     "Cluster": "faultline.api",
-    "Error": "faultline.tasks.command",
+    "Error": "faultline.cluster.commands.command",
     "History": "faultline.history.recording",
 }
-__path__.append(f"{__path__[0]}/old_names")  # see faultline_common/moved.py
+
+old_names.keep_working()
 
 
 def __getattr__(name: str) -> object:

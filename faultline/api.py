@@ -9,11 +9,14 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, overload
 
-from faultline.dispatch import command_process
-from faultline.dispatch.core_cluster import CoreCluster
-from faultline.tasks.command import Error
-from faultline.tasks.tool_commands import ToolCommands
+from faultline.all_commands import COMMANDS
+from faultline.cluster.commands.command import Error
+from faultline.cluster.dispatch import command_process
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.course.course_commands import CourseCommands
+from faultline.dashboard.dashboard_commands import DashboardCommands
 from faultline.testing import host_network
+from faultline.testing.testing_commands import ChaosCommands
 from faultline_common.reporting import output
 from faultline_common.reporting.exit_codes import CommandError
 from provision.connect.factory import capabilities
@@ -24,11 +27,11 @@ from provision.named_inventory import named_hosts
 from provision.software.cache import IN_CHECKOUT
 
 if TYPE_CHECKING:
-    from faultline.chaos.chaos_commands import Judgements
-    from faultline.chaos.search.chaos_verdict import ChaosVerdict
-    from faultline.dispatch.connection import Connection
+    from faultline.cluster.commands.option_types import Duration
+    from faultline.cluster.dispatch.connection import Connection
     from faultline.history.recording import NoAnswer
-    from faultline.tasks.option_types import Duration
+    from faultline.testing.chaos.chaos_and_check import ChaosResult
+    from faultline.testing.chaos.search.chaos_verdict import ChaosVerdict
     from faultline.testing.clients.block import ClientPlan, Clients
     from faultline.testing.clients.client_process import ClientHistory, Host
 
@@ -36,7 +39,7 @@ if TYPE_CHECKING:
 CLIENT_OPTIONS = ("hosts", "per_host", "rate", "no_answer", "timeout", "allow")
 
 
-class Cluster(CoreCluster, ToolCommands):
+class Cluster(CoreCluster, ChaosCommands, CourseCommands, DashboardCommands):
     """A cluster described by an inventory file.
 
     If you do not pass an inventory, the default is the same as for `fab`.
@@ -72,7 +75,7 @@ class Cluster(CoreCluster, ToolCommands):
 
         Raises Error if the host is not in the inventory.
         """
-        from faultline.dispatch.connection import Connection  # noqa: PLC0415 - Fabric is slow to import
+        from faultline.cluster.dispatch.connection import Connection  # noqa: PLC0415 - Fabric is slow to import
 
         return Connection(self._inventory, host)
 
@@ -168,7 +171,7 @@ class Cluster(CoreCluster, ToolCommands):
     ) -> ChaosVerdict: ...
 
     @overload
-    def chaos(self, **options: Any) -> Judgements: ...
+    def chaos(self, **options: Any) -> ChaosResult: ...
 
     def chaos(
         self,
@@ -179,7 +182,7 @@ class Cluster(CoreCluster, ToolCommands):
         setup: Callable[[Host], object] | None = None,
         availability: float | Mapping[str, Any] | None = None,
         **options: Any,
-    ) -> ChaosVerdict | Judgements:
+    ) -> ChaosVerdict | ChaosResult:
         """Search for a bug with random faults. Without ``clients``, this is `fab chaos`.
 
         With ``clients``, each run restarts your programs with empty directories, runs the clients
@@ -215,7 +218,7 @@ class Cluster(CoreCluster, ToolCommands):
                 name = next(iter(given), "shrink_for")
                 raise Error(f"{name} requires a client function. Pass it as clients=FUNCTION.")
             return super().chaos(**options)
-        from faultline.chaos.search.bug_search import search  # noqa: PLC0415 - slow
+        from faultline.testing.chaos.search.bug_search import search  # noqa: PLC0415 - slow
 
         plan = self._client_plan(clients, **for_clients)
         arguments = {"clients": clients, **given}
@@ -269,7 +272,5 @@ class Cluster(CoreCluster, ToolCommands):
             yield
 
 
-#: The classes that declare commands, and all commands by name.
-GROUPS, COMMANDS = (*CoreCluster.__bases__, ToolCommands), Cluster.commands()
 if not IN_CHECKOUT:
     output.ProgramName.called("faultline", COMMANDS)

@@ -44,8 +44,7 @@ class InstalledFirst:
 def load_packages(names: tuple[str, ...] = ("provision", "cgroups", "wc")) -> None:
     """Import our other top-level packages from beside this one, regardless of `sys.path`.
 
-    Every subpackage that a program may import first calls this. Importing `provision` also enables
-    the old module names in faultline_common/moved.py.
+    Every subpackage that a program may import first calls this.
 
     Raises ImportError if a user's module has already taken one of the names.
     """

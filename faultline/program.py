@@ -27,11 +27,11 @@ from invoke.parser.parser import Parser
 from invoke.tasks import Task
 from invoke.util import helpline
 
-from faultline.api import COMMANDS, GROUPS
-from faultline.dispatch.command_line import explain, marked, task_of, unmarked
-from faultline.dispatch.core_cluster import commands_of
+from faultline.all_commands import COMMANDS, GROUPS
+from faultline.cluster.commands.option_types import flag, kind_of
+from faultline.cluster.dispatch.command_line import explain, marked, task_of, unmarked
+from faultline.cluster.dispatch.core_cluster import commands_of
 from faultline.imports import InstalledFirst
-from faultline.tasks.option_types import flag, kind_of
 from faultline_common.reporting import output
 from faultline_common.reporting.exit_codes import UsageError, exit_code
 from faultline_common.reporting.output import handle_output_errors, with_program_name
@@ -124,7 +124,7 @@ class Program(main.Fab):  # type: ignore[misc]
                     Executor(self.collection, self.config, self.core).execute(*group)
             else:
                 with InstalledFirst():
-                    from faultline.dispatch import connection  # noqa: PLC0415 - rarely needed
+                    from faultline.cluster.dispatch import connection  # noqa: PLC0415 - rarely needed
 
                 connection.Executor(self.collection, self.config, self.core).execute(*group)
 

@@ -1,45 +1,121 @@
 """The result types returned by `faultline.Cluster` methods. See docs/reference/results.md."""
 
-from faultline.chaos.chaos_commands import Checked, Judgements
-from faultline.counts.verify import Verdict
-from faultline.counts.words import Counts
-from faultline.dashboard.dashboard_server import Served
-from faultline.experiments.experiment_commands import Questions, Report
-from faultline.faults.answers import (
-    Begun,
-    Ended,
-    Healed,
-    KeptDown,
-    Killed,
-    Partitioned,
+from faultline.cluster.counts.verify import Verification
+from faultline.cluster.counts.words import Counts
+from faultline.cluster.faults.fault_results import (
+    EndedFault,
+    HealResult,
+    KillResult,
+    PartitionResult,
     PowerCut,
-    Wiped,
+    StartedFault,
+    TimedKillResult,
+    WipeResult,
 )
-from faultline.faults.past_faults import Faults
-from faultline.grader.grades.terminal_output import Grades
-from faultline.jobs.list_and_delete import Deleted, Jobs
-from faultline.jobs.revise_job import Retried
-from faultline.jobs.run_map_reduce import Output
-from faultline.jobs.run_stream import EndedStream, StreamResult, Windows
-from faultline.jobs.start_job import JobResult
-from faultline.observe.cluster_status import Status
-from faultline.observe.logs import Log
-from faultline.observe.runs import Runs, Timeline
-from faultline.replicas.checkpoint import Checkpoints
-from faultline.replicas.connect import Place
-from faultline.replicas.merge_counters import Transfer
-from faultline.replicas.repair_report import Repair
-from faultline.runs.record_history import Recorded
-from provision.doctor import Findings
+from faultline.cluster.faults.past_faults import Faults
+from faultline.cluster.jobs.list_and_delete import DeletedJobs, Jobs
+from faultline.cluster.jobs.revise_job import RetryResult
+from faultline.cluster.jobs.run_map_reduce import MapReduceResult
+from faultline.cluster.jobs.run_stream import EndedStream, StreamResult, Windows
+from faultline.cluster.jobs.start_job import JobResult
+from faultline.cluster.observe.cluster_status import Status
+from faultline.cluster.observe.logs import Log
+from faultline.cluster.observe.run_commands import Runs, Timeline
+from faultline.cluster.replicas.checkpoint import Checkpoints
+from faultline.cluster.replicas.connect import ConnectionDetails
+from faultline.cluster.replicas.merge_counters import MergeResult
+from faultline.cluster.replicas.repair_report import Repair
+from faultline.cluster.runs.record_history import RecordedHistory
+from faultline.course.experiments.run_and_report import ExperimentList, Report
+from faultline.course.grader.grades.terminal_output import Grades
+from faultline.dashboard.dashboard_server import DashboardAddress
+from faultline.testing.chaos.chaos_and_check import ChaosResult, RecheckResult
+from provision.doctor import DoctorReport
 from provision.restart import Readiness
-from provision.shell import Ran
+from provision.shell import ExecResult
 from provision.software.raft_install import RaftFiles
 from provision.step_reporter import Recap
 
+# The names that these types had in earlier releases.
+Begun = StartedFault
+Checked = RecheckResult
+Deleted = DeletedJobs
+Ended = EndedFault
+Findings = DoctorReport
+Healed = HealResult
+Judgements = ChaosResult
+KeptDown = TimedKillResult
+Killed = KillResult
+Output = MapReduceResult
+Partitioned = PartitionResult
+Place = ConnectionDetails
+Questions = ExperimentList
+Ran = ExecResult
+Recorded = RecordedHistory
+Retried = RetryResult
+Served = DashboardAddress
+Transfer = MergeResult
+Verdict = Verification
+Wiped = WipeResult
+
 __all__ = [
-    "Begun", "Checked", "Checkpoints", "Counts", "Deleted", "Ended", "EndedStream", "Faults",
-    "Findings", "Grades", "Healed", "JobResult", "Jobs", "Judgements", "KeptDown", "Killed", "Log",
-    "Output", "Partitioned", "Place", "PowerCut", "Questions", "RaftFiles", "Ran", "Readiness",
-    "Recap", "Recorded", "Repair", "Report", "Retried", "Runs", "Served", "Status", "StreamResult",
-    "Timeline", "Transfer", "Verdict", "Windows", "Wiped",
-]  # fmt: skip
+    "Begun",
+    "ChaosResult",
+    "Checked",
+    "Checkpoints",
+    "ConnectionDetails",
+    "Counts",
+    "DashboardAddress",
+    "Deleted",
+    "DeletedJobs",
+    "DoctorReport",
+    "Ended",
+    "EndedFault",
+    "EndedStream",
+    "ExecResult",
+    "ExperimentList",
+    "Faults",
+    "Findings",
+    "Grades",
+    "HealResult",
+    "Healed",
+    "JobResult",
+    "Jobs",
+    "Judgements",
+    "KeptDown",
+    "KillResult",
+    "Killed",
+    "Log",
+    "MapReduceResult",
+    "MergeResult",
+    "Output",
+    "PartitionResult",
+    "Partitioned",
+    "Place",
+    "PowerCut",
+    "Questions",
+    "RaftFiles",
+    "Ran",
+    "Readiness",
+    "Recap",
+    "RecheckResult",
+    "Recorded",
+    "RecordedHistory",
+    "Repair",
+    "Report",
+    "Retried",
+    "RetryResult",
+    "Runs",
+    "Served",
+    "StartedFault",
+    "Status",
+    "StreamResult",
+    "TimedKillResult",
+    "Timeline",
+    "Transfer",
+    "Verdict",
+    "Verification",
+    "Windows",
+    "WipeResult",
+    "Wiped",
+]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from faultline.experiments.lab import LabCluster
-from faultline.experiments.model import Arms, experiment
-from faultline.experiments.theory import HIGHER
+from faultline.course.experiments.lab import LabCluster
+from faultline.course.experiments.model import Arms, experiment
+from faultline.course.experiments.theory import HIGHER
 
 
 @experiment(yes="higher")

@@ -96,7 +96,7 @@ class Finding:
         return replace(self, subject=f"{name} {self.subject}")
 
 
-class Findings(TypedDict):
+class DoctorReport(TypedDict):
     """The result of checking this machine and the hosts."""
 
     #: The result of each check. Each has a `level` (`ok`, `warning` or `problem`), the `subject`
@@ -105,10 +105,13 @@ class Findings(TypedDict):
     findings: list[dict[str, str]]
 
 
-def run(inventory: Inventory) -> Result[Findings]:
+Findings = DoctorReport  # the name in earlier releases
+
+
+def run(inventory: Inventory) -> Result[DoctorReport]:
     findings = list(examine(inventory))
     problems = {finding.subject: finding.text for finding in findings if finding.level == PROBLEM}
-    answer = Findings(findings=[asdict(finding) for finding in findings])
+    answer = DoctorReport(findings=[asdict(finding) for finding in findings])
     return Result(answer, summary(findings), reasons(problems))
 
 

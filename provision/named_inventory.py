@@ -13,7 +13,7 @@ from provision.connect.placement import placed
 from provision.inventory.inventory_file import load
 from provision.inventory.renaming import with_current_name
 from provision.inventory.schema import Host, Inventory
-from provision.inventory.solution import with_solution
+from provision.inventory.solution_programs import with_solution
 from provision.inventory.units import ListOption, TextOption, listed
 from provision.software.cache import DATA
 

@@ -20,7 +20,7 @@ from provision.inventory.schema import Host, Inventory
 ERROR_CHARACTERS = 1000
 
 
-class Ran(TypedDict):
+class ExecResult(TypedDict):
     """The result of running a shell command inside a local cluster."""
 
     #: The command's exit code.
@@ -31,14 +31,19 @@ class Ran(TypedDict):
     errors: str
 
 
-def run(inventory: Inventory, host: Host | None, line: str, listener: Listener) -> Result[Ran]:
+Ran = ExecResult  # the name in earlier releases
+
+
+def run(
+    inventory: Inventory, host: Host | None, line: str, listener: Listener
+) -> Result[ExecResult]:
     """Run a shell command. In interactive use, the command replaces this process."""
     words = [*_enter(inventory, host, line), "sh", "-c", line]
     if listener.is_person:
         _replace_this_process(words)
 
     done = subprocess.run(words, capture_output=True, text=True, errors="replace", check=False)
-    answer = Ran(exit_code=done.returncode, output=done.stdout, errors=done.stderr)
+    answer = ExecResult(exit_code=done.returncode, output=done.stdout, errors=done.stderr)
 
     last_errors = done.stderr.strip()[-ERROR_CHARACTERS:]
     reason = f"exit code {done.returncode}: {last_errors}"

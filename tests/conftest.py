@@ -26,12 +26,12 @@ Report = pytest.TestReport | pytest.CollectReport
 #: Path prefixes of the slowest tests. They run first, so that the pytest processes all finish at
 #: about the same time.
 FIRST = (
-    "tests/chaos/test_planted",
+    "tests/testing/chaos/test_planted",
     "tests/docs/test_guide",
     "tests/end_to_end",
-    "tests/experiments",
-    "tests/faults",
-    "tests/grader",
+    "tests/course/experiments",
+    "tests/cluster/faults",
+    "tests/course/grader",
     "tests/provision",
     "tests/testing",
     "tests/wc/backends",

@@ -21,12 +21,15 @@ from tempfile import TemporaryDirectory
 FAB = str(Path(sys.executable).with_name("fab"))
 #: Modules that the server imports before it forks. Modules missing from the checkout are skipped.
 PRELOAD = """
-    faultline.program faultline.counts.verify faultline.counts.words faultline.faults.heal
-    faultline.faults.registry faultline.jobs.list_and_delete faultline.jobs.mapreduce.cluster_engine
-    faultline.jobs.progress.top_words faultline.jobs.revise_job faultline.jobs.run_map_reduce
-    faultline.jobs.run_stream faultline.observe.logs faultline.observe.runs
-    faultline.observe.show_status faultline.observe.status_screen faultline.replicas.after_heal
-    faultline.replicas.merge_counters provision.commands provision.provisioning provision.restart
+    faultline.program faultline.cluster.counts.verify faultline.cluster.counts.words
+    faultline.cluster.faults.heal faultline.cluster.faults.registry
+    faultline.cluster.jobs.list_and_delete faultline.cluster.jobs.mapreduce.cluster_engine
+    faultline.cluster.jobs.progress.top_words faultline.cluster.jobs.revise_job
+    faultline.cluster.jobs.run_map_reduce faultline.cluster.jobs.run_stream
+    faultline.cluster.observe.logs faultline.cluster.observe.run_commands
+    faultline.cluster.observe.show_status faultline.cluster.observe.status_screen
+    faultline.cluster.replicas.after_heal faultline.cluster.replicas.merge_counters provision.doctor
+    provision.provisioning provision.restart
 """.split()  # noqa: SIM905
 CLIENT = """#!{python} -IS
 import json, os, signal, socket, sys

@@ -8,20 +8,20 @@ from importlib import import_module
 from jinja2 import UndefinedError
 
 from faultline import program
-from faultline.dispatch.command_server import OPERATIONS
+from faultline.cluster.dispatch.command_server import OPERATIONS
 from provision.agent.faults.engine import ListFaults
 from provision.connect import agent
 from provision.host import config_files
 from provision.software.cache import DATA
 
 MODULES = (
-    *(f"faultline.{operation}" for operation in OPERATIONS),
+    *(f"faultline.cluster.{operation}" for operation in OPERATIONS),
     *(
-        "faultline.faults.heal",
-        "faultline.faults.registry",
-        "faultline.jobs.mapreduce.cluster_engine",
+        "faultline.cluster.faults.heal",
+        "faultline.cluster.faults.registry",
+        "faultline.cluster.jobs.mapreduce.cluster_engine",
     ),
-    *("faultline.jobs.progress.top_words", "faultline.observe.status_screen"),
+    *("faultline.cluster.jobs.progress.top_words", "faultline.cluster.observe.status_screen"),
     *("provision.provisioning", "provision.destroy"),
     *("provision.restart", "rich._emoji_codes", "encodings.idna", "encodings.utf_8_sig"),
     *("wc.driver.__main__", "wc.worker.__main__", "wc.replication.anti_entropy"),

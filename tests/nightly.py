@@ -21,7 +21,7 @@ from xml.etree import ElementTree
 TEST_PARTS = {
     "upgrades": ("*upgrade*",),
     "raft": ("*raft*",),
-    "labs": ("tests/grader/*", "tests/solution/*", "tests/experiments/*"),
+    "labs": ("tests/course/grader/*", "tests/course/solution/*", "tests/course/experiments/*"),
     "word-count": ("tests/wc/*",),
     "end-to-end": ("tests/end_to_end/*",),
     "other": ("*",),

@@ -11,7 +11,7 @@ from PIL import Image
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 
-from faultline.dispatch.temporary_cluster import own_cluster
+from faultline.cluster.dispatch.temporary_cluster import own_cluster
 from faultline_common.reporting.exit_codes import handle_interruptions
 from tests.browser import dashboard, resize, start_browser
 from tests.netns import CHECKOUT, TestCluster, poll

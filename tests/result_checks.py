@@ -1,7 +1,8 @@
 """A pytest plugin that checks the result of every command against its declared type.
 
-Whichever process runs a command saves a copy of the result (see faultline/tasks/result_copies.py).
-The copies are checked after each test, and a mismatch is an error in that test's teardown.
+Whichever process runs a command saves a copy of the result (see
+faultline/cluster/commands/result_copies.py). The copies are checked after each test, and a mismatch
+is an error in that test's teardown.
 """
 
 import json
@@ -15,7 +16,7 @@ from typing import Union, get_args, get_origin, get_type_hints
 import msgspec
 import pytest
 
-from faultline.tasks import result_copies
+from faultline.cluster.commands import result_copies
 
 FOLDER = pytest.StashKey[Path]()
 
@@ -62,9 +63,9 @@ def mismatch(command, answer):
 @cache
 def declared_types(command):
     """Return the types that a command may return, such as A and B for `Result[A | B]`."""
-    from faultline import api, results  # noqa: PLC0415 - slow, and many tests run no command
+    from faultline import all_commands, results  # noqa: PLC0415 - slow, and seldom needed
 
-    hints = get_type_hints(api.COMMANDS[command].body, localns=vars(results))
+    hints = get_type_hints(all_commands.COMMANDS[command].body, localns=vars(results))
     (declared,) = get_args(hints["return"])
     if get_origin(declared) in (Union, UnionType):
         return get_args(declared)

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 import faultline
-from faultline.api import COMMANDS
-from faultline.tasks import result_copies
+from faultline.all_commands import COMMANDS
+from faultline.cluster.commands import result_copies
 from faultline_common.reporting.result import Result
 from tests import result_checks
 
@@ -37,13 +37,15 @@ def test_every_command_declares_types_that_can_be_checked():
 
 
 def test_a_mismatch_fails_the_test_but_not_the_command(request, monkeypatch):
-    monkeypatch.setattr("faultline.experiments.experiment_commands.experiments", lambda: Result({}))
+    monkeypatch.setattr(
+        "faultline.course.experiments.run_and_report.experiments", lambda: Result({})
+    )
     # Without root, `Cluster` would run the command in another process, which lacks the patch.
     reply = COMMANDS["experiments"].reply(None, {})
     assert (reply.code, reply.answer) == (0, {})
 
     teardown = result_checks.pytest_runtest_teardown(request.node)
-    with pytest.raises(pytest.fail.Exception, match=r"`fab experiments`.*Questions"):
+    with pytest.raises(pytest.fail.Exception, match=r"`fab experiments`.*ExperimentList"):
         list(teardown)
 
 

@@ -27,7 +27,7 @@ def export_cases(plan: Plan, text: Corpus) -> list[Case]:
     directory = plan.opened.enter_context(folder())
     output, exports = directory / "counts.tsv", {}
     for prefix, code in plan.checkouts.items():
-        if (code / "faultline/counts/export.py").exists():
+        if any(code.glob("faultline/**/counts/export.py")):
             cluster = plan.opened.enter_context(jobs.replicas(3, folder=code))
             exports[f"{prefix}{OURS}"] = partial(cluster.export, text, output)
     for name, peer in plan.peers.items():

@@ -32,11 +32,12 @@ from sphinx.pycode.parser import Parser
 from sphinx.util import logging
 
 from faultline import results
-from faultline.api import COMMANDS, GROUPS, Cluster
-from faultline.dispatch.command_line import INVENTORY, JSON
-from faultline.dispatch.core_cluster import commands_of
-from faultline.tasks.command import Command
-from faultline.tasks.option_types import flag, kind_of
+from faultline.all_commands import COMMANDS, GROUPS
+from faultline.api import Cluster
+from faultline.cluster.commands.command import Command
+from faultline.cluster.commands.option_types import flag, kind_of
+from faultline.cluster.dispatch.command_line import INVENTORY, JSON
+from faultline.cluster.dispatch.core_cluster import commands_of
 from provision.inventory import fields, schema
 from provision.inventory.programs import ProgramKeys
 from provision.software.cache import DATA
@@ -156,7 +157,7 @@ def api(name: str, *members: str) -> Iterator[str]:
 
 def result_types() -> Iterator[str]:
     """Describe each result type, followed by the types that are nested in them."""
-    found = [getattr(results, name) for name in results.__all__]
+    found = list(dict.fromkeys(getattr(results, name) for name in results.__all__))
 
     def named(hint: Any) -> str:
         origin, arguments = typing.get_origin(hint), typing.get_args(hint)

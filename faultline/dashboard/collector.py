@@ -8,18 +8,18 @@ from collections import deque
 from contextlib import closing, suppress
 from typing import Any
 
+from faultline.cluster.jobs.progress.job_state import facts_of
+from faultline.cluster.jobs.progress.top_words import read_top_words
+from faultline.cluster.jobs.progress.worker_statistics import Batch
+from faultline.cluster.observe.cluster_status import compose, follow_snapshots
+from faultline.cluster.observe.drift_explanation import explain
+from faultline.cluster.observe.timeline_chart import colour
+from faultline.cluster.runs.per_second import merged, percentiles
+from faultline.cluster.wc_client.job_hosts import HostError
+from faultline.cluster.wc_client.replica_drift import latest_repair_text
+from faultline.cluster.wc_client.replica_reader import ReplicaReader
+from faultline.cluster.wc_client.split_rows import SplitRows
 from faultline.dashboard.elections import Elections
-from faultline.jobs.progress.job_state import facts_of
-from faultline.jobs.progress.top_words import read_top_words
-from faultline.jobs.progress.workers import Batch
-from faultline.observe.cluster_status import compose, follow_snapshots
-from faultline.observe.drift_explanation import explain
-from faultline.observe.timeline_chart import colour
-from faultline.runs.seconds import merged, percentiles
-from faultline.wc_client.drift import latest_repair_text
-from faultline.wc_client.job_hosts import HostError
-from faultline.wc_client.replica_reader import ReplicaReader
-from faultline.wc_client.split_rows import SplitRows
 from faultline_common.reporting.output import with_program_name
 from provision.connect.contract import ConnectorError
 from provision.connect.rosters import InventoryMismatch

@@ -26,11 +26,14 @@ from provision.text_files import read_text
 SHUTDOWN_SECONDS = 5
 
 
-class Served(TypedDict):
+class DashboardAddress(TypedDict):
     """Where the dashboard is served."""
 
     #: The dashboard's URL, including its access token.
     address: str
+
+
+Served = DashboardAddress  # the name in earlier releases
 
 
 def dashboard(
@@ -40,7 +43,7 @@ def dashboard(
     listener: Listener,
     *,
     open_page: bool,
-) -> Result[Served]:
+) -> Result[DashboardAddress]:
     """Serve the dashboard on port ``number`` until the user presses Ctrl-C."""
     inventory = open_inventory(inventory_path, reaches_hosts=not open_page)
     if open_page and capabilities(inventory).has_namespace:
@@ -65,7 +68,7 @@ def dashboard(
             f"Cannot listen on port {number}: {error.strerror}. Use --port 0 to pick a free port."
         ) from None
     address = f"http://127.0.0.1:{listening.getsockname()[1]}/?token={quote(token, safe='')}"
-    listener.show(served := Result(Served(address=address)))
+    listener.show(served := Result(DashboardAddress(address=address)))
     listener.say(f"{address}\nPress Ctrl-C to stop the dashboard.")
     with suppress(KeyboardInterrupt), _redirect_page(address) as page:
         if open_page:

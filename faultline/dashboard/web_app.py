@@ -23,14 +23,14 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 
+from faultline.cluster.commands.option_types import flag
+from faultline.cluster.dispatch.command_line import parse
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.cluster.faults import registry
+from faultline.cluster.faults.kind import ANY, HOST
 from faultline.dashboard import metrics
 from faultline.dashboard.collector import SECONDS, Collector
-from faultline.dispatch.command_line import parse
-from faultline.dispatch.core_cluster import CoreCluster
-from faultline.faults import registry
-from faultline.faults.kind import ANY, HOST
 from faultline.imports import PREAMBLE
-from faultline.tasks.option_types import flag
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.output import ProgramName
 from provision.inventory.units import listed

@@ -15,7 +15,7 @@ from faultline.history.convergence.sets import SetKey
 from faultline.history.coverage_rules import COVERAGE_RULES, Coverage
 from faultline.history.fault_rules import FAULT_RULES, HOST_RULES
 from faultline.history.findings import Finding, apply_all
-from faultline.history.keys import Key
+from faultline.history.key_history import Key
 from faultline.history.operation import (
     COUNTERS,
     FAIL,

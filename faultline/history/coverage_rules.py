@@ -16,10 +16,10 @@ from operator import attrgetter
 
 from faultline.history import messages
 from faultline.history.circumstances import NO_RECOVERY
-from faultline.history.convergence import messages as convergence_messages
+from faultline.history.convergence import convergence_messages
 from faultline.history.convergence.counters import CounterKey
 from faultline.history.findings import Finding
-from faultline.history.keys import Key
+from faultline.history.key_history import Key
 from faultline.history.operation import OK, READS, Operation, by_begin, by_end, grouped
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.recovery import LAST_TRIES

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from faultline.history.circumstances import Fault
 from faultline.history.evidence import During
 from faultline.history.findings import Finding
-from faultline.history.keys import Key
+from faultline.history.key_history import Key
 from faultline.history.operation import COUNTERS, KINDS, READS, REGISTERS, Operation
 from faultline.history.phrases import format_clients, quote_errors
 from faultline_common.reporting.formats import format_list, format_times

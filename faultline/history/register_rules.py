@@ -7,7 +7,7 @@ from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 
 from faultline.history.findings import Finding, apply_all
-from faultline.history.keys import Key
+from faultline.history.key_history import Key
 from faultline.history.linearizability.registers import check_register
 from faultline.history.operation import FAIL, OK, REGISTERS, Operation, by_begin
 from faultline.history.values import canonical

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from faultline.history import messages
 from faultline.history.findings import Finding
-from faultline.history.keys import Key
+from faultline.history.key_history import Key
 from faultline.history.operation import FAIL
 from faultline.history.values import canonical, unrecordable_part
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from faultline.dispatch.core_cluster import CoreCluster
+from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.history.circumstances import Fault
 from faultline.history.operation import Operation
 from faultline.history.recording import Environment, wall_clock

@@ -30,8 +30,8 @@ from zlib import crc32
 import toml
 
 from cgroups import dispositions, scopes
-from faultline.dispatch.core_cluster import CoreCluster
-from faultline.dispatch.temporary_cluster import destroy, is_absent
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.cluster.dispatch.temporary_cluster import destroy, is_absent
 from faultline.imports import PREAMBLE
 from faultline_common.files import file_locks
 from faultline_common.reporting.exit_codes import CommandError

@@ -6,14 +6,14 @@ import os
 import re
 from pathlib import Path
 
-from faultline.dispatch.core_cluster import CoreCluster
+from faultline.cluster.commands.command import Error
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.cluster.runs.host_logs import EXITS, KEPT_LINES, exit_line, saved_log, unread_log
+from faultline.cluster.runs.log_lines import Line
+from faultline.cluster.runs.record_history import keep_history
 from faultline.history.checker import judge
 from faultline.history.operation import read
 from faultline.history.recording import LOG, History
-from faultline.runs.host_logs import EXITS, KEPT_LINES, exit_line, saved_log, unread_log
-from faultline.runs.log_lines import Line
-from faultline.runs.record_history import keep_history
-from faultline.tasks.command import Error
 from faultline.testing.fixture_environment import look_back
 from faultline_common.reporting.exit_codes import CommandError
 from provision.agent.programs.supervisord import short_name

@@ -15,16 +15,16 @@ from typing import Any
 
 import pytest
 
-from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
-from faultline.faults.past_faults import WHILE_FULL, exit_lines, lines
+from faultline.cluster.commands.command import Error
+from faultline.cluster.dispatch.core_cluster import CoreCluster, ForkingCluster
+from faultline.cluster.faults.past_faults import WHILE_FULL, exit_lines, lines
+from faultline.cluster.runs.run_folders import Run, RunError, RunFolders, folder_name
+from faultline.cluster.runs.violation_context import last_lines, moment
 from faultline.history.operation import Operation
 from faultline.history.recording import LOG, Environment, wall_clock
 from faultline.history.verdict import INVALID, Verdict
-from faultline.runs.moment import last_lines, moment
-from faultline.runs.run_folders import Run, RunError, RunFolders, folder_name
-from faultline.tasks.command import Error
+from faultline.testing.address_guard import guarded
 from faultline.testing.fixture_environment import FixtureEnvironment, cluster_environment, look_back
-from faultline.testing.guard import guarded
 from faultline.testing.reservation import Reservation
 from faultline.testing.saved_runs import copy_logs, run_name, save_run
 from faultline_common.reporting.exit_codes import CommandError

@@ -1,4 +1,4 @@
-"""Pass a request to the driver of a solution (see faultline/solution/host/requests.py)."""
+"""Pass a request to the driver of a solution (see faultline/course/solution/host/requests.py)."""
 
 import json
 import socket

@@ -1,8 +1,8 @@
 """Run a local host's agent in a forked process, to avoid Python's startup cost.
 
-Only the command server (faultline/dispatch/command_server.py) does this. The agent may start a
-timer process to heal a fault, and that process inherits its parent's command line. If it were
-forked from a user's program, killing that program by name would also kill the timer.
+Only the command server (faultline/cluster/dispatch/command_server.py) does this. The agent may
+start a timer process to heal a fault, and that process inherits its parent's command line. If it
+were forked from a user's program, killing that program by name would also kill the timer.
 
 Without the fork, `pause_worker` takes twice as long (measured as described in
 faultline_common/forks.py).

@@ -1,4 +1,4 @@
-"""The files of the programs that run a solution (see faultline/solution/host/).
+"""The files of the programs that run a solution (see faultline/course/solution/host/).
 
 The solution's code is in a separate archive, which the drivers watch. An edit therefore takes
 effect without waiting for any program to restart and import pandas again.
@@ -27,7 +27,10 @@ WORD_LIST_BYTES = 1 << 20
 #: The lab in which every host has its own Redis server and driver.
 REPLICATED_LAB = 5
 #: The parts of faultline that run a solution on the hosts.
-SOURCES = ("faultline/solution/host/*.py", "faultline/grader/sandbox/clients/[ds]*.py")
+SOURCES = (
+    "faultline/course/solution/host/*.py",
+    "faultline/course/grader/sandbox/clients/[ds]*.py",
+)
 
 
 def code(inventory: Inventory) -> bytes:
@@ -129,7 +132,7 @@ def _redis_script(inventory: Inventory, host: Host, server: str) -> str:
 
 
 def _settings_json(inventory: Inventory, host: Host, program: UserProgram, server: str) -> str:
-    """Return the settings of a solution's driver or worker (faultline/solution/host/site.py)."""
+    """Return the settings of a solution's driver or worker (see program_settings.py)."""
     replicas = inventory.solution_replicas
     is_replicated = _is_replicated(inventory)
     driver_host = host if is_replicated else replicas[0]

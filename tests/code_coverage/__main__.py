@@ -9,7 +9,7 @@ from pathlib import Path
 
 from coverage import Coverage
 
-from faultline.grader.course_environment import prepare
+from faultline.course.grader.course_environment import prepare
 from tests.code_coverage.measurement import measure
 
 #: The percentage of lines and branches that the whole suite should cover, by file pattern.

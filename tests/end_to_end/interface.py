@@ -42,11 +42,11 @@ from unittest.mock import patch
 from prometheus_client.parser import text_string_to_metric_families
 
 from faultline import program, results
-from faultline.api import COMMANDS
+from faultline.all_commands import COMMANDS
+from faultline.course.experiments import experiment_result, experiment_runner
 from faultline.dashboard import metrics
 from faultline.dashboard.web_app import Dashboard
-from faultline.experiments import experiment_result, experiment_runner
-from faultline_common.moved import MOVED
+from faultline_common.old_names import MOVED
 from provision.inventory import fields, schema
 from provision.inventory.programs import ProgramKeys
 from tests.dashboard.test_metrics import STATUS
@@ -57,7 +57,7 @@ TABLES = schema.TABLES | {"hosts": schema.Host, "programs": ProgramKeys}
 PACKAGES = ("cgroups", "faultline", "provision", "wc")
 #: The modules that parse the command line of a documented program.
 PARSERS = (
-    "faultline.chaos.cuts.__main__",
+    "faultline.testing.chaos.cuts.__main__",
     "wc.cli.main",
     "wc.driver.__main__",
     "wc.mapreduce.__main__",
@@ -65,9 +65,11 @@ PARSERS = (
 )
 #: The names that the manual and the labs use, besides those in docs/reference/python.md.
 OTHER_NAMES = {
-    "faultline.experiments.lab.LabCluster": "cluster explain fab long_text seconds stream text",
-    "faultline.experiments.model": "Arms experiment",
-    "faultline.experiments.theory": "HIGHER LOWER about figure ratio",
+    "faultline.course.experiments.lab.LabCluster": (
+        "cluster explain fab long_text seconds stream text"
+    ),
+    "faultline.course.experiments.model": "Arms experiment",
+    "faultline.course.experiments.theory": "HIGHER LOWER about figure ratio",
     "faultline.program": "commands install",
     "faultline.pytest_plugin": "faultline_cluster",
     "wc.crdt.pn_counter": "Dot PNCounter.merge PNCounter.value apply retract",
@@ -124,7 +126,8 @@ def fab_options(command):
 
 def result_names(command):
     names = re.findall(r"\w+", COMMANDS[command].body.__annotations__["return"])
-    return [name for name in names if name in results.__all__]
+    types = [getattr(results, name) for name in names if name in results.__all__]
+    return [name for name in results.__all__ if getattr(results, name) in types]  # with aliases
 
 
 def alternatives(hint):
@@ -185,7 +188,7 @@ def keys_by_path():
 
 def experiment_keys():
     """Return the keys of an experiment's result, which has no declared type."""
-    result = experiment_result.Result(
+    result = experiment_result.ExperimentResult(
         name="a", lab="", question="", unit="s", quick=True, seed=1, runs=1, machine=""
     )
     return list(experiment_runner.as_dict(result))
@@ -240,7 +243,7 @@ def sample_values(setting, field):
 
 def module_facts(name):
     """Say whether a module exists, and whether `python -m` can run it."""
-    spec = find_spec(MOVED.get(name, name))
+    spec = find_spec(MOVED.get(name) or MOVED.get(f"{name}.__main__", name))
     if spec is None:
         return
     yield "exists"

@@ -8,7 +8,7 @@ from contextlib import suppress
 import psutil
 import pytest
 
-from faultline.wc_client import local_fork_server
+from faultline.cluster.wc_client import local_fork_server
 from tests.end_to_end.support import running_commands, shares_one_host, wait_for_job
 from wc.requests.word_requests import StreamTop, StreamTsv
 

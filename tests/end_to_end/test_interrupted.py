@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from faultline.wc_client.job_hosts import JobHosts
+from faultline.cluster.wc_client.job_hosts import JobHosts
 from tests.end_to_end.support import (
     JOB_SECONDS,
     count_of,

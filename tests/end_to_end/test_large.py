@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.jobs.plan_files import FILES_PER_SPLIT
+from faultline.cluster.jobs.plan_files import FILES_PER_SPLIT
 from tests.end_to_end.conftest import Corpus
 from tests.end_to_end.support import (
     admin,

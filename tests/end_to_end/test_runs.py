@@ -5,11 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from faultline.api import COMMANDS
-from faultline.jobs.progress.run_recording import csv_text
-from faultline.observe import timeline_html, timeline_png
-from faultline.runs.seconds import rows_since, seconds
+from faultline.all_commands import COMMANDS
+from faultline.cluster.jobs.progress.run_recording import csv_text
+from faultline.cluster.observe import timeline_html, timeline_png
+from faultline.cluster.runs.per_second import rows_since, seconds
 from faultline_common.files import json_lines
+from tests.cluster.runs import streams
 from tests.end_to_end.support import (
     in_background,
     job_files,
@@ -19,7 +20,6 @@ from tests.end_to_end.support import (
     wait_for_job,
     write_texts,
 )
-from tests.runs import streams
 
 pytestmark = pytest.mark.cluster
 

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from faultline.jobs import run_stream
-from faultline.runs.events import DIVERGED_SECONDS
-from faultline.runs.seconds import rows_since, seconds
+from faultline.cluster.jobs import run_stream
+from faultline.cluster.runs.events import DIVERGED_SECONDS
+from faultline.cluster.runs.per_second import rows_since, seconds
 from faultline_common.files import json_lines
 from tests.end_to_end.support import (
     JOB_SECONDS,
@@ -131,7 +131,7 @@ def test_the_shed_policy_lists_the_files_that_it_dropped(one_host, files):
 def one_trial(monkeypatch):
     """Make `--rate max` run one short trial, at 10 files per second.
 
-    A real search depends on the machine's speed, so it is simulated in tests/jobs/stream/.
+    A real search depends on the machine's speed, so it is simulated in tests/cluster/jobs/stream/.
     """
     monkeypatch.setattr(
         run_stream, "search", lambda keeps_up: (10, 20) if keeps_up(10) else (0, 10)

@@ -4,10 +4,10 @@ from contextlib import closing
 
 import pytest
 
-from faultline.observe import cluster_status
+from faultline.cluster.observe import cluster_status
+from tests.cluster.faults.network.wires import all_rules
+from tests.cluster.faults.worker import Worker, records
 from tests.end_to_end.old_versions import old_version
-from tests.faults.network.wires import all_rules
-from tests.faults.worker import Worker, records
 from tests.large import large
 from tests.netns import netns_cluster, poll
 

@@ -15,7 +15,7 @@ from tempfile import mkdtemp
 
 import pytest
 
-from faultline.grader.course_environment import prepare, with_greenlet
+from faultline.course.grader.course_environment import prepare, with_greenlet
 from faultline_common.reporting.result import Listener
 from provision.connect.placement import MARK
 from provision.host.operations import MACHINE_LOCK

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 import faultline.history
-from faultline.chaos.search import search_rules
+from faultline.testing.chaos.search import search_rules
 
 MANUAL = Path(__file__).parents[2] / "docs/reference/checkers.md"
 

@@ -8,7 +8,7 @@ import pytest
 from provision import ownership
 from provision.connect.rosters import Roster
 from provision.inventory.inventory_file import load
-from provision.inventory.solution import with_solution
+from provision.inventory.solution_programs import with_solution
 from provision.ownership import OtherProject
 
 PROGRAM = """

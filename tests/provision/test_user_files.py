@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.runs.run_folders import RunFolders
+from faultline.cluster.runs.run_folders import RunFolders
 from faultline_common.reporting.exit_codes import UsageError
 from provision import user_files
 from tests.machine import needs_root

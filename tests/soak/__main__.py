@@ -9,13 +9,13 @@ from contextlib import suppress
 from random import Random
 
 from faultline import Cluster, Error
-from faultline.chaos import scenario
-from faultline.chaos.checkers import lines
-from faultline.chaos.scenario import Scenario, Step
-from faultline.chaos.word_count_jobs import remove_job
-from faultline.dispatch.temporary_cluster import own_cluster
-from faultline.experiments import generated_text
+from faultline.cluster.dispatch.temporary_cluster import own_cluster
+from faultline.cluster.jobs import generated_text
 from faultline.history.operation import UNKNOWN, read
+from faultline.testing.chaos import scenario
+from faultline.testing.chaos.checkers import lines
+from faultline.testing.chaos.scenario import Scenario, Step
+from faultline.testing.chaos.word_count_jobs import remove_job
 from faultline_common.reporting.exit_codes import handle_interruptions
 from tests.netns import TestCluster, poll
 from tests.soak.leftovers import leftovers

@@ -24,8 +24,8 @@ import redis
 
 import faultline
 from cgroups.processes import thread_states
+from faultline.cluster.runs.log_lines import split_time
 from faultline.history.operation import Operation, read
-from faultline.runs.log_lines import split_time
 from tests.netns import netns_cluster, poll
 from tests.testing import settings
 

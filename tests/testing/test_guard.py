@@ -12,7 +12,7 @@ PROGRAM = """
 import _socket, asyncio, ssl, sys
 from contextlib import suppress
 from socket import *
-from faultline.testing.guard import guarded
+from faultline.testing.address_guard import guarded
 
 async def datagram():
     loop = asyncio.get_running_loop()

@@ -21,8 +21,8 @@ from faultline_common.reporting.exit_codes import CommandError
 from provision.connect.hosts import Hosts
 from provision.exclusive import PYTEST, exclusive_hosts
 from tests import forked
+from tests.cluster.faults.commands import run
 from tests.environments import preinstall
-from tests.faults.commands import run
 from tests.machine import require_root
 from tests.netns import (
     CHECKOUT,
@@ -269,7 +269,10 @@ def test_a_temporary_cluster_cannot_use_the_name_of_an_existing_cluster(
     provisioned, tmp_path
 ) -> None:
     arguments = ["--only=1", "--name", provisioned.name]
-    assert forked.Daemon("faultline.chaos.cuts", arguments, tmp_path / "output").wait(SECONDS) == 2
+    assert (
+        forked.Daemon("faultline.testing.chaos.cuts", arguments, tmp_path / "output").wait(SECONDS)
+        == 2
+    )
     assert "already exists" in (tmp_path / "output").read_text()
     assert (provisioned.folder("h1") / ".faultline").exists()
 

@@ -1,7 +1,7 @@
 """Sample a job's metrics once per second and save them in the host's job directory.
 
-The samples are used to draw timelines (faultline/runs/). Recording is always on, and continues even
-while Redis is down. A power cut loses the last few seconds of samples.
+The samples are used to draw timelines (faultline/cluster/runs/). Recording is always on, and
+continues even while Redis is down. A power cut loses the last few seconds of samples.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ from wc.inputs import csv_check, encodings, json_check
 from wc.inputs.csv_reader import holds_json
 from wc.inputs.decompress import DECOMPRESSORS, Damaged, decompressed
 from wc.inputs.encodings import HEAD_BYTES, codec_of, compression
-from wc.jobs.findings import LFS_POINTER, Findings
+from wc.jobs.input_findings import LFS_POINTER, Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
 from wc.text import tokenizers

@@ -11,7 +11,7 @@ from functools import cached_property
 from wc.inputs import storage
 from wc.inputs.decompress import DECOMPRESSORS, Damaged
 from wc.inputs.encodings import HEAD_BYTES, MARK_BYTES, codec_of, open_content
-from wc.jobs.findings import Findings, SkippedRows
+from wc.jobs.input_findings import Findings, SkippedRows
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import Compression
 from wc.text import csv_quoting, csv_titles

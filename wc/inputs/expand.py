@@ -26,7 +26,7 @@ from wc.errors import WordCountError
 from wc.inputs import beginning, globs, listing, s3, storage
 from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.parallel_check import check_all
-from wc.jobs.findings import Findings
+from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
 

@@ -17,7 +17,7 @@ from wc.counts import kernel
 from wc.inputs.csv_reader import RecordReader, holds_json
 from wc.inputs.encodings import HEAD_BYTES
 from wc.inputs.split_reader import BadInput, SplitReader
-from wc.jobs.findings import RecordNotes
+from wc.jobs.input_findings import RecordNotes
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import FileSplit, Split
 from wc.text import csv_quoting, json_field

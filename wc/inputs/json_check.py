@@ -8,7 +8,7 @@ from functools import partial
 from itertools import chain
 
 from wc.inputs.encodings import HEAD_BYTES, codec_of, open_content
-from wc.jobs.findings import Findings
+from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
 from wc.text import json_field
 from wc.text.csv_header import BadRecord

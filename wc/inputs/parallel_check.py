@@ -28,7 +28,7 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
-from wc.jobs.findings import Findings
+from wc.jobs.input_findings import Findings
 
 Batch = TypeVar("Batch")
 Result = TypeVar("Result")

@@ -13,7 +13,7 @@ from wc.counts import kernel
 from wc.inputs.encodings import WrongEncoding, explain_invalid_utf8
 from wc.inputs.field_reader import FieldReader
 from wc.inputs.split_reader import BadInput, InputChanged, SharedSplitReader, SplitReader
-from wc.jobs.findings import RecordNotes
+from wc.jobs.input_findings import RecordNotes
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.splits import SharedSplit, Split
 from wc.text.csv_header import BadRecord

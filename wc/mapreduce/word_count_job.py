@@ -27,7 +27,7 @@ from wc.counts.tally import Tally, new_tally
 from wc.errors import CannotRunJob
 from wc.inputs import split_counts, storage
 from wc.inputs.decompress import DECOMPRESSORS
-from wc.jobs.findings import RecordNotes
+from wc.jobs.input_findings import RecordNotes
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile, Manifest, group_small_files
 from wc.jobs.manifests.splits import FileSplit, Split

@@ -1,7 +1,7 @@
 """Types for the JSON replies that hosts send to the controller.
 
-A key is only NotRequired if its absence has a meaning. faultline/wc_client/old_hosts.py fills in
-the keys that older hosts leave out. The job specification is defined in wc/jobs/spec.py.
+A key is only NotRequired if its absence has a meaning. faultline/cluster/wc_client/old_hosts.py
+fills in the keys that older hosts leave out. The job specification is defined in wc/jobs/spec.py.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class FirstCompletion(TypedDict, total=False):
 
 
 class CombinedNotes(TypedDict, total=False):
-    """The JSON form of RecordNotes in wc/jobs/findings.py, which leaves out empty values."""
+    """The JSON form of RecordNotes in wc/jobs/input_findings.py, which leaves out empty values."""
 
     records: int
     missing: int
@@ -267,7 +267,7 @@ Window = TypedDict(
 
 
 class SolutionFacts(TypedDict):
-    """The progress of a solution on one host (see faultline/solution/host/requests.py).
+    """The progress of a solution on one host (see faultline/course/solution/host/requests.py).
 
     - ``added``, ``acknowledged``: how many of the host's files have been added and acknowledged.
     - ``has_work``: whether the queue has any unread or pending entries.

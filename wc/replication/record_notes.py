@@ -21,7 +21,7 @@ from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt import bitmap
 from wc.errors import Unavailable
-from wc.jobs.findings import RecordNotes
+from wc.jobs.input_findings import RecordNotes
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import OutcomeNotes
 

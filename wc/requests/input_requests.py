@@ -49,7 +49,7 @@ def _batch_rows(files: Iterable["InputFile"], records: int, reading: "Reading") 
 
 
 class FindingsReply(TypedDict):
-    """What a host noticed about some files (wc/jobs/findings.py)."""
+    """What a host noticed about some files (wc/jobs/input_findings.py)."""
 
     findings: dict[str, Any]
 
@@ -88,7 +88,7 @@ class PlanFiles(WordCountRequest[PlanReply], command="plan", timeout=3600, many_
 
         from wc.inputs import expand
         from wc.jobs import plan_progress
-        from wc.jobs.findings import Findings
+        from wc.jobs.input_findings import Findings
 
         globs = json.load(sys.stdin) if self.input == "-" else self.input
         reading = self._reading()
@@ -152,7 +152,7 @@ class ExamineFiles(WordCountRequest[FindingsReply], command="findings"):
         import msgspec
 
         from wc.inputs import expand
-        from wc.jobs.findings import Findings
+        from wc.jobs.input_findings import Findings
         from wc.stream import ended
 
         folder = host.folder(self.job)

@@ -76,7 +76,8 @@ class LocalHost:
         if reason := replica.registry.unreadable().get(name):
             raise SpecError(reason)
 
-        # NO_SUCH_JOB in faultline/chaos/checkers/chaos_history.py matches how these messages begin.
+        # NO_SUCH_JOB in faultline/testing/chaos/checkers/chaos_history.py matches how these
+        # messages begin.
         if not name:
             raise NoSuchJob("This host has no jobs yet.")
         recent = ", ".join(spec.name for spec in jobs[-SUGGESTED_JOBS:]) or "none"

@@ -21,7 +21,7 @@ from faultline_common.wording import plural
 from wc.backends.backend_types import Claim, Commit
 from wc.backends.redis.replica import Replica
 from wc.backends.replica_set import ReplicaSet
-from wc.jobs.findings import RecordNotes
+from wc.jobs.input_findings import RecordNotes
 from wc.jobs.job_folder import JobFolder
 from wc.replication import record_notes
 from wc.worker.commit_variants import Deltas

@@ -36,7 +36,7 @@ from wc.host.config import Config
 from wc.host.work_log import Work, WorkLog
 from wc.inputs.split_counts import csv_part, notes_of, open_pieces
 from wc.jobs import repair_logs
-from wc.jobs.findings import RecordNotes
+from wc.jobs.input_findings import RecordNotes
 from wc.jobs.spec import JobSpec
 from wc.worker.claim_order import ClaimOrder
 from wc.worker.commit_variants import VARIANTS

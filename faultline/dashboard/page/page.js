@@ -117,7 +117,7 @@ function showHelp(status) {
   update("problems", (status.problems ?? []).map((text) => message("p", text)));
 }
 
-// Keep this in sync with format_wait() in faultline/jobs/progress/job_state.py.
+// Keep this in sync with format_wait() in faultline/cluster/jobs/progress/job_state.py.
 function formatWait(step) {
   if (step === "the end of the stream (now: fab end-stream)") {
     return `waiting for the stream to end (run \`${program} end-stream\` to end it now)`;

@@ -1,5 +1,5 @@
 "use strict";
-// The replica view: one row of boxes per replica (see faultline/wc_client/split_rows.py).
+// The replica view: one row of boxes per replica (see faultline/cluster/wc_client/split_rows.py).
 
 // The states that a split can be in, in the order in which they are stacked inside a box.
 const STATES = {

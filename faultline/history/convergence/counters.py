@@ -16,9 +16,9 @@ from functools import cached_property
 from itertools import compress, pairwise, takewhile
 
 from faultline.history.circumstances import STOPPED_CLIENTS
-from faultline.history.convergence import messages
+from faultline.history.convergence import convergence_messages
+from faultline.history.convergence.convergence_messages import Totals
 from faultline.history.convergence.final_reads import FINAL_READ_RULES, ReplicatedKey
-from faultline.history.convergence.messages import Totals
 from faultline.history.convergence.subset_sums import SubsetSums, TooManySumsError, subsets_with_sum
 from faultline.history.findings import Finding, apply_all, apply_until_first
 from faultline.history.operation import COUNTERS, FAIL, OK, READS, Operation, by_begin, by_end
@@ -115,14 +115,14 @@ class CounterKey(ReplicatedKey):
 def time_ran_out(counter: CounterKey) -> Iterator[Finding]:
     """Report a counter that there is no time left to check."""
     if time.monotonic() > counter.deadline:
-        yield Finding.unknown(messages.time_ran_out(counter.name))
+        yield Finding.unknown(convergence_messages.time_ran_out(counter.name))
 
 
 def value_is_not_an_integer(counter: CounterKey) -> Iterator[Finding]:
     """Report the first amount or result that is not an integer."""
     for operation in (*counter.updates, *counter.reads):
         if type(operation.value) is not int:
-            yield Finding.unknown(messages.value_is_not_an_integer(operation))
+            yield Finding.unknown(convergence_messages.value_is_not_an_integer(operation))
             return
 
 
@@ -138,7 +138,7 @@ def final_total_is_wrong(counter: CounterKey) -> Iterator[Finding]:
     # The last increment shows how much time the replicas had to converge.
     last_increment = sorted(counter.updates, key=by_end)[-1:]
     anomaly = "undercounted" if read.value < total else "overcounted"
-    reason = messages.final_total_is_wrong(read, counter.totals)
+    reason = convergence_messages.final_total_is_wrong(read, counter.totals)
     yield Finding.violation(anomaly, reason, [*last_increment, read])
 
 
@@ -146,7 +146,9 @@ def read_is_impossible(counter: CounterKey) -> Iterator[Finding]:
     """Report the first read that is not the sum of any increments that had been sent."""
     if read := _first_impossible_read(counter.earlier_reads, counter.updates):
         sent = [update.value for update in counter.updates if update.began <= read.ended]
-        yield Finding.violation("unexpected", messages.read_is_impossible(read, sent), [read])
+        yield Finding.violation(
+            "unexpected", convergence_messages.read_is_impossible(read, sent), [read]
+        )
 
 
 def counter_lost_what_was_read(counter: CounterKey) -> Iterator[Finding]:
@@ -157,7 +159,7 @@ def counter_lost_what_was_read(counter: CounterKey) -> Iterator[Finding]:
     possible_changes = SubsetSums(_amounts(counter.updates))
     for read in counter.earlier_reads:
         if read.ended < final_read.began and final_read.value - read.value not in possible_changes:
-            reason = messages.counter_lost_what_was_read(read, final_read)
+            reason = convergence_messages.counter_lost_what_was_read(read, final_read)
             yield Finding.violation("lost", reason, [read, final_read])
             return
 
@@ -183,10 +185,10 @@ def no_choice_explains_all_reads(counter: CounterKey) -> Iterator[Finding]:
 
     last_read = max(unexplained, key=by_end)
     if last_read.ended < final_read.began:
-        reason = messages.no_choice_explains_all_reads(last_read, final_read)
+        reason = convergence_messages.no_choice_explains_all_reads(last_read, final_read)
         yield Finding.violation("lost", reason, [unexplained[0], last_read, final_read])
     else:
-        yield Finding.unknown(messages.increment_came_late([final_read, last_read]))
+        yield Finding.unknown(convergence_messages.increment_came_late([final_read, last_read]))
 
 
 def final_totals_disagree(counter: CounterKey) -> Iterator[Finding]:
@@ -202,16 +204,18 @@ def final_totals_disagree(counter: CounterKey) -> Iterator[Finding]:
     for lower, higher in pairs:
         if not _could_become(counter, lower, higher) and not _could_become(counter, higher, lower):
             witness = [lower[0], higher[0]]
-            yield Finding.violation("diverged", messages.final_totals_disagree(witness), witness)
+            yield Finding.violation(
+                "diverged", convergence_messages.final_totals_disagree(witness), witness
+            )
             return
     if pairs:
         lower, higher = pairs[0]
-        yield Finding.unknown(messages.increment_came_late([lower[0], higher[0]]))
+        yield Finding.unknown(convergence_messages.increment_came_late([lower[0], higher[0]]))
 
 
 def too_many_possible_totals(counter: CounterKey) -> Iterator[Finding]:
     """Report that the rules above gave up, because the amounts have too many possible sums."""
-    yield Finding.unknown(messages.too_many_possible_totals(counter.name))
+    yield Finding.unknown(convergence_messages.too_many_possible_totals(counter.name))
 
 
 def client_never_read_the_counter(counter: CounterKey) -> Iterator[Finding]:
@@ -223,9 +227,13 @@ def client_never_read_the_counter(counter: CounterKey) -> Iterator[Finding]:
     if not clients or not counter.final_reads:
         return
     if required := clients & set(counter.circumstances.clients):
-        yield Finding.unknown(messages.no_final_read(counter, required), waived_by=STOPPED_CLIENTS)
+        yield Finding.unknown(
+            convergence_messages.no_final_read(counter, required), waived_by=STOPPED_CLIENTS
+        )
     else:
-        yield Finding.note(messages.no_final_read(counter, clients), subject="unread replicas")
+        yield Finding.note(
+            convergence_messages.no_final_read(counter, clients), subject="unread replicas"
+        )
 
 
 def only_reader_saw_several_totals(counter: CounterKey) -> Iterator[Finding]:
@@ -233,13 +241,15 @@ def only_reader_saw_several_totals(counter: CounterKey) -> Iterator[Finding]:
     if len(counter.late_reads) == 1:
         ((client, reads),) = counter.late_reads.items()
         if len({read.value for read in reads if read.result == OK}) > 1:
-            yield Finding.note(messages.only_reader_saw_several_totals(counter.name, client))
+            yield Finding.note(
+                convergence_messages.only_reader_saw_several_totals(counter.name, client)
+            )
 
 
 def total_is_not_exact(counter: CounterKey) -> Iterator[Finding]:
     """Note the range of totals that would have passed, because a wide range can hide losses."""
     if width := counter.totals.highest - counter.totals.lowest:
-        reason = messages.total_is_not_exact(counter.name, counter.totals)
+        reason = convergence_messages.total_is_not_exact(counter.name, counter.totals)
         yield Finding.note(reason, subject="range of totals", size=width)
 
 
@@ -247,13 +257,15 @@ def losses_could_cancel_out(counter: CounterKey) -> Iterator[Finding]:
     """Note a counter that has both increments and decrements."""
     amounts = _amounts(counter.acknowledged)
     if amounts and min(amounts) < 0 < max(amounts):
-        yield Finding.note(messages.losses_could_cancel_out(counter.name), subject="cancelling")
+        yield Finding.note(
+            convergence_messages.losses_could_cancel_out(counter.name), subject="cancelling"
+        )
 
 
 def earlier_reads_may_be_stale(counter: CounterKey) -> Iterator[Finding]:
     """Note how many reads did not have to be up to date."""
     if count := len(counter.earlier_reads):
-        reason = messages.earlier_reads_may_be_stale(counter.name, count)
+        reason = convergence_messages.earlier_reads_may_be_stale(counter.name, count)
         yield Finding.note(reason, subject="stale reads", size=count)
 
 

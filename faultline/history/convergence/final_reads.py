@@ -8,9 +8,9 @@ from functools import cached_property
 from operator import attrgetter
 
 from faultline.history.circumstances import NO_RECOVERY, STOPPED_CLIENTS
-from faultline.history.convergence import messages
+from faultline.history.convergence import convergence_messages
 from faultline.history.findings import Finding
-from faultline.history.keys import Key
+from faultline.history.key_history import Key
 from faultline.history.messages import final_read_failed as describe_failed_reads
 from faultline.history.operation import (
     FAIL,
@@ -84,7 +84,9 @@ class ReplicatedKey(Key):
 def key_has_no_final_read(key: ReplicatedKey) -> Iterator[Finding]:
     """Report a key that no client read successfully at the end."""
     if not key.final_reads:
-        yield Finding.unknown(messages.key_has_no_final_read(key, was_tried=bool(key.late_reads)))
+        yield Finding.unknown(
+            convergence_messages.key_has_no_final_read(key, was_tried=bool(key.late_reads))
+        )
 
 
 def final_read_failed(key: ReplicatedKey) -> Iterator[Finding]:
@@ -105,7 +107,7 @@ def final_read_failed(key: ReplicatedKey) -> Iterator[Finding]:
 def reader_made_no_final_read(key: ReplicatedKey) -> Iterator[Finding]:
     """Report the clients that read a key, but not after the last update."""
     if key.final_reads and key.unfinished_readers:
-        reason = messages.no_final_read(key, key.unfinished_readers)
+        reason = convergence_messages.no_final_read(key, key.unfinished_readers)
         yield Finding.unknown(reason, waived_by=STOPPED_CLIENTS)
 
 

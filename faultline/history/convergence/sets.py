@@ -12,7 +12,7 @@ from functools import cached_property
 from itertools import pairwise
 from typing import NamedTuple
 
-from faultline.history.convergence import messages
+from faultline.history.convergence import convergence_messages
 from faultline.history.convergence.final_reads import FINAL_READ_RULES, ReplicatedKey
 from faultline.history.findings import INVALID, Finding, apply_all
 from faultline.history.operation import FAIL, OK, SETS, Operation, by_begin, by_end, grouped
@@ -118,7 +118,7 @@ def read_is_not_a_collection(key: SetKey) -> Iterator[Finding]:
     """Report each read whose value has no elements to check, such as a number or a string."""
     for read in key.reads:
         if not _is_collection(read):
-            yield Finding.unknown(messages.read_is_not_a_collection(read))
+            yield Finding.unknown(convergence_messages.read_is_not_a_collection(read))
 
 
 def element_was_lost(key: SetKey) -> Iterator[Finding]:
@@ -128,7 +128,9 @@ def element_was_lost(key: SetKey) -> Iterator[Finding]:
     last_start = max(map(by_begin, key.final_reads))
     confirmations = filter(None, map(key.confirmation, key.adds))
     required = sum(confirmation.ended < last_start for confirmation in confirmations)
-    reason = messages.element_was_lost(key.name, list(key.lost), required, key.final_contents)
+    reason = convergence_messages.element_was_lost(
+        key.name, list(key.lost), required, key.final_contents
+    )
     first_loss = next(iter(key.lost.values()))
     witness = (first_loss.confirmation, first_loss.read)
     lost = tuple(loss.confirmation for loss in key.lost.values())
@@ -143,7 +145,9 @@ def element_was_duplicated(key: SetKey) -> Iterator[Finding]:
             duplicates.setdefault(repeat.element, repeat)
     if duplicates:
         element, copies, read = next(iter(duplicates.values()))
-        reason = messages.element_was_duplicated(key.name, len(duplicates), element, copies)
+        reason = convergence_messages.element_was_duplicated(
+            key.name, len(duplicates), element, copies
+        )
         yield Finding.violation("duplicated", reason, [*key.adds[element][:SHOWN_ADDS], read])
 
 
@@ -155,7 +159,7 @@ def element_was_unexpected(key: SetKey) -> Iterator[Finding]:
     ]
     if unexpected:
         example = unexpected[0]
-        reason = messages.element_was_unexpected(key.name, len(unexpected), example)
+        reason = convergence_messages.element_was_unexpected(key.name, len(unexpected), example)
         adds = key.adds.get(example, [])[:SHOWN_ADDS]
         yield Finding.violation("unexpected", reason, [*adds, first_reads[example]])
 
@@ -176,11 +180,13 @@ def final_sets_disagree(key: SetKey) -> Iterator[Finding]:
         if only_in_smaller := extras[smaller] - extras[larger]:
             only_in_larger = extras[larger] - extras[smaller]
             examples = {smaller: min(only_in_smaller), larger: min(only_in_larger)}
-            reason = messages.final_sets_diverged(key.name, examples)
+            reason = convergence_messages.final_sets_diverged(key.name, examples)
             yield Finding.violation("diverged", reason, map(key.final_read, examples))
             return
     element, confirmation, read = late[0]
-    reason = messages.element_came_late(key.name, element, confirmation.process, read.process)
+    reason = convergence_messages.element_came_late(
+        key.name, element, confirmation.process, read.process
+    )
     yield Finding.unknown(reason)
 
 

@@ -24,8 +24,10 @@ from pathlib import Path
 from typing import ClassVar
 
 from cgroups import dispositions
-from faultline.dispatch.core_cluster import CoreCluster, ForkingCluster
-from faultline.faults.targets import Target
+from faultline.cluster.commands.command import Error
+from faultline.cluster.dispatch.core_cluster import CoreCluster, ForkingCluster
+from faultline.cluster.faults.targets import Target
+from faultline.cluster.runs.run_folders import VERDICT, Run, RunFolders
 from faultline.history.availability import AVAILABILITY
 from faultline.history.circumstances import STOPPED_CLIENTS, Circumstances
 from faultline.history.messages import client_stopped_early
@@ -35,8 +37,6 @@ from faultline.history.recording import LOG, Environment, History, NoAnswer, clo
 from faultline.history.recovery import Recovery
 from faultline.history.verdict import INVALID, Verdict, with_allow_hint
 from faultline.imports import PREAMBLE
-from faultline.runs.run_folders import VERDICT, Run, RunFolders
-from faultline.tasks.command import Error
 from faultline.testing.clients import client_process
 from faultline.testing.clients.active_patches import patched_keys
 from faultline.testing.clients.channel import Functions, serving

@@ -1,4 +1,4 @@
-"""Add and remove a fault's iptables rules, as planned in faultline/faults/network/.
+"""Add and remove a fault's iptables rules, as planned in faultline/cluster/faults/network/.
 
 Each fault has its own chains. INPUT and OUTPUT jump to these chains first, so that no other rule
 can accept a packet before ours see it. Healing empties and deletes the chains by name. It never

@@ -69,7 +69,7 @@ def test_control_characters_are_escaped_on_a_terminal() -> None:
 
 
 WORDS = """
-from faultline.jobs.progress.top_words import word_table
+from faultline.cluster.jobs.progress.top_words import word_table
 from faultline_common.reporting.printer import Printer
 from faultline_common.reporting.result import Result
 from faultline_common.reporting.output import handle_output_errors, print_text

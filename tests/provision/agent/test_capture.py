@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from faultline.runs.log_lines import split_time
+from faultline.cluster.runs.log_lines import split_time
 from provision.agent.programs.capture import STAMP, Capture
 
 

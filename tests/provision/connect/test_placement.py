@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import toml
 
-from faultline.chaos import scenario
-from faultline.faults.network.partition_options import PartitionOptions, parse_partition
+from faultline.cluster.faults.network.partition_options import PartitionOptions, parse_partition
+from faultline.testing.chaos import scenario
 from faultline_common.reporting.exit_codes import UsageError
 from provision.connect import data_link, placement
 from provision.inventory.inventory_file import load

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from faultline.wc_client.job_hosts import host_file
+from faultline.cluster.wc_client.job_hosts import host_file
 from provision.connect.contract import CommandFailed, Connector, RawResult
 from provision.inventory.schema import Host
 from tests.machine import require_root

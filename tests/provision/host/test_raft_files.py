@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from faultline.experiments.experiment_result import Result
-from faultline.experiments.questions import lab4
+from faultline.course.experiments.experiment_result import ExperimentResult
+from faultline.course.experiments.questions import lab4
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
 from provision import provisioning
@@ -180,7 +180,7 @@ def test_a_host_keeps_its_files_unless_the_new_ones_run_there(inventory, module)
 
 
 def test_lab_4_replaces_sentinel_and_its_results_once_raft_is_installed(module):
-    result = Result("synchronous", "Lab 4", "Why?", "seconds", True, 1, 3, "a machine")
+    result = ExperimentResult("synchronous", "Lab 4", "Why?", "seconds", True, 1, 3, "a machine")
     result.conditions = ["[redis] replication = wait"]
     assert (lab4.majority(), lab4.predates_raft(result)) == ({"replication": "wait"}, False)
     install(module, SERVER)

@@ -36,8 +36,8 @@ for package in map(importlib.import_module, sys.argv[1:]):
 #: A script that runs the client.py in the current directory in the grader's sandbox.
 IN_SANDBOX = f"""
 from pathlib import Path
-from faultline.grader import bubblewrap, course_environment
-from faultline.grader.sandbox.sandbox_messages import Task
+from faultline.course.grader import bubblewrap, course_environment
+from faultline.course.grader.sandbox.sandbox_messages import Task
 task = Task("none", "/data/*", 60, user=60578, keep_client=True)
 environment = course_environment.prepare({sys.executable!r})
 print(bubblewrap.run(Path.cwd(), Path.cwd() / "data", task, environment).output)

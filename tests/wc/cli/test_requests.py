@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from faultline.wc_client import old_hosts
+from faultline.cluster.wc_client import old_hosts
 from wc.cli.main import main
 from wc.host import config
 from wc.jobs.manifests.manifest import InputFile

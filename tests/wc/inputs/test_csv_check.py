@@ -9,11 +9,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from faultline.jobs import input_notes
+from faultline.cluster.jobs import input_notes
 from faultline_common.reporting.result import Listener
 from wc.inputs.csv_check import UNPACKED_BYTES
 from wc.inputs.expand import expand, expand_all
-from wc.jobs.findings import Findings
+from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
 
 

@@ -23,7 +23,7 @@ from wc.counts import delta, kernel, python_kernel
 from wc.inputs import split_counts
 from wc.inputs.expand import InputError, expand
 from wc.inputs.split_reader import BadInput
-from wc.jobs.findings import Findings, RecordNotes
+from wc.jobs.input_findings import Findings, RecordNotes
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import Manifest, group_small_files
 from wc.text import json_field

@@ -6,13 +6,13 @@ import os
 import msgspec
 import pytest
 
-from faultline.jobs import input_notes
+from faultline.cluster.jobs import input_notes
 from faultline_common.reporting.result import Listener
 from tests.wc.mapreduce import project
 from tests.wc.mapreduce.word_counts import count
 from wc.inputs.csv_check import SEARCHED_FILES
 from wc.inputs.expand import InputError, expand_all
-from wc.jobs.findings import Findings
+from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
 
 POINTER = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'7a' * 32}\nsize 48211077\n"

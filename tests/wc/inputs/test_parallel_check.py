@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from wc.inputs import csv_check, expand, parallel_check
-from wc.jobs.findings import Findings
+from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
 
 FIELD = Reading("whitespace-3", column="body", by_field=True)

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from faultline.counts import verify
-from faultline.jobs.progress.job_state import job_state
+from faultline.cluster.counts import verify
+from faultline.cluster.jobs.progress.job_state import job_state
 from tests.wc.support.cluster import Cluster, eventually
 from tests.wc.support.disk import no_room, record_syncs
 from tests.wc.support.sample_job import change, submit_job

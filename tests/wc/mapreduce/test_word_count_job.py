@@ -1,4 +1,4 @@
-"""The word count's tasks, run one at a time. The command is in tests/jobs/."""
+"""The word count's tasks, run one at a time. The command is in tests/cluster/jobs/."""
 
 import pytest
 

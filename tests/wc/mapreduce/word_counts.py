@@ -4,7 +4,7 @@ import csv
 import random
 from collections import Counter
 
-from faultline.api import COMMANDS
+from faultline.all_commands import COMMANDS
 
 
 def write_books(directory, files=4):

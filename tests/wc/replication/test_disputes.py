@@ -6,7 +6,7 @@ from contextlib import closing
 
 import pytest
 
-from faultline.replicas.repair_report import repair_lines
+from faultline.cluster.replicas.repair_report import repair_lines
 from tests.wc.support.replicated_job import HOSTS, JOB, packed, total
 from tests.wc.support.texts import write_files
 from wc.backends.redis.result_store import ResultStore

@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from faultline.replicas.repair_report import repair_lines
+from faultline.cluster.replicas.repair_report import repair_lines
 from tests.wc.support.steps import SteppedReplicas
 from wc.backends.backend_types import Commit
 from wc.backends.redis.result_store import ResultStore

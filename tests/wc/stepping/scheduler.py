@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 from greenlet import getcurrent
 
-from faultline.grader.sandbox.search import scheduler
-from faultline.grader.sandbox.search.clock import Clock
-from faultline.grader.sandbox.search.scheduler import PATIENCE, THREADS, Task, redirected
+from faultline.course.grader.sandbox.search import scheduler
+from faultline.course.grader.sandbox.search.clock import Clock
+from faultline.course.grader.sandbox.search.scheduler import PATIENCE, THREADS, Task, redirected
 
 #: The limit on round trips without a sleep. A process that reaches it is considered stuck.
 LIVELOCK = 50_000

@@ -6,7 +6,7 @@ from itertools import product
 
 import pytest
 
-from faultline.counts import uncounted_files
+from faultline.cluster.counts import uncounted_files
 from faultline_common.files.user_paths import escape
 from wc.inputs.expand import InputError, expand
 from wc.jobs.job_options import Reading

@@ -26,7 +26,7 @@ from faultline_common.files.user_paths import absolute, patterns
 from wc.errors import AppError, CannotRunJob
 from wc.inputs.expand import InputError, expand_all
 from wc.inputs.split_reader import BadInput
-from wc.jobs.findings import Findings
+from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS, Option, Reading
 from wc.jobs.manifests.manifest import InputFile, Manifest, group_small_files
 from wc.jobs.manifests.splits import Split

@@ -1,0 +1,401 @@
+"""Commands that start, update and stop jobs. A job's own options are in wc/jobs/job_options.py."""
+
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Unpack
+
+from faultline.cluster.commands.command import Commands, command, for_solutions, own_process
+from faultline.cluster.commands.option_types import (
+    DryRun,
+    Duration,
+    File,
+    Globs,
+    Job,
+    Number,
+    Seed,
+    Several,
+    Text,
+    Value,
+)
+from faultline.cluster.jobs import option_values as allowed
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
+from provision.inventory.schema import Inventory
+from provision.inventory.units import listed, one_of
+from wc.jobs.job_options import MAP_REDUCE_OPTIONS, CountingOptions, JobOptions, MapReduceOptions
+
+if TYPE_CHECKING:
+    from faultline.cluster.jobs.list_and_delete import DeletedJobs, Jobs
+    from faultline.cluster.jobs.revise_job import RetryResult
+    from faultline.cluster.jobs.run_map_reduce import MapReduceResult
+    from faultline.cluster.jobs.run_stream import EndedStream, StreamResult
+    from faultline.cluster.jobs.start_job import JobResult
+
+ENGINE = one_of("cluster", "processes", "dask", "spark")
+#: The sample job is not started if any of these options are given.
+NOT_FOR_SAMPLE = {"split_size", "local", "commit", "encoding", "column", "quoting"}
+
+Top = Annotated[
+    Number, "Number of words to show at the end, or 'all'. Use 0 to show none (default: 10)."
+]
+
+
+class StreamOptions(CountingOptions, total=False):
+    watch: Annotated[
+        File,
+        "Watch this directory instead of using --input, and send each new file once it is"
+        " complete.",
+    ]
+    rate: Annotated[Number, "Files per second. Use 'max' to measure the highest sustainable rate."]
+    ramp: Annotated[
+        Text,
+        "Use a linear ramp instead of a fixed --rate. For example, 20:200:60 goes from 20 to"
+        " 200 files per second over 60 s.",
+    ]
+    duration: Annotated[
+        Duration,
+        "How long to stream, such as 90s (default: until all files are sent, or 10m with --loop).",
+    ]
+    loop: Annotated[bool, "Send the files repeatedly."]
+    poisson: Annotated[bool, "Use Poisson arrivals, with --rate as the mean."]
+    seed: Seed
+    batch: Annotated[
+        Number,
+        "Number of files to send at a time, keeping the same average rate (default: 1). With"
+        " --tokenizer tweets-csv, this is the number of tweets to send at a time.",
+    ]
+    policy: Annotated[
+        Text,
+        "What to do at the --in-flight limit: 'block' (default) delays new files, 'shed'"
+        " drops them, and 'scale' delays them and adds workers.",
+    ]
+    in_flight: Annotated[
+        Number, "Maximum number of files sent but not yet counted (default: 5000)."
+    ]
+    window: Annotated[
+        Duration,
+        "Also track the most frequent words in time windows of this length, such as 10s or 1m.",
+    ]
+
+
+def _warn_of_unused(
+    call: Commands, inventory: Inventory, top: Number, no_wait: bool, repair: Text
+) -> None:
+    """Warn if a job's or stream's --top or --repair can have no effect."""
+    if no_wait and top is not None and allowed.WORDS.option("--top", top):
+        call._warn_ignored("with --no-wait, which returns before the words are counted", top=top)
+    if repair == "manual" and len(inventory.replicas) == 1:
+        call._warn_ignored("because this cluster has no replicas to reconcile", repair=repair)
+
+
+class JobCommands(Commands):
+    """Jobs"""
+
+    @for_solutions
+    @command
+    def start_job(
+        self,
+        *,
+        input: Annotated[
+            Globs,
+            "Files to count, as a quoted glob. ** matches subdirectories, and {a,b} matches a or"
+            " b. Can be repeated.",
+        ] = (),
+        name: Annotated[
+            Text, "Job name (default: generated). If the job already exists, attach to it."
+        ] = None,
+        top: Top = None,
+        update: Annotated[
+            bool,
+            "Update the job given by --name. New and changed files are counted, and deleted files"
+            " are retracted.",
+        ] = False,
+        replace: Annotated[
+            bool, "Count from scratch, and delete the finished job given by --name."
+        ] = False,
+        force: Annotated[
+            bool, "With --update or --replace, go ahead even if some input appears to be missing."
+        ] = False,
+        no_wait: Annotated[bool, "Return as soon as the job has started."] = False,
+        engine: Annotated[
+            Text,
+            "Where to count: cluster (default), processes, dask or spark. All but cluster write"
+            " the counts to --output, and do not need `fab provision`.",
+        ] = None,
+        output: Annotated[
+            File,
+            "With --engine, a new directory for the counts, or a URL such as s3://bucket/counts.",
+        ] = None,
+        address: Annotated[
+            Text, "Address of the Dask scheduler or Spark master (default: start one locally)."
+        ] = None,
+        reduces: Annotated[
+            Number,
+            "With --engine, the number of reduce tasks. Each adds up its share of the words, and"
+            " writes one file (default: based on the input size).",
+        ] = None,
+        folder: Annotated[
+            File, "With --engine, the directory for intermediate files (default: next to --output)."
+        ] = None,
+        **options: Unpack[JobOptions],
+    ) -> "Result[JobResult]":
+        """Count the words in files and show the most frequent ones.
+
+        Without --input or --name, the files come from the [job] input setting in the inventory. If
+        that is not set either, the command starts a 150-second sample job, or attaches to the one
+        already running. On a student's solution, the sample is a stream of generated tweets, and
+        every new job erases the previous one.
+
+        Press Ctrl-C to detach and leave the job running, or to stop it if you used --engine. Exits
+        with code 1 if any splits failed, or if you attach to an existing job whose files have
+        changed.
+
+        Example: fab start-job --input '/data/books/**/*.txt' --name books --top 20
+        """
+        if force and not (update or replace):
+            raise UsageError("--force requires --update or --replace.")
+        on_engine = {"output": output, "address": address, "reduces": reduces, "folder": folder}
+        if ENGINE.optional("--engine", engine, "cluster") != "cluster":
+            from faultline.cluster.jobs.count_on_engine import count_on_engine
+
+            inventory = self._open(reaches_hosts=False)
+            words = allowed.WORDS.optional("--top", top, inventory.job.top)
+            on_cluster = {"name": name, "update": update, "replace": replace, "no_wait": no_wait}
+            given = {"engine": engine, **on_engine, **on_cluster, **options}
+            return count_on_engine(inventory, listed(input, None), given, words, self._listener)
+        if output is not None:
+            raise UsageError(
+                "--output requires --engine processes, dask or spark. To export the counts of a "
+                "job on the cluster, use `fab top --output`."
+            )
+        for option, value in on_engine.items():
+            if value is not None:
+                raise UsageError(f"--{option} requires --engine processes, dask or spark.")
+        from faultline.cluster.jobs import input_patterns, revise_job, start_job
+        from faultline.cluster.jobs.job_request import job_request
+
+        inventory, listener, wait = self._open(), self._listener, not no_wait
+        words = allowed.WORDS.optional("--top", top, inventory.job.top)
+        inputs = listed(input, None)
+        _warn_of_unused(self, inventory, top, no_wait, options.get("repair"))
+        if input == [] and not name:
+            raise UsageError("`input` is an empty list. Specify the files to count.")
+        if not inputs and name is None and not (replace or update):
+            if inventory.job.input:
+                inputs = input_patterns.of_inventory(inventory)
+                named = input_patterns.format_globs("\n".join(inputs))
+                listener.say(f"Counting {named} (from [job] input in {inventory.path}).")
+                listener.say("To count other files, run `fab start-job --input '/path/*.txt'`.")
+            elif not options.keys() & NOT_FOR_SAMPLE:
+                request = job_request(inventory, [], name="sample", **options)
+                result = start_job.start_sample(inventory, request, listener, top=words, wait=wait)
+                if wait and words and result.answer.get("sample"):
+                    self._warn_ignored("because the sample job runs in the background", top=top)
+                return result
+        request = job_request(inventory, inputs, name=name, update=update, **options)
+        if replace and (update or not name or not inputs):
+            raise UsageError(
+                "--replace requires --name and --input, and cannot be used with --update."
+            )
+        if update:
+            change = partial(revise_job.update, request=request, warn=listener.warn, force=force)
+            return start_job.revise(inventory, change, listener, top=words, wait=wait)
+        return start_job.start_job(
+            inventory, request, listener, top=words, wait=wait, from_scratch=replace, force=force
+        )
+
+    @for_solutions
+    @command
+    def stream(
+        self,
+        *,
+        input: Annotated[Globs, "Files to send, as a quoted glob. Can be repeated."] = (),
+        name: Annotated[Text, "Stream name (default: generated)."] = None,
+        top: Top = None,
+        no_wait: Annotated[bool, "Return as soon as the stream has started."] = False,
+        **options: Unpack[StreamOptions],
+    ) -> "Result[StreamResult]":
+        """Send files at a given rate and measure their latency.
+
+        Latency is measured from the time each file was scheduled to be sent, so it includes every
+        delay. Press Ctrl-C to stop the stream.
+
+        Example: fab stream --input '/data/*.txt' --rate 50 --loop --duration 60
+        """
+        from faultline.cluster.jobs import run_stream
+        from faultline.cluster.jobs.job_request import stream_request
+
+        inventory, is_search = self._open(), options.get("rate") == "max"
+        words = allowed.WORDS.optional("--top", top, inventory.job.top)
+        request = stream_request(inventory, listed(input, None), name, options)
+        _warn_of_unused(self, inventory, top, no_wait and not is_search, options.get("repair"))
+        if is_search:
+            self._warn_ignored(
+                "with --rate max, which runs temporary streams and reports only their rate",
+                name=name,
+                top=top if words else None,
+                no_wait=no_wait,
+                window=options.get("window"),
+            )
+            return run_stream.highest_rate(inventory, request, self._listener)
+        return run_stream.stream(inventory, request, self._listener, top=words, wait=not no_wait)
+
+    @for_solutions
+    @command
+    def end_stream(self, *, job: Job = None) -> "Result[EndedStream]":
+        """Stop a stream and finish counting the files already sent.
+
+        Example: fab end-stream --job clicks
+        """
+        from faultline.cluster.jobs.run_stream import end_stream
+
+        return end_stream(self._open(), job or "")
+
+    @own_process
+    @command
+    def map_reduce(
+        self,
+        *,
+        app: Annotated[
+            File, "A Python file that defines map and reduce, or a built-in app such as wordcount."
+        ] = None,
+        input: Annotated[
+            Globs, "Input files, as a quoted glob or an output directory. Can be repeated."
+        ] = (),
+        output: Annotated[
+            File, "A new output directory, or a URL such as s3://bucket/words."
+        ] = None,
+        arg: Annotated[
+            Mapping[str, object] | Several,
+            Value(several=True, joint="="),
+            "Pass KEY=VALUE to the app. Can be repeated.",
+        ] = (),
+        engine: Annotated[
+            Text, "Engine to use: sequential (default), cluster, processes, dask, spark or ray."
+        ] = None,
+        **options: Unpack[MapReduceOptions],
+    ) -> "Result[MapReduceResult]":
+        """Run your own map and reduce functions over files.
+
+        Example: fab map-reduce --app grep --arg pattern=ox --input 'in/*' --output out
+        """
+        from faultline.cluster.jobs import run_map_reduce
+
+        inputs, arguments = listed(input, None), listed(arg, None)
+        for name, value in (("app", app), ("input", inputs), ("output", output)):
+            if not value:
+                raise UsageError(f"--{name} is missing. Run `fab --help map-reduce` for usage.")
+        file = run_map_reduce.app_file(str(app))
+        for name in sorted(options):
+            flag, engines = f"--{name.replace('_', '-')}", MAP_REDUCE_OPTIONS[name].engines
+            if engines == "cluster" and engine != "cluster":
+                raise UsageError(f"{flag} requires --engine cluster.")
+            if engines == "local" and engine == "cluster" and options.get(name):
+                raise UsageError(f"{flag} cannot be used with --engine cluster.")
+        if engine != "cluster":
+            values = {"app": file, "input": inputs, "output": output, "arg": arguments, **options}
+            return run_map_reduce.on_this_machine(values | {"engine": engine}, self._listener)
+        from faultline.cluster.jobs.mapreduce.cluster_engine import on_cluster
+        from faultline.cluster.jobs.mapreduce.cluster_request import cluster_request
+
+        inventory = self._open()
+        job = cluster_request(inventory, file, inputs, str(output), arguments, options)
+        return on_cluster(inventory, job, self._listener)
+
+    @command
+    def retract(
+        self,
+        *,
+        input: Annotated[
+            Globs,
+            "Files to retract, as a quoted glob. The files do not have to exist any more. Can be"
+            " repeated.",
+        ] = (),
+        job: Job = None,
+        no_wait: Annotated[bool, "Return as soon as the retraction has started."] = False,
+    ) -> "Result[JobResult]":
+        """Subtract the counts of some files from a job's result.
+
+        Example: fab retract --input '/data/books/draft-*.txt' --job books
+        """
+        from faultline.cluster.jobs import input_patterns, revise_job
+        from faultline.cluster.jobs.start_job import revise
+
+        inventory = self._open_counting()
+        if not (inputs := listed(input, None)):
+            raise UsageError(
+                "--input is missing. Specify the files to retract, as in --input '/path/*.txt'."
+            )
+        change = partial(revise_job.retract, name=job or "", pattern=input_patterns.joined(inputs))
+        return revise(inventory, change, self._listener, wait=not no_wait)
+
+    @command
+    def retry_dead(self, *, job: Job = None) -> "Result[RetryResult]":
+        """Retry a job's failed splits after you have fixed the cause.
+
+        Example: fab retry-dead --job books
+        """
+        from faultline.cluster.jobs.revise_job import retry_dead
+
+        return retry_dead(self._open(), job or "")
+
+    @command
+    def jobs(self) -> "Result[Jobs]":
+        """List all jobs with their state, size, age and memory usage.
+
+        Exits with code 1 if a host is unreachable.
+
+        Example: fab jobs --json
+        """
+        from faultline.cluster.jobs.list_and_delete import jobs
+
+        return jobs(self._open())
+
+    @command
+    def delete_job(
+        self,
+        *,
+        job: Annotated[Text, "Job name."] = None,
+        older_than: Annotated[
+            Duration,
+            "Delete finished jobs older than this, such as 7d or 12h. Age is measured from the"
+            " start of the job.",
+        ] = None,
+        all_but: Annotated[
+            Number, "Keep this many of the newest jobs and delete all other finished jobs."
+        ] = None,
+        dry_run: DryRun = False,
+    ) -> "Result[DeletedJobs]":
+        """Delete finished jobs from all replicas and hosts.
+
+        An unreachable host deletes its copy of the jobs when it comes back online.
+
+        Example: fab delete-job --older-than 7d
+        """
+        from faultline.cluster.jobs.list_and_delete import delete_job, delete_old
+
+        inventory = self._open()
+        if [job, older_than, all_but].count(None) != 2 or job == "":
+            raise UsageError(
+                "Specify the jobs to delete with exactly one of --job, --older-than or --all-but."
+            )
+        if job:
+            return delete_job(inventory, job, dry_run=dry_run)
+        age = allowed.AGE.optional("--older-than", older_than, None)
+        kept = allowed.ROWS.optional("--all-but", all_but, None)
+        return delete_old(inventory, age, kept, dry_run=dry_run)
+
+    @command
+    def cancel_job(self, *, job: Annotated[Text, "Job name."] = None) -> "Result[DeletedJobs]":
+        """Stop a running job and delete its counts.
+
+        Everything the job has counted so far is deleted from every replica.
+
+        Example: fab cancel-job --job books
+        """
+        from faultline.cluster.jobs.list_and_delete import delete_job
+
+        inventory = self._open()
+        if not job:
+            raise UsageError("--job is missing. Specify the job to cancel with --job NAME.")
+        return delete_job(inventory, job, running=True)

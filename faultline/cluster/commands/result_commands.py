@@ -1,0 +1,337 @@
+"""Commands that read results, verify them and reconcile replicas."""
+
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+from faultline.cluster.commands.command import Commands, command, for_solutions, own_process
+from faultline.cluster.commands.option_types import (
+    File,
+    Hosts,
+    Job,
+    Number,
+    Several,
+    Text,
+    Value,
+    path_of,
+)
+from faultline.cluster.jobs import option_values as allowed
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
+from provision.inventory.schema import Host, Inventory
+from provision.inventory.units import listed
+from provision.named_inventory import named_host, named_hosts
+
+if TYPE_CHECKING:
+    from faultline.cluster.counts.verify import Verification
+    from faultline.cluster.counts.words import Counts
+    from faultline.cluster.jobs.run_stream import Windows
+    from faultline.cluster.observe.run_commands import Runs, Timeline
+    from faultline.cluster.replicas.merge_counters import MergeResult
+    from faultline.cluster.replicas.repair_report import Repair
+    from faultline.cluster.runs.record_history import RecordedHistory
+
+#: How many words the hosts keep for each window of a stream.
+WINDOW_WORDS = 20
+
+Replicas = Annotated[Hosts, "Replicas to query, such as h1,h3 (default: the first that responds)."]
+Each = Annotated[bool, "Query every replica and show the counts side by side."]
+
+
+def _replicas(inventory: Inventory, option: str, given: Several) -> list[str]:
+    """Return the replica names given in an option, or [] if the option is not set."""
+    hosts = [] if given is None else named_hosts(inventory, option, given, inventory.replicas)
+    return [host.name for host in hosts]
+
+
+def _to_ask(inventory: Inventory, host: Several, each: bool) -> tuple[list[Host], bool]:
+    """Return the replicas selected by --host or --each, and whether to query all of them."""
+    if host is not None and each:
+        raise UsageError("--host and --each cannot be used together.")
+    hosts = named_hosts(inventory, "--host", host, inventory.replicas)
+    return hosts, each or (host is not None and len(hosts) > 1)
+
+
+def _in_utf8(word: str) -> str:
+    try:  # in an ASCII locale, Python leaves non-ASCII bytes undecoded
+        return word.encode(errors="surrogateescape").decode()
+    except UnicodeError:
+        raise UsageError(f"--words must be valid UTF-8, got {word!r}.") from None
+
+
+class ResultCommands(Commands):
+    """Results"""
+
+    @for_solutions
+    @command
+    def top(
+        self,
+        *,
+        job: Job = None,
+        limit: Annotated[Number, "Number of words to show, or 0 for all (default: 10)."] = None,
+        repair: Annotated[bool, "Run read repair first."] = False,
+        host: Replicas = None,
+        each: Each = False,
+        output: Annotated[
+            File, "Write the words to a .tsv, .csv or .jsonl file, or '-' for TSV on stdout."
+        ] = None,
+    ) -> "Result[Counts]":
+        """Show the most frequent words, even while a job is running.
+
+        With --output, all words are written unless you pass --limit, and the exit code is 1 if the
+        job is not complete. TSV and JSON Lines preserve every word exactly. CSV is for
+        spreadsheets.
+
+        Example: fab top --limit 25
+        """
+        from faultline.cluster.counts.export import export
+        from faultline.cluster.counts.words import top
+
+        inventory, path = self._open_counting(), path_of(output)
+        rows = allowed.ROWS.optional("--limit", limit, inventory.job.top if path is None else 0)
+        hosts, each = _to_ask(inventory, host, each)
+        if path is None:
+            return top(inventory, job or "", rows, hosts, each=each, repair=repair)
+        if each:
+            raise UsageError(
+                "--output writes the counts of one replica, so it cannot be used with --each or "
+                "several hosts. Export each replica separately with --host."
+            )
+        return export(inventory, job or "", rows, hosts, self._listener, output=path, repair=repair)
+
+    @command
+    def count(
+        self,
+        *,
+        words: Annotated[
+            Several, Value("WORDS", several=True), "Words to look up, separated by spaces."
+        ] = None,
+        word: Annotated[
+            Several,
+            Value(several=True),
+            "An exact string to look up, even if empty or with spaces. Can be repeated.",
+        ] = (),
+        job: Job = None,
+        host: Replicas = None,
+        each: Each = False,
+    ) -> "Result[Counts]":
+        """Show the exact counts of specific words.
+
+        You can look up any word, however rare. If the job uses the `letters` tokenizer, its words
+        are stored in lowercase.
+
+        Example: fab count --words 'the of'
+        """
+        from faultline.cluster.counts.words import count
+
+        inventory = self._open_counting()
+        hosts, each = _to_ask(inventory, host, each)
+        requested = [
+            *(words.split() if isinstance(words, str) else words or ()),
+            *listed(word, None),
+        ]
+        if not requested:
+            raise UsageError("--words is missing. List the words to count, as in --words 'the of'.")
+        return count(inventory, job or "", [*map(_in_utf8, requested)], hosts, each=each)
+
+    @command
+    def windows(
+        self,
+        *,
+        job: Job = None,
+        limit: Annotated[Number, "Number of words per window, up to 20 (default: 5)."] = None,
+    ) -> "Result[Windows]":
+        """Show the most frequent words in each window of a stream.
+
+        Files are assigned to windows by their scheduled send time. A file is considered late if it
+        was counted more than a second after its window closed.
+
+        Example: fab windows --job clicks
+        """
+        from faultline.cluster.jobs.run_stream import windows
+
+        words = allowed.WORDS.optional("--limit", limit, 5)
+        if WINDOW_WORDS < words < allowed.ALL_WORDS:
+            self._warn_ignored(f"beyond the {WINDOW_WORDS} words that a window keeps", limit=limit)
+        return windows(self._open(), job or "", words)
+
+    @for_solutions
+    @command
+    def verify(
+        self,
+        *,
+        job: Job = None,
+        limit: Annotated[Number, "Number of differences to show (default: 10)."] = None,
+        without: Annotated[
+            Hosts,
+            "Hosts to skip because they are permanently lost. Their files are recounted by the"
+            " remaining hosts.",
+        ] = None,
+        output: Annotated[
+            File, "Check the output directory or URL of `fab start-job --engine` instead of a job."
+        ] = None,
+    ) -> "Result[Verification]":
+        """Recount the input and compare the result with every replica.
+
+        Exits with code 0 if all counts match, 1 if any differ, or 2 if some could not be compared.
+
+        Example: fab verify --job books
+        """
+        shown = allowed.ROWS.optional("--limit", limit, 10)
+        if output is not None:
+            if job or without:
+                raise UsageError("--output cannot be used with --job or --without.")
+            from faultline.cluster.counts.verify_output import verify_output
+
+            return verify_output(str(output), shown, self._listener)
+        from faultline.cluster.counts.verify import verify
+
+        inventory = self._open_counting()
+        lost = _replicas(inventory, "--without", without or None)
+        if len(lost) == len(inventory.replicas):
+            raise UsageError("--without must leave at least one replica to compare.")
+        return verify(inventory, job or "", shown, lost, self._listener)
+
+    @for_solutions
+    @command
+    def read_repair(
+        self,
+        *,
+        job: Annotated[Text, "Job name (default: all jobs)."] = None,
+        from_: Annotated[Hosts, "Copy only from these replicas, such as h1,h2."] = None,
+        to: Annotated[Hosts, "Copy only to these replicas, such as h3."] = None,
+        check: Annotated[bool, "Compare the replicas without copying anything."] = False,
+    ) -> "Result[Repair]":
+        """Compare the replicas and copy missing splits between them.
+
+        Exits with code 1 if the replicas still differ.
+
+        Example: fab read-repair --from h1 --to h2,h3
+        """
+        from faultline.cluster.replicas.read_repair_command import read_repair
+
+        inventory = self._open_counting()
+        sources = _replicas(inventory, "--from", from_ or None)
+        targets = _replicas(inventory, "--to", to or None)
+        return read_repair(inventory, job or "", sources, targets, self._listener, check=check)
+
+    @command
+    def merge_counters(
+        self,
+        *,
+        from_: Annotated[Hosts, "Replicas to merge from, such as h1,h2."] = None,
+        to: Annotated[Hosts, "Replicas to merge into, such as h3."] = None,
+        export: Annotated[Text, Value("HOST"), "Export this replica's state to --file."] = None,
+        file: Annotated[File, "Local file for --export to write."] = None,
+        import_: Annotated[
+            File, "Merge this exported file into the replicas given by --to."
+        ] = None,
+        job: Annotated[Text, "Job name (default: all jobs)."] = None,
+    ) -> "Result[Repair | MergeResult]":
+        """Merge counts between replicas, directly or through a file.
+
+        A merge only adds missing data, so it is safe to repeat. See docs/how-to/backups.md for
+        how to back up and restore a cluster.
+
+        Exits with code 1 if the replicas still differ, or if a replica is still missing data from
+        the file.
+
+        Example: fab merge-counters --export h1 --file state.sqlite
+        """
+        from faultline.cluster.replicas import merge_counters
+
+        inventory = self._open_counting()
+        given = {
+            "--from": from_,
+            "--to": to,
+            "--export": export,
+            "--file": file,
+            "--import": import_,
+        }
+        used = {option for option, value in given.items() if value is not None}
+        targets = _replicas(inventory, "--to", to)
+        if used == {"--from", "--to"}:
+            return merge_counters.merge(
+                inventory, job or "", _replicas(inventory, "--from", from_), targets
+            )
+        if used == {"--export", "--file"}:
+            source = named_host(inventory, "--export", export, inventory.replicas)
+            return merge_counters.export(inventory, job or "", source.name, Path(file or ""))
+        if used == {"--import", "--to"}:
+            return merge_counters.merge_file(
+                inventory, job or "", Path(import_ or ""), targets, self._listener
+            )
+        raise UsageError(
+            "Expected `--from HOSTS --to HOSTS`, `--export HOST --file FILE` or"
+            f" `--import FILE --to HOSTS`, got {', '.join(sorted(used)) or 'no options'}."
+        )
+
+    @command
+    def record_history(
+        self,
+        file: Annotated[
+            File, "A file written by History.save(). The run is named after this file."
+        ] = None,
+        *,
+        logs: Annotated[File, "Also save the *.log files from this directory."] = None,
+    ) -> "Result[RecordedHistory]":
+        """Check a history and save it as a run, along with its faults.
+
+        This command succeeds even if the history is invalid. To get an exit code that reflects the
+        verdict, run `fab check` afterwards.
+
+        Example: fab record-history kv.jsonl
+        """
+        from faultline.cluster.runs.record_history import record_history
+
+        inventory = self._open()
+        if not file:
+            raise UsageError("FILE is missing. Specify a file written by History.save().")
+        return record_history(inventory, Path(file), self._listener, Path(logs) if logs else None)
+
+    @command
+    def runs(
+        self,
+        *,
+        delete: Annotated[File, Value("RUN"), "Delete the run with this name or path."] = None,
+        yes: Annotated[bool, "Do not ask for confirmation."] = False,
+    ) -> "Result[Runs]":
+        """List recorded runs, newest first.
+
+        Example: fab runs --delete books-20261121-163542
+        """
+        from faultline.cluster.observe import run_commands
+        from faultline.cluster.runs.run_folders import find_run
+
+        open_inventory = partial(self._open, reaches_hosts=False)
+        if delete:
+            return run_commands.remove(
+                find_run(str(delete), open_inventory), self._listener, yes=yes
+            )
+        return run_commands.runs(open_inventory())
+
+    @for_solutions
+    @own_process
+    @command
+    def timeline(
+        self,
+        *,
+        run: Annotated[
+            File, Value("RUN"), "A run's path, or its name in `fab runs` (default: the latest)."
+        ] = None,
+        job: Annotated[Text, "Plot this job's latest run, recording it first if necessary."] = None,
+        open: Annotated[bool, "Open the page in a browser."] = False,
+        all: Annotated[bool, "Also plot input rates, backlog, memory and other details."] = False,
+    ) -> "Result[Timeline]":
+        """Plot a run's timeline as PNG and HTML.
+
+        Example: fab timeline --job books
+        """
+        from faultline.cluster.observe.run_commands import timeline
+
+        if run and job:
+            raise UsageError("--run and --job cannot be used together.")
+        open_inventory = partial(self._open, reaches_hosts=bool(job))
+        return timeline(
+            open_inventory, path_of(run), job, self._listener, show=open, everything=all
+        )

@@ -1,0 +1,1 @@
+"""Read a job's counts (`top`, `count`) and check them (`verify`). Runs on the controller."""

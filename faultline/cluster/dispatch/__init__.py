@@ -1,0 +1,1 @@
+"""Dispatch command lines and Python calls to commands. Runs on the controller."""

@@ -1,0 +1,244 @@
+"""Result types for fault commands, as printed by `--json` and returned by `faultline.Cluster`."""
+
+from collections.abc import Mapping
+from typing import Any, NotRequired, TypedDict
+
+
+class Failure(TypedDict):
+    """An error on one target of a fault command."""
+
+    #: The host or process that failed, such as `h1` or `h1 worker-0`.
+    target: str
+    #: What went wrong.
+    error: str
+
+
+class Hit(TypedDict):
+    """A process that was killed."""
+
+    #: The host that the process ran on.
+    host: str
+    #: The name of the process, such as `redis` or `worker-0`.
+    target: str
+    #: The ID of the killed process.
+    pid: int
+
+
+class Lasting(TypedDict):
+    """A fault with a duration, on one host."""
+
+    #: The fault's ID, which `fab heal --only` accepts.
+    id: str
+    #: The type of fault, such as `pause` or `partition`.
+    fault: str
+    #: The affected host.
+    host: str
+    #: The affected process, or the fault's ID if it affects the whole host or its network.
+    target: str
+    #: The number of seconds from the injection until the fault heals automatically.
+    seconds_left: float
+    #: What the fault does on this host. Only present for a partition.
+    text: NotRequired[str]
+
+
+class Measured(TypedDict):
+    """The CPU time that a slowed process could get, measured by adding load next to it."""
+
+    #: The host that the process runs on.
+    host: str
+    #: The name of the process.
+    target: str
+    #: The CPU usage of the process and the added load together, in percent of one core.
+    percent: float
+    #: The CPU usage of the process alone, in percent of one core.
+    worker_percent: float
+    #: How long the measurement took, in seconds.
+    seconds: float
+    #: The limit that was found in place, in percent of one core, or None if there was none.
+    limit: float | None
+    #: The number of scheduling periods in which the limit was reached.
+    throttled: int
+
+
+class Gone(TypedDict):
+    """A fault that was healed on one host."""
+
+    #: The fault's ID.
+    id: str
+    #: The host that the fault was on.
+    host: str
+
+
+class Disappeared(Gone):
+    """A fault that was already gone when it was due to be healed."""
+
+    #: Why the fault disappeared.
+    reason: str
+
+
+class LeftOpen(TypedDict):
+    """Traffic between two hosts that a partition could not cover."""
+
+    #: The host on which the traffic stays open.
+    host: str
+    #: The host at the other end.
+    peer: str
+    #: The peer's addresses that stay open. Empty if they are unknown.
+    addresses: list[str]
+    #: A message that explains why the traffic stays open.
+    text: str
+
+
+class Answer(TypedDict, total=False):
+    """What the results of all fault commands have in common."""
+
+    #: The targets on which the command failed. Only present if there are any.
+    errors: list[Failure]
+
+
+class Seeded(Answer, total=False):
+    #: The seed that repeats the choice of targets. Only present if they were chosen at random.
+    seed: int
+
+
+class KillResult(Seeded):
+    """The result of killing processes that restart immediately."""
+
+    #: The processes that were killed. Empty in a dry run.
+    killed: list[Hit]
+    #: True if the command only showed what it would do.
+    dry_run: bool
+
+
+Killed = KillResult  # the name in earlier releases
+
+
+class WipeResult(Seeded):
+    """The result of deleting all data from Redis servers."""
+
+    #: The Redis processes that were killed and wiped. Empty in a dry run.
+    wiped: list[Hit]
+    #: True if the command only showed what it would do.
+    dry_run: bool
+
+
+Wiped = WipeResult  # the name in earlier releases
+
+
+class Injected(Seeded):
+    #: The injected faults, one for each affected process or host.
+    faults: list[Lasting]
+    #: True if the command only showed what it would do.
+    dry_run: bool
+
+
+class StartedFault(Injected):
+    """The result of injecting a fault that lasts until it expires or is healed."""
+
+    #: The effect of each CPU limit. Only present for a slowdown, unless `unmeasured` is set.
+    measured: NotRequired[list[Measured]]
+
+
+Begun = StartedFault  # the name in earlier releases
+
+
+class TimedKillResult(Injected):
+    """The result of a kill with `for_`, which keeps the processes down for that long."""
+
+    #: The processes that were killed. Empty in a dry run.
+    killed: list[Hit]
+
+
+KeptDown = TimedKillResult  # the name in earlier releases
+
+
+class PowerCut(TimedKillResult):
+    """The result of a power cut.
+
+    Without `for_`, the power returns at once and `faults` is empty.
+    """
+
+    #: The number of bytes that each file lost, as `{host: {path: bytes}}`.
+    shortened: dict[str, dict[str, int]]
+
+
+class PartitionResult(Injected):
+    """The result of cutting or degrading network links.
+
+    `faults` is empty in a dry run, or if the partition could not be applied on every host. Neither
+    `round_trip_ms` nor `reachability` is present in those cases, or with `unmeasured`.
+    """
+
+    #: The partition's ID, which `fab heal --only` accepts.
+    id: str
+    #: How long the partition lasts, in seconds.
+    seconds: float
+    #: The directions in which packets are affected, as `[sender, receiver]` pairs of hosts.
+    cuts: list[tuple[str, str]]
+    #: The affected connections from workers to Redis, as `[worker host, Redis host]` pairs.
+    links: list[tuple[str, str]]
+    #: True if the cluster uses firewall rules, and False if it can only simulate a partition.
+    firewall: bool
+    #: The traffic that the partition could not cover.
+    left_open: list[LeftOpen]
+    #: The measured round-trip times in milliseconds, as `{source: {destination: time}}`. None means
+    #: that there was no answer. Only present with `delay`.
+    round_trip_ms: NotRequired[dict[str, dict[str, float | None]]]
+    #: Whether each host could connect to each host, as `{source: {destination: bool}}`. A
+    #: destination on a port other than Redis's is written like `h1:7000`. Only present if the links
+    #: are cut completely.
+    reachability: NotRequired[dict[str, dict[str, bool]]]
+
+
+Partitioned = PartitionResult  # the name in earlier releases
+
+
+class EndedFault(Answer):
+    """The result of healing one type of fault."""
+
+    #: The IDs of the faults that were healed. Empty in a dry run.
+    healed: list[str]
+    #: The faults that had already disappeared. Only present if there are any.
+    vanished: NotRequired[list[Disappeared]]
+
+
+Ended = EndedFault  # the name in earlier releases
+
+
+class HealResult(Answer):
+    """The result of healing partitions or other faults.
+
+    `reachability` and `reachable` are absent if you use `only` to heal faults other than
+    partitions. `job`, `missing` and `needs_repair` are present if `reachable` is True and the
+    cluster has a job and several replicas.
+    """
+
+    #: The faults that were healed, one for each host that they were on.
+    healed: list[Gone]
+    #: The faults that had already disappeared. Only present if there are any.
+    vanished: NotRequired[list[Disappeared]]
+    #: The hosts on which a fault may still be active. Only present if there are any.
+    not_healed: NotRequired[list[str]]
+    #: Whether each host could connect to each host afterward, as `{source: {destination: bool}}`. A
+    #: destination on a port other than Redis's is written like `h1:7000`.
+    reachability: NotRequired[dict[str, dict[str, bool]]]
+    #: True if all hosts can reach each other.
+    reachable: NotRequired[bool]
+    #: The name of the latest job.
+    job: NotRequired[str]
+    #: How many of that job's splits each replica is missing, by host.
+    missing: NotRequired[dict[str, int]]
+    #: True if the job cannot finish until you run `fab read-repair`.
+    needs_repair: NotRequired[bool]
+
+
+Healed = HealResult  # the name in earlier releases
+
+
+def targets_hit(answer: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Extract the affected targets from a fault command's result."""
+    if answer.get("dry_run"):
+        return []
+    failed = {error["target"] for error in answer.get("errors", ())}
+    hits = answer.get("faults") or answer.get("killed") or answer.get("wiped", ())
+    return [hit for hit in hits if not failed & {hit["host"], f"{hit['host']} {hit['target']}"}]

@@ -1,0 +1,178 @@
+"""Ask the replicas for a job's most frequent words, and show them as a table.
+
+A long list is streamed from the host in groups of words that share a count (see StreamTop in
+wc/requests/word_requests.py), and stays in that form until it is printed. For a TSV export, the
+host formats the rows itself (StreamTsv).
+"""
+
+from __future__ import annotations
+
+import json
+import marshal
+from collections.abc import Container, Generator, Iterable, Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from itertools import chain, repeat
+from typing import Any, Generic, NamedTuple, TypeVar, cast
+
+from faultline.cluster.jobs.option_values import ALL_WORDS
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
+from faultline_common.reporting.formats import SHOWN_WORD, printable
+from faultline_common.reporting.output import LongList
+from faultline_common.reporting.result import Verbatim
+from provision.inventory.schema import Host
+from wc.protocol.replies import TopWords
+from wc.protocol.word_groups import Group, grouped
+from wc.requests.word_requests import ReadTop, StreamTop, StreamTsv, WordGroup
+
+#: Lists with more words than this are streamed from the host, and printed without borders.
+SHORT_LIST = 1000
+
+T = TypeVar("T")
+
+
+def read_top_words(cluster: JobHosts, job: str, limit: int, best: Container[str] = ()) -> TopWords:
+    """Return up to ``limit`` of a job's most frequent words, trying the hosts in ``best`` first.
+
+    A limit of 0 returns no words, and ALL_WORDS returns all of them.
+    """
+    hosts = sorted(cluster.inventory.replicas, key=lambda host: host.name not in best)
+    number = 0 if limit == ALL_WORDS else max(1, limit)  # hosts treat 0 as unlimited
+    answer = ask_top(cluster, job, number, hosts)
+    return answer if limit else answer | {"words": []}
+
+
+def ask_top(
+    cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host], *, repair: bool = False
+) -> TopWords:
+    """Return the most frequent words from the first host that responds, or all if ``limit`` is 0.
+
+    A long list is returned as a WordList, which supports only iteration and `len`. Callers of
+    `faultline.Cluster` always get an ordinary list.
+    """
+    in_groups = StreamTop(job=job, limit=limit, repair=repair, groups=True)
+
+    def ask(host: Host) -> TopWords:
+        if not 0 < limit <= SHORT_LIST:
+            # An outdated host can only send the whole list at once.
+            with suppress(OutdatedHost), word_stream(cluster, host, in_groups) as stream:
+                return cast(TopWords, {**stream.header, "words": WordList(stream.parts)})
+        return cluster.call(host, ReadTop(job=job, limit=limit, repair=repair))
+
+    return cluster.first(ask, hosts)
+
+
+class WordStream(NamedTuple, Generic[T]):
+    """A job's state on one replica, the number of words to expect, and the words as they arrive."""
+
+    header: TopWords
+    rows: int
+    parts: Iterator[T]
+
+
+@contextmanager
+def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[WordStream[Group]]:
+    """Receive a job's most frequent words from a host for the duration of the block.
+
+    Raises HostError if the command fails, or if any of its output is missing.
+    """
+
+    def groups() -> Iterator[Group]:
+        received = 0
+        for line in cast(Iterator[WordGroup], stream.parts):
+            received += len(line["words"])
+            yield line["count"], line["words"]
+        if received != stream.rows:
+            reason = f"Expected {stream.rows:,} words, but received {received:,}. Try again."
+            raise HostError(host.name, reason)
+
+    with _lines(host, cluster.follow(host, request)) as stream:
+        yield WordStream(stream.header, stream.rows, groups())
+
+
+@contextmanager
+def tsv_stream(cluster: JobHosts, host: Host, request: StreamTsv) -> Iterator[WordStream[bytes]]:
+    """Like `word_stream`, but receive chunks of TSV rows."""
+    from wc.protocol import tsv_chunks  # noqa: PLC0415 - slow to import
+
+    def chunks() -> Iterator[bytes]:
+        try:
+            yield from tsv_chunks.decode(stream.parts)
+        except EOFError:
+            raise HostError(host.name, "Some of the words did not arrive. Try again.") from None
+
+    with _lines(host, cluster.follow(host, request, request.replace(raw=True))) as stream:
+        yield WordStream(stream.header, stream.rows, chunks())
+
+
+@contextmanager
+def _lines(host: Host, lines: Generator[Any, None, None]) -> Iterator[WordStream[Any]]:
+    with closing(lines):
+        if (header := next(lines, None)) is None:
+            raise HostError(host.name, "The command ended without a response. Try again.")
+        rows = cast(dict[str, int], header).pop("rows")
+        yield WordStream(cast(TopWords, header), rows, lines)
+
+
+class WordList(LongList):
+    """(word, count) pairs, stored in about a fifth of the memory that a list would need."""
+
+    def __init__(self, groups: Iterable[Group]) -> None:
+        self._groups = [(count, len(words), marshal.dumps(words)) for count, words in groups]
+
+    def __len__(self) -> int:
+        return sum(size for _, size, _ in self._groups)
+
+    def __iter__(self) -> Iterator[tuple[str, int]]:
+        return chain.from_iterable(zip(words, repeat(count)) for count, words in self.groups())
+
+    def counts(self) -> set[int]:
+        return {count for count, _, _ in self._groups}
+
+    def groups(self) -> Iterator[Group]:
+        for count, _, words in self._groups:
+            yield count, marshal.loads(words)  # noqa: S302 - written by the constructor
+
+    def json_items(self) -> Iterator[str]:
+        for count, words in self.groups():
+            items = json.dumps(words, separators=(f", {count}], [", ""))[1:-1]
+            yield f"[{items}, {count}]"
+
+
+def counts_of(words: Iterable[tuple[str, int]]) -> set[int]:
+    """Return the distinct counts in a WordList or in an ordinary list."""
+    return words.counts() if isinstance(words, WordList) else {count for _, count in words}
+
+
+def groups_of(words: Iterable[tuple[str, int]]) -> Iterator[Group]:
+    """Group the pairs in a WordList or in an ordinary list."""
+    return words.groups() if isinstance(words, WordList) else grouped(words)
+
+
+def table(words: list[tuple[str, int]]) -> Iterator[object]:
+    """Yield the parts of a table of (word, count) pairs."""
+    if len(words) > SHORT_LIST:  # rich lays out only a few thousand rows per second
+        width = max(len("count"), len(f"{max(counts_of(words)):,}"))
+        yield f"{'count':>{width}}  word"
+        for count, group in groups_of(words):
+            yield plain_rows(f"{count:>{width},}  ", group)
+    else:
+        yield word_table(words) if words else "No words have been counted."
+
+
+def word_table(rows: Iterable[tuple[str, int]]) -> object:
+    """Build a table with borders from (word, count) pairs."""
+    from rich.table import Table  # noqa: PLC0415 - slow to import
+    from rich.text import Text  # noqa: PLC0415
+
+    table = Table()
+    table.add_column("count", justify="right")
+    table.add_column("word")
+    for word, count in rows:
+        table.add_row(f"{count:,}", Text(printable(word)))
+    return table
+
+
+def plain_rows(prefix: str, words: list[str]) -> Verbatim:
+    """Format one line per word, each starting with ``prefix``."""
+    shown = [w if 0 < len(w) <= SHOWN_WORD and w.isprintable() else printable(w) for w in words]
+    return Verbatim(prefix + f"\n{prefix}".join(shown))

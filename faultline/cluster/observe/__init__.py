@@ -1,0 +1,1 @@
+"""Observe a cluster with `status`, `logs`, `runs` and `timeline`. Runs on the controller."""

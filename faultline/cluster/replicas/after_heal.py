@@ -1,0 +1,76 @@
+"""The last step of `fab heal`: report how far the replicas diverged during the partition."""
+
+import time
+
+from faultline.cluster.faults.fault_results import HealResult
+from faultline.cluster.faults.injection import FaultReport
+from faultline.cluster.jobs.progress.job_state import (
+    JobState,
+    ask,
+    ask_once,
+    job_state,
+    latest,
+    recheck,
+)
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
+from faultline.cluster.wc_client.replica_drift import missing_text
+from faultline_common.reporting.formats import format_list
+from provision.inventory.schema import Inventory
+from wc.requests.replica_requests import AnnounceHeal
+
+#: How long a worker that is not told of the heal may go on skipping a replica, in seconds. That is
+#: the time between two probes of its circuit breaker (wc/backends/breaker.py).
+PROBE_SECONDS = 3.0
+
+
+def report_drift(inventory: Inventory, report: FaultReport[HealResult]) -> None:
+    """Report how many of the latest job's splits each replica is missing."""
+    if not report.answer.get("reachable") or len(inventory.replicas) < 2 or report.mismatch:
+        return
+    with JobHosts(inventory) as cluster:
+        job = settled_job(cluster, has_healed=bool(report.answer["healed"]))
+    if job is None:
+        return
+    report.answer |= {"job": job.name, "missing": job.missing, "needs_repair": job.needs_repair}
+    unknown = [host.name for host in inventory.replicas if host.name not in job.missing]
+    if text := missing_text(job.missing):
+        report.say(f"The replicas of {job.name} still differ:\n  {text}")
+        if job.manual_repair:
+            report.say("Run `fab read-repair` to reconcile them.")
+        else:
+            report.say(
+                "The replicas will converge automatically. Run `fab read-repair` to repair them"
+                " now."
+            )
+    elif not unknown:
+        report.say(f"No replica is missing any splits of {job.name}.")
+    if unknown:
+        report.say(
+            f"Could not check {format_list(unknown)} for missing splits. Run"
+            " `fab read-repair --check` to try again."
+        )
+
+
+def settled_job(cluster: JobHosts, *, has_healed: bool) -> JobState | None:
+    """Return the latest job's state, once no worker skips a replica because of a healed partition.
+
+    With manual repair, such a worker would make the replicas differ again after a read repair.
+    """
+    may_skip_replicas = has_healed and not _announce_heal(cluster)
+    answers = ask_once(cluster, "", cluster.inventory.replicas)
+    job = job_state(latest(answers.values()), answers)
+    if job is None:
+        return None
+
+    if may_skip_replicas and job.manual_repair and not job.ended:
+        time.sleep(PROBE_SECONDS)
+        return job_state(job.name, ask(cluster, job.name))
+    if any(job.missing.values()):
+        return job_state(job.name, recheck(cluster, answers))
+    return job
+
+
+def _announce_heal(cluster: JobHosts) -> bool:
+    """Tell the workers of the heal. Return False if a host is down or runs an older version."""
+    replies = cluster.call_each(cluster.inventory.replicas, AnnounceHeal())
+    return not any(isinstance(reply, HostError) for reply in replies.values())

@@ -1,5 +1,0 @@
-"""Read a job's counts (`top`, `count`) and check them (`verify`). Runs on the controller."""
-
-from faultline.imports import load_packages
-
-load_packages()

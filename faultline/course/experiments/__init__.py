@@ -1,0 +1,1 @@
+"""Run course experiments on a temporary cluster. This package runs on the controller."""

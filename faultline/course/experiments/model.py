@@ -1,0 +1,136 @@
+"""Define experiments, and load the built-in ones or a user's own.
+
+An experiment answers a yes/no question by comparing configurations called arms.
+"""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from importlib import import_module
+from pathlib import Path
+from typing import get_args
+
+from faultline.course.experiments.experiment_result import Yes
+from faultline.course.experiments.lab import LabCluster
+from faultline.imports import installed_first
+from faultline_common.reporting.exit_codes import CommandError, UsageError
+from provision.text_files import read_text
+
+#: A function that takes one measurement, in the experiment's unit. It may raise CommandError.
+Measure = Callable[[], float]
+#: Maps each arm's label to its measurement function. The first arm is the baseline. Use a sequence
+#: of mappings to define several groups, each with its own baseline.
+Arms = Mapping[str, Measure] | Sequence[Mapping[str, Measure]]
+#: The modules in ``experiments/questions``, in course order.
+LABS = ("lab0", "lab1", "lab2", "lab3", "lab4", "lab5", "mapreduce")
+#: The heading under which custom experiments are listed.
+OWN = "Your own questions"
+
+
+@dataclass(frozen=True)
+class Experiment:
+    """An experiment defined with the `experiment` decorator.
+
+    - ``unit``: the unit of measurement.
+    - ``speed_up``: whether the experiment measures parallel efficiency. If so, each arm's label
+      must start with the number of workers.
+    - ``file``: the file that defines the experiment, or "" if it is built in.
+    - ``code``: the solution that it measures, or "" for faultline's own word count.
+    """
+
+    name: str
+    lab: str
+    question: str
+    unit: str
+    yes: Yes
+    speed_up: bool
+    arms: Callable[[LabCluster], Arms]
+    file: str = ""
+    code: str = ""
+
+
+def experiment(
+    lab: str = OWN, unit: str = "seconds", *, yes: Yes = "higher", speed_up: bool = False
+) -> Callable[[Callable[[LabCluster], Arms]], Experiment]:
+    """Turn a function into an experiment, using its docstring as the question.
+
+    The experiment is named after the function. ``yes`` sets the condition for answering yes:
+
+    - "higher" or "lower": an arm's result is higher (or lower) than the first arm's result.
+    - "right": all word counts are correct.
+
+    Raises ValueError if ``yes`` has any other value, or if the docstring is missing.
+    """
+    if yes not in get_args(Yes):
+        raise ValueError(
+            f"The `yes` argument must be one of {', '.join(get_args(Yes))}, got {yes!r}."
+        )
+
+    def declare(arms: Callable[[LabCluster], Arms]) -> Experiment:
+        question = " ".join((arms.__doc__ or "").split())
+        name = arms.__name__.replace("_", "-")
+        if not question:
+            raise ValueError(f"{arms.__name__}() needs a docstring that states the question.")
+        return Experiment(name, lab, question, unit, yes, speed_up, arms)
+
+    return declare
+
+
+def groups(arms: Arms) -> list[Mapping[str, Measure]]:
+    """Return an experiment's arms as a list of groups. Only arms in the same group are compared."""
+    return [arms] if isinstance(arms, Mapping) else list(arms)
+
+
+def all_experiments(labs: Sequence[str] = LABS) -> dict[str, Experiment]:
+    """Return the built-in experiments in course order, keyed by name."""
+    modules = [import_module(f"faultline.course.experiments.questions.{lab}") for lab in labs]
+    return {item.name: item for module in modules for item in _declared(vars(module))}
+
+
+def _declared(names: Mapping[str, object]) -> list[Experiment]:
+    """Return the experiments in a module's namespace."""
+    return [value for value in names.values() if isinstance(value, Experiment)]
+
+
+def load_custom(path: str) -> Experiment:
+    """Run a Python file and return the experiment it defines.
+
+    Raises CommandError if the file is missing, fails to run, or does not define exactly one
+    experiment.
+    """
+    if not Path(path).is_file():
+        raise UsageError(f"The file {path} does not exist.")
+    names: dict[str, object] = {"__name__": Path(path).stem, "__file__": path}
+    sys.path.insert(0, str(Path(path).absolute().parent))
+    with errors_of(path):
+        exec(compile(read_text(path), path, "exec"), names)  # noqa: S102 - the user's own program
+    sys.path[:] = installed_first()  # the libraries that draw the charts are not imported yet
+    found = _declared(names)
+    if len(found) != 1:
+        raise UsageError(
+            f"{path} must define exactly one experiment, but it defines {len(found)}. "
+            "Decorate a single function with @experiment(...)."
+        )
+    return replace(found[0], file=path)
+
+
+@contextmanager
+def errors_of(path: str) -> Iterator[None]:
+    """Convert exceptions from the user's file into a CommandError with the line number."""
+    try:
+        yield
+    except CommandError:
+        raise
+    except (Exception, SystemExit) as error:
+        if not path:  # the experiment is built in
+            raise
+        frames = traceback.extract_tb(error.__traceback__)
+        lines = [frame.lineno for frame in frames if frame.filename == path]
+        line = error.lineno if isinstance(error, SyntaxError) else lines[-1] if lines else None
+        text = error.msg if isinstance(error, SyntaxError) else str(error)
+        where = f"{path}, line {line}" if line else path
+        raise UsageError(f"{where}: {type(error).__name__}: {text}") from error

@@ -1,0 +1,109 @@
+"""Lab 3: continuous streams and per-file latency."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from faultline.course.experiments.lab import LEASE_SECONDS, LabCluster
+from faultline.course.experiments.model import Arms, experiment
+from faultline.course.experiments.theory import HIGHER, LOWER, about, figure
+from wc.backends.redis.work_queue import STRAGGLER_SECONDS
+from wc.stream.worker_scale import BUSY_SECONDS
+
+#: The default rate in files per second. Even a small machine can easily keep up with it.
+RATE = 100
+LATENCY = "latency of 99 % of the files, ms"
+
+
+def latency(
+    lab: LabCluster, rate: float, *options: str, faults: tuple[str, ...] = (), **settings: Any
+) -> float:
+    """Run a stream on a cluster with the given settings, and return its p99 latency in ms."""
+    lab.cluster(**settings)
+    return float(lab.stream(rate, *options, faults=faults)["latency"]["p99_ms"])
+
+
+@experiment("Lab 3", LATENCY)
+def rates(lab: LabCluster) -> Arms:
+    """Does latency increase as files arrive faster?"""
+    files_per_second = lab.pick((100, 1000, 8000), (100, 500, 1000, 5000, 8000))
+    lab.explain(
+        "Each file has to wait for a free worker, and the wait gets longer as the arrival rate "
+        "approaches the workers' capacity. Above that rate, the backlog keeps growing for as "
+        "long as the stream runs.",
+        {f"{max(files_per_second):,} files/s": HIGHER},
+    )
+    run = partial(latency, lab, slow=True)
+    return {f"{rate:,} files/s": partial(run, rate) for rate in files_per_second}
+
+
+@experiment("Lab 3", "latency of the slowest file, ms")
+def failed_workers(lab: LabCluster) -> Arms:
+    """Do worker crashes increase latency?"""
+
+    def longest(*workers: str) -> float:
+        lab.cluster()
+        # Workers are mostly idle at this rate, so crash them right after they claim a file.
+        faults = [f"crash-worker --at after-claim {which} --for 10m" for which in workers]
+        latency = lab.stream(RATE, faults=faults)["latency"]
+        lab.fab("crash-worker", "--off", "--all")
+        return float(latency["max_ms"])
+
+    wait = min(STRAGGLER_SECONDS, LEASE_SECONDS)
+    lab.explain(
+        "When a worker crashes, its file is delayed until an idle worker starts a speculative "
+        f"copy (after {STRAGGLER_SECONDS:g} s) or the lease expires (after {LEASE_SECONDS} s). "
+        "Even a single crash therefore raises the maximum latency to at least the shorter of "
+        "these times.",
+        dict.fromkeys(("one dies", "all die"), figure(1000 * wait, None)),
+    )
+    return {
+        "none dies": longest,
+        "one dies": partial(longest, "--host h1 --worker 0"),
+        "all die": partial(longest, "--all"),
+    }
+
+
+@experiment("Lab 3", LATENCY)
+def slow_workers(lab: LabCluster) -> Arms:
+    """Do stragglers increase latency?"""
+
+    def slowed() -> float:
+        # Slow the worker for the whole stream, or too few files are delayed to affect the p99.
+        p99 = latency(lab, RATE, faults=("slow-worker --cpu 5 --for 24h --unmeasured",))
+        lab.fab("restore-worker")
+        return p99
+
+    lab.explain(
+        "A slow worker keeps taking files and delays every one of them. A paused worker delays "
+        "only the files it has already claimed, which are too few to affect the 99th percentile.",
+        {"one at 5 % of a core": HIGHER, "one stands still": about(1)},
+    )
+    return {
+        "none": partial(latency, lab, RATE),
+        "one at 5 % of a core": slowed,
+        "one stands still": partial(latency, lab, RATE, faults=("pause-worker --for 3",)),
+    }
+
+
+@experiment("Lab 3", LATENCY, yes="lower")
+def backpressure(lab: LabCluster) -> Arms:
+    """Does dropping files or adding workers reduce latency under overload?"""
+
+    def run(rate: float, policy: str) -> float:
+        options = ("--policy", policy, "--in-flight", "200")
+        return latency(lab, rate, *options, slow=True, workers={"max_per_host": 4})
+
+    flood = 4000
+    lab.explain(
+        "When files arrive faster than the workers can count them, latency keeps rising unless "
+        "some files are dropped to keep the queue short. Scaling adds a worker only after a host "
+        f"has been busy for {BUSY_SECONDS} seconds, which is too late for the files that are "
+        "already waiting.",
+        {"shed": LOWER},
+    )
+    return [
+        {policy: partial(run, flood, policy) for policy in ("block", "shed", "scale")},
+        {"no flood": partial(run, 20, "block")},
+    ]

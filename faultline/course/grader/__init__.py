@@ -1,0 +1,1 @@
+"""Grade student submissions for `fab grade`. Everything but sandbox/ runs on the controller."""

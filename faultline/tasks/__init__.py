@@ -1,8 +1,0 @@
-"""Command declarations, including their options and help. Runs on the controller.
-
-A single declaration defines both a `fab` task and a `faultline.Cluster` method.
-"""
-
-from faultline.imports import load_packages
-
-load_packages()

@@ -1,0 +1,10 @@
+"""Chaos testing: inject faults under load, and check the result. Runs on the controller.
+
+A *scenario* is a schedule of faults (scenario.py), and a *workload* is what runs meanwhile. There
+are two workloads: the word count, for `fab chaos` (word_count_runs.py), and the user's clients, for
+`Cluster.chaos(clients=...)` (search/client_runs.py). They share everything else:
+
+- run_series.py plays one scenario after another, with the seeds that seeds.py chooses.
+- scenario_runner.py plays one scenario. nemesis.py injects its faults, and aftermath.py heals them.
+- minimize.py shrinks a scenario that failed.
+"""

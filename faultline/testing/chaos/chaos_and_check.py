@@ -1,0 +1,215 @@
+"""Implementation of `fab chaos` and `fab check`."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from random import Random
+from typing import TypedDict, cast
+
+from faultline.cluster.faults.kind import HOST
+from faultline.cluster.faults.registry import KINDS
+from faultline.cluster.runs.run_folders import HISTORY, Run, RunError, RunFolders, find_run
+from faultline.cluster.runs.violation_context import moment
+from faultline.history import operation as history
+from faultline.history.availability import AVAILABILITY, with_availability
+from faultline.history.checker import judge
+from faultline.history.verdict import INVALID, VALID, Verdict
+from faultline.testing.chaos import run_messages, scenario
+from faultline.testing.chaos.chaos_options import ChaosOptions
+from faultline.testing.chaos.checkers import CheckedRun, Judgement, judged, lines
+from faultline.testing.chaos.run_series import Planned, SavedRun, play_series, shrink_run
+from faultline.testing.chaos.scenario import NONE, SMALLEST, WORKLOADS, Scenario
+from faultline.testing.chaos.seeds import choose_seeds
+from faultline.testing.chaos.word_count_runs import PlayedJobs, WordCount, word_count
+from faultline.testing.chaos.written_scenarios import load_written, read_run_file, rehearse
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Listener, Result, Verbatim
+from provision.connect.factory import capabilities
+from provision.inventory.schema import Inventory
+from provision.inventory.units import TextOption, one_of
+
+#: The default length of a run, and the default time between faults, in seconds.
+RUN_SECONDS = 60.0
+INTERVAL = 5.0
+#: Shrinking may take this many times as long as the run that failed.
+SHRINK_FACTOR = 20
+
+
+class ChaosResult(TypedDict):
+    """The result of `fab chaos`."""
+
+    #: The verdict on each run, in the order in which they ran.
+    runs: list[Judgement]
+
+
+Judgements = ChaosResult  # the name in earlier releases
+
+
+class RecheckResult(CheckedRun):
+    """The result of checking a recorded run again.
+
+    `run`, `verdict`, `reason`, `witness` and `evidence` are always present. The other keys are only
+    present for chaos runs.
+    """
+
+
+Checked = RecheckResult  # the name in earlier releases
+
+
+def chaos(
+    inventory: Inventory,
+    listener: Listener,
+    options: ChaosOptions,
+    *,
+    workload: TextOption,
+    inputs: TextOption,
+) -> Result[ChaosResult]:
+    """Run a chaos test without clients of your own."""
+    scenario.require_faults(inventory, options.faults)
+    workloads = WORKLOADS if inventory.cluster.counting else (NONE,)
+    chosen_workload = one_of(*workloads).option("--workload", workload or workloads[0])
+    plans: Iterator[Planned]
+    if written := load_written(inventory, options, workloads):
+        _require_agreement(written, options.seconds, workload, options.faults)
+        _require_suitable_input(inventory, written.workload, inputs)
+        if options.schedule or not capabilities(inventory).has_firewall:
+            rehearse(str(inventory.path), written.steps, options.schedule or str(options.replay))
+        plans = itertools.repeat(Planned(written))
+    else:
+        _require_suitable_input(inventory, chosen_workload, inputs)
+        if not options.faults:
+            _warn_of_skipped_faults(inventory, listener)
+        plans = random_plans(inventory, chosen_workload, options, Random())  # noqa: S311
+
+    with word_count(inventory, listener, inputs) as jobs:
+        runs = play_series(jobs, plans, options.runs, listener)
+        judgements = [_shrink_and_report(jobs, run, options) for run in runs]
+    return _result(judgements)
+
+
+def random_plans(
+    inventory: Inventory, workload: str, options: ChaosOptions, rng: Random
+) -> Iterator[Planned]:
+    """Yield scenarios without end, from the user's seed or else from well-chosen ones."""
+    faults = options.faults or list(scenario.faults_of(inventory))
+
+    def draw(seed: int) -> Scenario:
+        return scenario.draw(
+            inventory,
+            workload,
+            faults,
+            seconds=options.seconds or RUN_SECONDS,
+            interval=options.interval or INTERVAL,
+            intensity=options.intensity,
+            seed=seed,
+        )
+
+    def faults_of_seed(seed: int) -> set[str]:
+        return {step.fault_name(faults) for step in draw(seed).steps}
+
+    if options.seed is None:
+        reachable = set(scenario.reachable_faults(inventory, workload, faults))
+        seeds = choose_seeds(reachable, faults_of_seed, options.runs, 1, rng)
+    else:
+        seeds = itertools.count(options.seed)
+    for seed in seeds:
+        yield Planned(draw(seed), seed)
+
+
+def _shrink_and_report(
+    jobs: WordCount, run: SavedRun[PlayedJobs], options: ChaosOptions
+) -> Judgement:
+    """Shrink a run if it is invalid, and print its judgement."""
+    listener = jobs.listener
+    if run.played.is_invalid and options.shrinks:
+        run = shrink_run(jobs, run, round(SHRINK_FACTOR * run.seconds), INTERVAL, listener)
+    judgement = run.played.judgement.copy()
+    if run.shrunk:
+        judgement["smallest"] = str(run.path / SMALLEST)
+    judgement["seed"] = run.seed
+    if listener.is_person:
+        listener.say("\n".join(lines(judgement)))
+        if run.shrunk:
+            listener.say(run_messages.smallest_scenario(run.shrunk))
+        for line in moment(jobs.runs.find(judgement["run"])):
+            listener.say(Verbatim(line))
+    return judgement
+
+
+def _result(judgements: list[Judgement]) -> Result[ChaosResult]:
+    """Return a result whose exit code is that of the worst run."""
+    failed = [run for run in judgements if run["verdict"] != VALID]
+    violations = [run["reason"] for run in failed if run["verdict"] == INVALID]
+    worst = Verdict.of(violations, [run["reason"] for run in failed])
+    report = [line for run in failed for line in lines(run)]
+    result = worst.result(ChaosResult(runs=judgements), report)
+    return replace(result, text=())  # already printed after each run
+
+
+def _require_agreement(
+    written: Scenario, seconds: float | None, workload: TextOption, faults: Sequence[str]
+) -> None:
+    """Raise UsageError if an option contradicts the scenario of --schedule or --replay."""
+    injected = {step.fault_name(faults) for step in written.steps if not step.is_end}
+    if seconds not in (None, written.seconds):
+        raise _mismatch("--duration", f"lasts {written.seconds:g} s")
+    if workload and workload != written.workload:
+        raise _mismatch("--workload", f"runs {written.workload!r}")
+    if set(faults) & scenario.LINK_EFFECTS.keys():
+        injected.discard("partition")
+    if faults and not injected.issubset(faults):
+        raise _mismatch("--faults", f"injects {', '.join(sorted(injected))}")
+
+
+def _mismatch(option: str, fact: str) -> UsageError:
+    return UsageError(
+        f"{option} does not match the scenario, which {fact}. Leave out {option}, or edit the"
+        " scenario."
+    )
+
+
+def _require_suitable_input(inventory: Inventory, workload: str, inputs: TextOption) -> None:
+    if workload == NONE and inputs:
+        raise UsageError(
+            f"--input cannot be used with the workload {NONE!r}, which counts nothing."
+        )
+    if workload != NONE and not inputs and not capabilities(inventory).is_local:
+        raise UsageError("--input is required with SSH hosts. Use files that exist on every host.")
+
+
+def _warn_of_skipped_faults(inventory: Inventory, listener: Listener) -> None:
+    for name, why in scenario.refusals(inventory).items():
+        if KINDS[name].program != HOST:  # disk faults are opt-in, so they need no warning
+            listener.warn(f"Skipping {name} faults. {why}")
+
+
+def check(open_inventory: Callable[[], Inventory], name: TextOption) -> Result[RecheckResult]:
+    """Check a recorded run again. The default is the latest run that has a history."""
+    run = find_run(name, open_inventory) if name else _latest(open_inventory())
+    recorded = read_run_file(run, HISTORY)
+    if run.facts["kind"] == "history":
+        return _check_clients(run, recorded)
+    judgement = judged(run.name, recorded)
+    report = ["\n".join(lines(judgement)), *map(Verbatim, moment(run))]
+    return Verdict(judgement["verdict"], judgement["reason"]).result(judgement, report)
+
+
+def _check_clients(run: Run, recorded: str) -> Result[RecheckResult]:
+    operations = history.read(recorded, HISTORY)
+    verdict = judge(operations, **run.facts.get("given", {}))
+    availability = run.facts.get(AVAILABILITY) or run.saved_verdict.get(AVAILABILITY)
+    verdict = with_availability(verdict, operations, availability)
+    report = [f"{run.name}: {verdict}"]
+    if verdict.verdict == INVALID:
+        report += map(Verbatim, moment(run))
+    return verdict.result(cast(RecheckResult, {"run": run.name, **verdict.as_json()}), report)
+
+
+def _latest(inventory: Inventory) -> Run:
+    """Return the latest run that contains a history. Raises RunError if there is none."""
+    for run in RunFolders(inventory.runs.folder).all():
+        if run.facts["kind"] in ("chaos", "history"):
+            return run
+    raise RunError("There are no runs to check. Run `fab chaos` or `fab record-history` first.")

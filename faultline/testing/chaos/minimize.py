@@ -1,0 +1,238 @@
+"""Shrink a failing scenario within a time limit, although its replays may pass by chance."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Generic
+
+from faultline.history.recording import clock
+from faultline.history.shrinking import shrink
+from faultline.history.verdict import INVALID, UNKNOWN, VALID
+from faultline.testing.chaos.nemesis import StepOutcome
+from faultline.testing.chaos.scenario import LONGEST, NONE, START_SECONDS, Scenario, Step
+from faultline.testing.chaos.scenario_runner import P, Played
+from faultline_common.reporting.exit_codes import CommandError
+
+#: How many times a scenario must pass before we believe that it does, in each round of shrinking.
+#: Most bugs fail every time, so the first round tries each scenario only once.
+TRIES = (1, 3)
+#: How many of the most suspicious attacks are tried before the systematic search starts.
+GUESSES = 3
+#: How many times the smallest scenario is replayed.
+REPLAYS = 5
+#: The share of the time that is left for those replays.
+REPLAY_SHARE = 0.3
+#: If this many replays pass, longer faults are tried.
+PASSES_BEFORE_STRETCHING = 2
+#: A fault that starts within this many seconds of the end of another belongs to the same attack.
+OVERLAP_SECONDS = 0.05
+
+
+class OutOfTimeError(Exception):
+    """Another run would not finish before the deadline."""
+
+
+@dataclass(frozen=True)
+class Shrunk(Generic[P]):
+    """The smallest failure that shrinking found.
+
+    - ``steps_before``: the number of steps in the original scenario.
+    - ``is_minimal``: True if there was time to try removing every step.
+    - ``replays``: the verdict of each replay of the smallest scenario.
+    - ``error``: the error that ended the attempt, if any.
+    """
+
+    smallest: P
+    steps_before: int
+    is_minimal: bool
+    replays: Sequence[str]
+    error: str
+
+
+class Minimizer(Generic[P]):
+    """Shrinks the scenario of a ``failure``, by playing parts of it.
+
+    ``pause`` is the longest time without a fault that a scenario keeps, in seconds.
+    """
+
+    def __init__(
+        self,
+        failure: P,
+        play: Callable[[Scenario], P],
+        pause: float,
+        now: Callable[[], float] = clock,
+    ) -> None:
+        self._original = failure
+        self._smallest = failure
+        self._play = play
+        self._pause = pause
+        self._now = now
+        self._replays: list[str] = []
+        self._passes: Counter[Scenario] = Counter()
+        self._overhead = 0.0  # how much longer the last run took than its scenario
+
+    def run(self, seconds: float) -> Shrunk[P]:
+        """Shrink the scenario and measure how often it fails, taking up to ``seconds`` in all."""
+        __tracebackhide__ = True
+        deadline = self._now() + seconds
+        is_minimal = False
+        problem = ""
+        try:
+            with suppress(OutOfTimeError):
+                self._shrink(deadline - seconds * REPLAY_SHARE)
+                is_minimal = True
+            with suppress(OutOfTimeError):
+                self._replay(deadline)
+        except CommandError as error:  # it must not hide the failure that has already been found
+            problem = str(error)
+        steps_before = len(self._original.scenario.steps)
+        return Shrunk(self._smallest, steps_before, is_minimal, self._replays, problem)
+
+    def _shrink(self, deadline: float) -> None:
+        __tracebackhide__ = True
+        for guess in _guesses(self._original):
+            if len(guess) < len(self._original.scenario.steps) and self._fails(1, deadline, guess):
+                break
+        for tries in TRIES:
+            fails = partial(self._fails, tries, deadline)
+            steps = [outcome.step for outcome in _possible_causes(self._smallest)]
+            if len(shrink(steps, fails)) == len(steps):
+                fails(steps)  # the steps may all be needed, but the pauses may not
+
+    def _replay(self, deadline: float) -> None:
+        """Measure how often the result fails. Earlier runs are biased, so they do not count."""
+        __tracebackhide__ = True
+        has_stretched = False
+        while len(self._replays) < REPLAYS:
+            played = self._play_before(deadline, self._smallest.scenario)
+            self._replays.append(self._outcome(played))
+            if self._replays.count(VALID) == PASSES_BEFORE_STRETCHING and not has_stretched:
+                has_stretched = True
+                self._try_longer_faults(deadline)
+
+    def _try_longer_faults(self, deadline: float) -> None:
+        """Switch to faults of twice the length if they fail, and start counting replays again."""
+        __tracebackhide__ = True
+        scenario = self._smallest.scenario
+        conditions = scenario.conditions
+        longer = [step if step in conditions else _stretched(step) for step in scenario.steps]
+        time_for_a_replay = 2 * scenario.seconds + self._overhead
+        with suppress(OutOfTimeError):
+            self._fails(2, deadline - time_for_a_replay, longer)
+        if self._smallest.scenario != scenario:
+            self._replays.clear()
+
+    def _fails(self, tries: int, deadline: float, steps: Sequence[Step]) -> bool:
+        """Return True if these steps fail within ``tries`` runs. If so, they are the smallest."""
+        __tracebackhide__ = True
+        scenario = _with_only(steps, self._smallest.scenario, self._pause)
+        if scenario == self._smallest.scenario:
+            return True
+        if not steps:
+            tries = 1
+        while self._passes[scenario] < tries:
+            played = self._play_before(deadline, scenario)
+            if self._outcome(played) == INVALID:
+                self._smallest = played
+                return True
+            self._passes[scenario] += 1
+        return False
+
+    def _outcome(self, played: Played) -> str:
+        """Return a run's verdict, or UNKNOWN if it failed without the original main anomaly."""
+        main_anomaly = set(self._original.verdict.anomalies[:1])
+        if played.is_invalid and not main_anomaly.issubset(played.verdict.anomalies):
+            return UNKNOWN
+        return played.verdict.verdict
+
+    def _play_before(self, deadline: float, scenario: Scenario) -> P:
+        __tracebackhide__ = True
+        began = self._now()
+        if began + scenario.seconds + self._overhead > deadline:
+            raise OutOfTimeError
+        played = self._play(scenario)
+        if played.error:
+            raise played.error
+        self._overhead = self._now() - began - scenario.seconds
+        return played
+
+
+def _possible_causes(failure: Played) -> list[StepOutcome]:
+    """Return the steps that took effect before the violation was complete."""
+    witness = failure.verdict.witness
+    end = max((operation.ended for operation in witness), default=failure.first_exit)
+    return [outcome for outcome in failure.steps if outcome.took_effect and outcome.began < end]
+
+
+def _suspects(failure: Played) -> list[Step]:
+    """Return the steps that overlap with the violation, starting with the most likely cause."""
+    causes = _possible_causes(failure)
+    if not failure.verdict.witness:  # a program most likely went down because of the latest fault
+        return [outcome.step for outcome in reversed(causes)]
+    start = min(operation.began for operation in failure.verdict.witness)
+    return [outcome.step for outcome in causes if outcome.until > start]
+
+
+def _guesses(failure: Played) -> Iterator[Sequence[Step]]:
+    """Yield the likeliest causes. Most bugs need only one attack, or two in a row."""
+    conditions = failure.scenario.conditions
+    causes = [outcome.step for outcome in _possible_causes(failure)]
+    attacks = _attacks([step for step in causes if step not in conditions])
+    attack_of = {step: index for index, attack in enumerate(attacks) for step in attack}
+    indexes = [attack_of[step] for step in _suspects(failure) if step in attack_of]
+    for index in list(dict.fromkeys(indexes))[:GUESSES]:
+        attack = attacks[index]
+        if len(attack) == 1:
+            yield [*conditions, _stretched(attack[0])]
+        else:
+            yield [*conditions, *attack]
+        if index > 0:
+            yield [*conditions, *attacks[index - 1], *attack]
+
+
+def _attacks(steps: Sequence[Step]) -> list[list[Step]]:
+    """Split steps, which must be in order, into groups of overlapping faults."""
+    attacks: list[list[Step]] = []
+    for step in steps:
+        if attacks and any(step.at <= other.until + OVERLAP_SECONDS for other in attacks[-1]):
+            attacks[-1].append(step)
+        else:
+            attacks.append([step])
+    return attacks
+
+
+def _with_only(steps: Sequence[Step], scenario: Scenario, pause: float) -> Scenario:
+    """Return a version of a scenario that has only these steps, and is as short as they allow."""
+    all_conditions = scenario.conditions
+    conditions = [step for step in steps if step in all_conditions]
+    faults = sorted((step for step in steps if step not in conditions), key=lambda step: step.at)
+    if not faults:
+        return replace(scenario, steps=tuple(conditions))
+    if scenario.workload == NONE:
+        return Scenario.of(_without_long_pauses(faults, pause), conditions)
+    # A job goes through phases, so its faults must stay where they are.
+    seconds = min(scenario.seconds, faults[-1].at + LONGEST)
+    return Scenario(scenario.workload, seconds, (*conditions, *faults))
+
+
+def _without_long_pauses(steps: Sequence[Step], pause: float) -> list[Step]:
+    """Move steps earlier, so that no pause exceeds ``pause``. Overlaps stay as they are."""
+    moved = []
+    busy_until = START_SECONDS - pause
+    seconds_saved = 0.0
+    for step in steps:
+        seconds_saved += max(0, step.at - busy_until - pause)
+        busy_until = max(busy_until, step.until)
+        moved.append(replace(step, at=round(step.at - seconds_saved, 3)))
+    return moved
+
+
+def _stretched(step: Step) -> Step:
+    """Double a fault's duration. The one that was drawn may have been only just long enough."""
+    seconds = round(2 * step.seconds, 3)
+    return replace(step, run=re.sub(r"--for[ =]\S+", f"--for {seconds:g}", step.run))

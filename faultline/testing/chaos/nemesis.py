@@ -1,0 +1,262 @@
+"""Start the steps of a scenario on time, and find out which of them took effect."""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import NamedTuple
+
+from faultline.cluster.commands.command import Error
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.cluster.faults.fault_results import targets_hit
+from faultline.cluster.faults.kind import HOST, Firing, Kind
+from faultline.cluster.faults.kinds.wipe import WIPE_REDIS
+from faultline.history.circumstances import Fault
+from faultline.history.fault_rules import idle_partitions
+from faultline.history.operation import FAIL, OK, UNKNOWN, Operation
+from faultline.history.recording import History
+from faultline.testing.chaos.aftermath import reason, recent_faults
+from faultline.testing.chaos.scenario import Scenario, Step
+from provision.connect.hosts import Hosts, split_results
+from provision.inventory.schema import Inventory
+
+#: Displays a line of progress.
+Show = Callable[[str], None]
+#: Turns a step that is due into the one to run. See `Load.aim` in scenario_runner.py.
+Aim = Callable[[Step, float, threading.Event], Step | None]
+#: The times that faults of one kind have fired, by host.
+Firings = dict[str, set[Firing]]
+
+
+class Effect(Enum):
+    """What became of a step."""
+
+    HIT = auto()
+    #: Its command failed, or it armed a fault that never fired.
+    FAILED = auto()
+    #: It started a partition that did not affect a single packet.
+    NO_TRAFFIC = auto()
+    #: The workload had no target for it.
+    SKIPPED = auto()
+    #: The run ended before it was due.
+    CANCELLED = auto()
+
+
+@dataclass(frozen=True)
+class StepOutcome:
+    """A step of a scenario and its effect.
+
+    If its command ran, ``began`` and ``ended`` say when, on the clock of the nemesis's history.
+    ``error`` says why it failed, and ``vanished`` lists the faults that it started, but that ended
+    early.
+    """
+
+    step: Step
+    effect: Effect
+    began: float = 0.0
+    ended: float = 0.0
+    error: str = ""
+    vanished: Sequence[Fault] = ()
+
+    @property
+    def took_effect(self) -> bool:
+        return self.effect is Effect.HIT
+
+    @property
+    def until(self) -> float:
+        """The time at which the step's fault was due to end."""
+        return self.ended + self.step.seconds
+
+
+class _Hit(NamedTuple):
+    """A process, or a whole host, that a command affected. An instantaneous fault has no ID."""
+
+    host: str
+    target: str
+    fault_id: str | None
+    seconds_left: float
+
+
+class Injection(NamedTuple):
+    """A command's record in the history, and what the command affected."""
+
+    operation: Operation
+    hits: Sequence[_Hit]
+
+
+class _Armed(NamedTuple):
+    """A fault that has been set up to fire later, such as a worker crash.
+
+    Closing ``record`` writes the fault's outcome to the history.
+    """
+
+    kind: Kind
+    injection: Injection
+    earlier_firings: Firings
+    record: ExitStack
+
+
+@dataclass
+class Nemesis:
+    """Injects a scenario's faults, and records each command in ``history``.
+
+    Call `follow`, heal the faults, and then call `finish`. Set ``stop`` to end the scenario early.
+    """
+
+    cluster: CoreCluster
+    inventory: Inventory
+    history: History
+    show: Show = lambda _: None
+    stop: threading.Event = field(default_factory=threading.Event)
+    _started: list[tuple[Step, Future[Injection]]] = field(default_factory=list)
+    _not_started: list[StepOutcome] = field(default_factory=list)
+    _armed: list[_Armed] = field(default_factory=list)
+
+    def follow(self, scenario: Scenario, start: float, aim: Aim) -> None:
+        """Start each step when it is due, and return when the scenario is over.
+
+        The scenario begins at the time ``start`` of the history. If ``aim`` delays a step, the
+        remaining steps are postponed too.
+        """
+        conditions = scenario.conditions
+        zero = start
+        busy_until = -math.inf
+        with ThreadPoolExecutor(len(scenario.steps) + 1) as threads:
+            for step in sorted(scenario.steps, key=lambda step: step.at):
+                aimed = None
+                if self._sleep_until(zero + step.at):
+                    aimed = aim(step, busy_until - self.history.now(), self.stop)
+                if self.stop.is_set():
+                    self._not_started.append(StepOutcome(step, Effect.CANCELLED))
+                    continue
+                zero = max(zero, self.history.now() - step.at)
+                if aimed is None:
+                    self._not_started.append(StepOutcome(step, Effect.SKIPPED))
+                    continue
+                self.show(f"{self.history.now() - start:.0f} s: {step.run}")
+                self._started.append((step, threads.submit(self.take, aimed)))
+                if step not in conditions:
+                    busy_until = max(busy_until, zero + step.until)
+            self._sleep_until(zero + scenario.seconds)
+
+    def _sleep_until(self, time: float) -> bool:
+        """Wait for a time of the history. Return False if the scenario was stopped."""
+        return not self.stop.wait(max(0.0, time - self.history.now()))
+
+    def take(self, step: Step) -> Injection:
+        """Run a step's command now, and record it in the history."""
+        kind = step.kind
+        with ExitStack() as record:
+            name = kind.name if kind else "heal"
+            operation = record.enter_context(self.history.operation("nemesis", name, step.run))
+            earlier_firings = self._firings(kind) if kind else {}
+            injection = Injection(operation, self._run(step, operation))
+            if kind and kind.firings and injection.hits:
+                self._armed.append(_Armed(kind, injection, earlier_firings, record.pop_all()))
+        return injection
+
+    def _run(self, step: Step, operation: Operation) -> list[_Hit]:
+        """Run a step's command, store its outcome in ``operation`` and return what it affected."""
+        # If the command fails halfway, it may have hit any host.
+        operation.result = UNKNOWN
+        operation.value = {"forgets": [host.name for host in self.inventory.hosts]}
+        try:
+            answer = self.cluster.run(*step.words, codes=(0, 1))
+        except Error as error:
+            operation.value["error"] = reason(error.answer) or str(error)
+            return []
+
+        hits = [
+            _Hit(hit["host"], hit["target"], hit.get("id"), hit.get("seconds_left", 0.0))
+            for hit in targets_hit(answer)
+        ]
+        # With "wait" replication, any future primary may be missing writes, at any later time.
+        if self.inventory.redis.replication != "wait":
+            seconds = max((hit.seconds_left for hit in hits), default=0.0)
+            operation.value = {
+                "forgets": sorted(self._hosts_that_may_lose_counts(step.kind, hits)),
+                "until": round(self.history.now() + seconds, 3),
+            }
+        if hits or step.is_end:
+            operation.result = OK
+        else:
+            operation.result = FAIL
+            operation.value["error"] = reason(answer) or "it had no effect"
+        return hits
+
+    def _hosts_that_may_lose_counts(self, kind: Kind | None, hits: Sequence[_Hit]) -> set[str]:
+        if kind is None or not kind.loses_data:
+            return set()
+        if self.inventory.redis.replication == "raft":
+            # Its hosts form one replica, which can only lose data to a wipe.
+            return {host.name for host in self.inventory.hosts} if kind is WIPE_REDIS else set()
+        return {hit.host for hit in hits if kind.program == HOST or hit.target == "redis"}
+
+    def finish(self) -> list[StepOutcome]:
+        """Return the outcome of every step, in order. Call this once the faults are healed."""
+        started = [(step, future.result()) for step, future in self._started]
+        self._record_armed_faults()
+        first = min((injection.operation.began for _, injection in started), default=math.inf)
+        # The workloads report the hosts that cannot be asked.
+        faults = recent_faults(self.cluster, max(0.0, self.history.now() - first))["faults"]
+        outcomes = [_outcome(step, injection, faults) for step, injection in started]
+        return sorted([*outcomes, *self._not_started], key=lambda outcome: outcome.step.at)
+
+    def _record_armed_faults(self) -> None:
+        """Record whether each armed fault fired. A firing belongs to the latest one it fits."""
+        kinds = {armed.kind for armed in self._armed}
+        unclaimed = {kind: self._firings(kind) for kind in kinds}
+        for armed in reversed(self._armed):
+            _decide_whether_it_fired(armed, unclaimed[armed.kind])
+            armed.record.close()
+
+    def _firings(self, kind: Kind) -> Firings:
+        """Ask each reachable host which faults of this kind have fired."""
+        if not (read_firings := kind.firings):
+            return {}
+        with Hosts(self.inventory) as hosts:
+            results = hosts.each(
+                lambda host: read_firings(hosts.connector(host), self.inventory.folder(host))
+            )
+        firings, _ = split_results(results)
+        return firings
+
+
+def _decide_whether_it_fired(armed: _Armed, unclaimed: Firings) -> None:
+    """Set the result of an armed fault, and remove its firings from ``unclaimed``."""
+    operation, hits = armed.injection
+    responding_hosts = unclaimed.keys() & armed.earlier_firings.keys()
+    inspected = [hit for hit in hits if hit.host in responding_hosts]
+    fired: list[Firing] = []
+    for hit in inspected:
+        new = unclaimed[hit.host] - armed.earlier_firings[hit.host]
+        on_target = {firing for firing in new if firing.target == hit.target}
+        unclaimed[hit.host] -= on_target
+        fired += on_target
+    if fired:
+        return
+    if len(inspected) == len(hits):
+        operation.result = FAIL
+        operation.value["error"] = "the fault was armed but never fired"
+    else:
+        operation.result = UNKNOWN
+        operation.value["error"] = "the host did not respond"
+
+
+def _outcome(step: Step, injection: Injection, recorded_faults: Sequence[Fault]) -> StepOutcome:
+    """Decide whether a step took effect, from its command's result and the hosts' records."""
+    operation = injection.operation
+    if operation.result != OK:
+        error = operation.value["error"]
+        return StepOutcome(step, Effect.FAILED, operation.began, operation.ended, error)
+
+    fault_ids = {hit.fault_id for hit in injection.hits}
+    faults = [fault for fault in recorded_faults if fault["id"] in fault_ids]
+    effect = Effect.NO_TRAFFIC if idle_partitions(faults) else Effect.HIT
+    vanished = [fault for fault in faults if "vanished" in fault]
+    return StepOutcome(step, effect, operation.began, operation.ended, vanished=vanished)

@@ -1,0 +1,124 @@
+"""Play one scenario after another under a workload, save each run, and shrink a failure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Generic, NamedTuple
+
+from faultline.history.recording import clock
+from faultline.testing.chaos import run_messages
+from faultline.testing.chaos.minimize import Minimizer, Shrunk
+from faultline.testing.chaos.scenario import Scenario
+from faultline.testing.chaos.scenario_runner import PROBATION_SECONDS, P, Workload, play
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.result import Listener
+
+#: How many runs in a row may be replaced because none of their faults had an effect.
+REDRAWS = 5
+
+
+class Planned(NamedTuple):
+    """A scenario to play, and its seed if it is random.
+
+    If ``may_redraw`` is set, the run does not count unless one of its faults has an effect.
+    """
+
+    scenario: Scenario
+    seed: int | None = None
+    may_redraw: bool = False
+
+
+@dataclass(frozen=True)
+class SavedRun(Generic[P]):
+    """A run and its directory.
+
+    - ``title``: a phrase such as "run 2 of 10 (seed 7)".
+    - ``seconds``: how long the run took.
+    - ``series_seconds``: how long the series had taken when the run ended.
+    """
+
+    played: P
+    seed: int | None
+    path: Path
+    title: str
+    seconds: float
+    series_seconds: float
+    shrunk: Shrunk[P] | None = None
+
+    @property
+    def smallest(self) -> P:
+        """The result of shrinking the run, or else the run itself."""
+        return self.shrunk.smallest if self.shrunk else self.played
+
+    @property
+    def replays(self) -> Sequence[str]:
+        """The verdict of each replay of the smallest scenario."""
+        return self.shrunk.replays if self.shrunk else ()
+
+
+def play_series(
+    workload: Workload[P], plans: Iterator[Planned], runs: int, listener: Listener
+) -> Iterator[SavedRun[P]]:
+    """Play and save ``runs`` of the planned scenarios, and yield each run as it ends.
+
+    Raises CommandError if a run cannot start, or if its load fails.
+    """
+    __tracebackhide__ = True
+    series_began = clock()
+    for number in range(1, runs + 1):
+        for redraws in range(REDRAWS + 1):
+            plan = next(plans)
+            title = run_messages.run_title(number, runs, plan.seed)
+            began = clock()
+            played = _play_with_progress(workload, plan.scenario, title, listener)
+            if not (played.is_idle and plan.may_redraw and redraws < REDRAWS):
+                break
+            listener.say(run_messages.run_does_not_count(title))
+        path = workload.save(played, plan.seed)
+        if played.error:
+            played.error.add_note(f"This happened in {title}, which is saved in {path}")
+            raise played.error
+        yield SavedRun(played, plan.seed, path, title, clock() - began, clock() - series_began)
+
+
+def _play_with_progress(
+    workload: Workload[P], scenario: Scenario, title: str, listener: Listener
+) -> P:
+    __tracebackhide__ = True
+    with listener.activity(0) as show:
+        show(run_messages.run_is_starting(title, scenario))
+        try:
+            return play(workload, scenario, show)
+        except CommandError as error:
+            error.add_note(f"This happened in {title}.")
+            raise
+
+
+def shrink_run(
+    workload: Workload[P], run: SavedRun[P], seconds: float, pause: float, listener: Listener
+) -> SavedRun[P]:
+    """Shrink an invalid run for up to ``seconds``, and save the result.
+
+    ``pause`` is the longest time without a fault that the scenario needs, in seconds.
+    """
+    __tracebackhide__ = True
+    if not (seconds and run.played.is_repeatable):
+        return run
+    listener.say(run_messages.shrinking(run.played.scenario, seconds))
+    # Probation only reveals a crash, so it would be wasted on a violation in the history.
+    probation = 0.0 if run.played.verdict.witness else PROBATION_SECONDS
+    with listener.activity(0) as show:
+
+        def replay(scenario: Scenario) -> P:
+            __tracebackhide__ = True
+            show(run_messages.retrying(scenario))
+            return play(workload, scenario, lambda _: None, probation)
+
+        shrunk = Minimizer(run.played, replay, pause).run(seconds)
+    path = run.path
+    if shrunk.smallest is not run.played:
+        path = workload.save(shrunk.smallest, run.seed)
+    path = workload.keep_smallest(shrunk.smallest.scenario, path, run.path)
+    return replace(run, path=path, shrunk=shrunk)

@@ -1,0 +1,159 @@
+"""The report on a chaos test with clients: what it found, and how to reproduce it."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import textwrap
+from collections.abc import Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from types import ModuleType
+
+from faultline.cluster.commands.command import Error
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.cluster.runs.run_folders import Run, RunFolders
+from faultline.cluster.runs.violation_context import last_lines, losses, moment
+from faultline.history.verdict import INVALID, Verdict
+from faultline.testing.chaos import run_messages
+from faultline.testing.chaos.run_series import SavedRun
+from faultline.testing.chaos.scenario import Scenario
+from faultline.testing.chaos.search.client_runs import ORIGINAL, PlayedClients
+from faultline.testing.chaos.written_scenarios import replay_command
+from faultline_common.wording import plural
+
+#: The width of a paragraph in the report.
+WIDTH = 80
+#: The number of runs that a regression test makes if every replay failed, and otherwise.
+RELIABLE_RUNS = 3
+UNRELIABLE_RUNS = 10
+OUT_OF_TIME = "Shrinking ran out of time, so a longer `shrink_for` may help."
+
+
+def no_violations(verdicts: Sequence[Verdict], notes: Sequence[str]) -> str:
+    """Return the reason for a test in which every run was valid. It includes the first note."""
+    runs = plural(len(verdicts), "run")
+    operations = plural(sum(sum(verdict.evidence.total) for verdict in verdicts), "operation")
+    faults = plural(sum(len(verdict.evidence.faults) for verdict in verdicts), "fault")
+    reason = f"no violations found in {runs} ({operations}, {faults})"
+    return f"{reason}, but {notes[0]}" if notes else reason
+
+
+def explain_failure(
+    run: SavedRun[PlayedClients],
+    arguments: Mapping[str, object],
+    cluster: CoreCluster,
+) -> list[str]:
+    """Return the lines that explain a run that was not valid, and draw its timeline.
+
+    ``arguments`` are those that a regression test must repeat.
+    """
+    saved = RunFolders(run.path.parent).find(run.path.name)
+    lines = [str(run.smallest.verdict), ""]
+    lines += [*textwrap.wrap(_story(run), WIDTH), ""]
+    lines += moment(saved) or _end_of_logs(saved)
+    original = run.path.absolute() / ORIGINAL
+    if original.exists():
+        lines.append(f"The run before shrinking is in {original}")
+    lines.append(_timeline(run.path, cluster))
+    lines += ["", "To replay it:", "", f"    {replay_command(saved)}"]
+    if run.smallest.is_invalid:
+        purpose = "To keep it as a regression test" if INVALID in run.replays else "To try it again"
+        lines += ["", f"{purpose}:", "", *_regression_test(run, arguments)]
+    if run.shrunk and run.shrunk.error:
+        lines += ["", "The error while shrinking:", run.shrunk.error]
+    return lines
+
+
+def _story(run: SavedRun[PlayedClients]) -> str:
+    """Say how a run was found and shrunk, and how often it fails."""
+    verdict = run.played.verdict.verdict
+    title = run.title.capitalize()
+    sentences = [f"{title} was {verdict}, {run.series_seconds:.0f} s into the search."]
+    if run.shrunk:
+        sentences.append(run_messages.shrinking_summary(run.shrunk, OUT_OF_TIME))
+    if run.played.is_invalid:
+        sentences.append(_reliability(run.replays))
+    return " ".join(sentence for sentence in sentences if sentence)
+
+
+def _reliability(replays: Sequence[str]) -> str:
+    if not replays:
+        return (
+            "The schedule below failed once, but has not been reproduced. To replay it and measure"
+            " how often it fails, pass a longer `shrink_for`."
+        )
+    text = f"The schedule below reproduced the bug in {run_messages.failure_rate(replays)}."
+    return text if INVALID in replays else f"{text} It is too unreliable for a regression test."
+
+
+def _end_of_logs(run: Run) -> list[str]:
+    lines = last_lines(run.path.glob("*.log"), run.facts["start"], losses(run))
+    return [
+        "The end of the logs:",
+        *lines,
+        f"The full history and logs are in {run.path.absolute()}",
+    ]
+
+
+def _timeline(run: Path, cluster: CoreCluster) -> str:
+    try:
+        return f"The timeline is {cluster.timeline(run=run)['html']}"
+    except Error as error:
+        return f"Could not draw the timeline. {error}"
+
+
+def _regression_test(run: SavedRun[PlayedClients], arguments: Mapping[str, object]) -> list[str]:
+    """Return a statement that plays the smallest scenario with the test's ``arguments``."""
+    smallest = run.smallest
+    scenario = smallest.scenario
+    names = _globals_of(arguments["clients"])
+    sources = {name: _source(value, names) for name, value in arguments.items()}
+    # The schedule is offered exactly as it failed, with the steps that had no effect.
+    if not all(outcome.took_effect for outcome in smallest.steps):
+        sources["allow"] = repr(sorted(set(smallest.verdict.given.allow)))
+    is_reliable = set(run.replays) == {INVALID} and len(run.replays) >= RELIABLE_RUNS
+    sources["runs"] = str(RELIABLE_RUNS if is_reliable else UNRELIABLE_RUNS)
+    if not scenario.steps or Scenario.of(scenario.steps) != scenario:
+        sources["duration"] = f"{scenario.seconds:g}"
+    return [
+        "    assert faultline_cluster.chaos(",
+        *(f"        {name}={source}," for name, source in sources.items()),
+        "        schedule=[",
+        *(f"            ({step.at:g}, {json.dumps(step.run)})," for step in scenario.steps),
+        "        ],",
+        "    )",
+    ]
+
+
+def _globals_of(client: object) -> Mapping[str, object]:
+    """Return the global names of the module that defines a client function."""
+    if isinstance(client, partial):
+        client = client.func
+    if callable(client):
+        client = inspect.unwrap(client)
+    return getattr(client, "__globals__", {})
+
+
+def _source(value: object, names: Mapping[str, object]) -> str:
+    """Return an expression for a value, using the global ``names`` of the test where possible."""
+    if callable(value):
+        return _name_of(value, names)
+    if isinstance(value, tuple | list) and any(map(callable, value)):
+        return f"({', '.join(_source(item, names) for item in value)},)"
+    return repr(value)
+
+
+def _name_of(function: object, names: Mapping[str, object]) -> str:
+    """Return the name by which a test with these global ``names`` knows a function or class."""
+    for name, value in names.items():
+        if value is function:
+            return name
+    short_name = getattr(function, "__name__", "")
+    for name, value in names.items():
+        is_module = isinstance(value, ModuleType) and name.isidentifier()
+        if is_module and vars(value).get(short_name) is function:
+            return f"{name}.{short_name}"
+    if isinstance(function, type) and function.__module__ != "builtins":
+        return f"{function.__module__}.{function.__qualname__}"
+    return short_name if short_name.isidentifier() else "YOUR_FUNCTION"  # a lambda or a partial

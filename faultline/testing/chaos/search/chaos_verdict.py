@@ -1,0 +1,85 @@
+"""Combine the runs of a chaos test with clients into its result."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.history.findings import worst_of_each_subject
+from faultline.history.verdict import VALID, abridged
+from faultline.testing.chaos.run_series import SavedRun
+from faultline.testing.chaos.search import chaos_report
+from faultline.testing.chaos.search.client_runs import PlayedClients
+
+
+@dataclass(frozen=True, repr=False)
+class ChaosVerdict:
+    """The result of `Cluster.chaos(clients=...)`. It is truthy only if every run was valid.
+
+    - ``verdict``: "valid", "invalid" or "unknown".
+    - ``reason``: a one-line explanation. Use `str()` for the full report.
+    - ``runs``: the directory of each run.
+
+    Unless the verdict is valid, these describe the run that failed:
+
+    - ``run``: its directory.
+    - ``seed``: its seed, or None if the schedule was not random.
+    - ``schedule``: the smallest schedule that is known to fail, as (seconds, command) pairs.
+    - ``replays``: the verdict of each replay of that schedule. A replay that failed in a different
+      way counts as "unknown".
+    """
+
+    verdict: str
+    reason: str
+    runs: Sequence[Path]
+    run: Path | None = None
+    seed: int | None = None
+    schedule: Sequence[tuple[float, str]] = ()
+    replays: Sequence[str] = ()
+    _report: Sequence[str] = ()
+
+    def __bool__(self) -> bool:
+        return self.verdict == VALID
+
+    def __repr__(self) -> str:
+        return f"{self.verdict}: {self.reason}"
+
+    def __str__(self) -> str:
+        return "\n".join(self._report)
+
+
+def conclude(
+    runs: Sequence[SavedRun[PlayedClients]], arguments: Mapping[str, object], cluster: CoreCluster
+) -> ChaosVerdict:
+    """Combine the runs' verdicts, and explain the invalid run or else the first unknown one."""
+    paths = [run.path for run in runs]
+    invalid = [run for run in runs if run.played.is_invalid]
+    failed = invalid or [run for run in runs if not run.played.verdict]
+    if not failed:
+        verdicts = [run.played.verdict for run in runs]
+        notes = abridged(_worst_notes(runs))
+        reason = chaos_report.no_violations(verdicts, notes)
+        report = [f"{VALID}: {reason}", *(f"note: {note}" for note in notes[1:])]
+        return ChaosVerdict(VALID, reason, paths, _report=report)
+
+    run = failed[0]
+    return ChaosVerdict(
+        run.smallest.verdict.verdict,
+        run.smallest.verdict.reason,
+        runs=paths,
+        run=run.path,
+        seed=run.seed,
+        schedule=[(step.at, step.run) for step in run.smallest.scenario.steps],
+        replays=run.replays,
+        _report=chaos_report.explain_failure(run, arguments, cluster),
+    )
+
+
+def _worst_notes(runs: Sequence[SavedRun[PlayedClients]]) -> list[str]:
+    """Return the notes of all runs. Of those that say the same thing, only the worst is kept."""
+    notes = worst_of_each_subject(note for run in runs for note in run.played.notes)
+    # These stand for all the runs, so remarks about a single run must not crowd them out.
+    with_subject = [note.reason for note in notes if note.subject]
+    return with_subject + [note.reason for note in notes if not note.subject]

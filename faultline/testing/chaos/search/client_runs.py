@@ -1,0 +1,267 @@
+"""The workload of `chaos(clients=...)`: the user's clients run against freshly started programs."""
+
+from __future__ import annotations
+
+import math
+import tempfile
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+
+from faultline.cluster.commands.command import Error, Options
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.cluster.runs.record_history import keep_history
+from faultline.cluster.runs.run_folders import RunFolders
+from faultline.history.availability import with_availability
+from faultline.history.circumstances import NO_RECOVERY, PROGRAM_EXITS
+from faultline.history.findings import Finding
+from faultline.history.operation import Operation, read
+from faultline.history.recorded_run import RecordedRun
+from faultline.history.recording import History, wall_clock
+from faultline.history.verdict import INVALID
+from faultline.testing.chaos.aftermath import Exits
+from faultline.testing.chaos.nemesis import Show
+from faultline.testing.chaos.scenario import SCENARIO, Scenario, Step
+from faultline.testing.chaos.scenario_runner import Aftermath, Played
+from faultline.testing.chaos.search import search_messages
+from faultline.testing.chaos.search.leaders import (
+    NEW_LEADER,
+    FindLeader,
+    Leaders,
+    resolved,
+    watching,
+)
+from faultline.testing.chaos.search.search_rules import ClientRun, judge_run
+from faultline.testing.clients.block import Client, ClientError, ClientPlan, Clients, run_clients
+from faultline.testing.clients.client_process import ClientHistory, Host
+from faultline.testing.fixture_environment import current_test
+from faultline.testing.saved_runs import read_logs, run_name
+from provision.agent.programs.capture import stamped
+from provision.inventory.schema import Inventory
+
+#: The subdirectory of a shrunk run that contains the run that failed first.
+ORIGINAL = "original"
+#: How long a step waits for the hosts to agree on a leader while a condition may prevent that.
+AGREEMENT_SECONDS = 3.0
+#: How long a step waits for a new leader once the earlier faults are over.
+ELECTION_SECONDS = 1.0
+#: Measuring the effect of these faults would take longer than most of them last.
+MEASURED = ("partition", "slow", "slow-worker")
+Setup = Callable[[Host], object]
+
+
+@dataclass(frozen=True, kw_only=True)
+class PlayedClients(Played):
+    """A run of the user's clients.
+
+    ``logs`` maps file names to their contents. ``notes`` has all the notes of the verdict, which
+    only displays the first few.
+    """
+
+    operations: Sequence[Operation]
+    logs: Mapping[str, str]
+    notes: Sequence[Finding]
+
+
+@dataclass(frozen=True)
+class UserClients:
+    """The `Workload` of `chaos(clients=...)`.
+
+    ``availability`` has the arguments of `judge_availability`, or is empty. If ``is_strict`` is
+    set, a run is only valid if every step took effect.
+    """
+
+    cluster: CoreCluster
+    inventory: Inventory
+    clients: ClientPlan
+    leader: FindLeader | None = None
+    setup: Setup | None = None
+    availability: Options = field(default_factory=dict)
+    is_strict: bool = False
+
+    @property
+    def timeout(self) -> float:
+        """How long the system may take to recover, in seconds."""
+        return float(max(self.clients.timeout, self.availability.get("within", 0) + 1))
+
+    def prepare(self, scenario: Scenario, show: Show) -> ClientLoad:
+        """Restart the programs with empty directories. Raises Error if they do not start."""
+        __tracebackhide__ = True
+        self.cluster.heal(all=True)
+        since = wall_clock()
+        if test := current_test():
+            test.reset = since
+        self.cluster.restart(empty=True)
+        return ClientLoad(self, scenario, since, show)
+
+    def save(self, played: PlayedClients, seed: int | None) -> Path:
+        test = current_test()
+        return keep_history(
+            self.inventory,
+            run_name(self.clients.function),
+            played.operations,
+            played.verdict,
+            {**played.logs, SCENARIO: played.scenario.dump()},
+            seed=seed,
+            test=test.test if test else "",
+            availability=self.availability,
+        )
+
+    def keep_smallest(self, scenario: Scenario, smallest: Path, original: Path) -> Path:  # noqa: ARG002
+        """Move the original run into the smallest one, which is reported in its place."""
+        if smallest != original:
+            with RunFolders(self.inventory.runs.folder).as_owner():
+                original.rename(smallest / ORIGINAL)
+        return smallest
+
+
+class ClientLoad:
+    """The clients' `Load` in one run. The programs were restarted at the Unix time ``since``."""
+
+    _log_folder: Path  # where the clients write their output while they are running
+
+    def __init__(self, workload: UserClients, scenario: Scenario, since: float, show: Show) -> None:
+        self.history = History()  # the steps are not saved with the clients' operations
+        self.since = since
+        self._workload = workload
+        self._cluster = workload.cluster
+        self._inventory = workload.inventory
+        self._plan = workload.clients
+        self._scenario = scenario
+        self._show = show
+        self._clients = Clients(self._cluster, self._plan.places, self._plan.no_answer)
+        self._client_block = ExitStack()
+        self._processes: Sequence[Client] = ()
+        self._leaders: Leaders | None = None
+        self._elections = 1  # how many there had been when the previous step started
+        self._gaps: list[str] = []
+        self._error: ClientError | None = None
+        self._logs: dict[str, str] = {}
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Run the setup and watch the leader. If a client fails, keep its error for `judge`."""
+        __tracebackhide__ = True
+        with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
+            self._log_folder = Path(folder)
+            if self._workload.setup:
+                self._set_up(self._workload.setup)
+            with self._watching_the_leader():
+                try:
+                    with self._client_block:
+                        yield
+                except ClientError as error:
+                    self._gaps = [search_messages.CLIENT_FAILED]
+                    self._error = error
+            for log in self._log_folder.iterdir():
+                self._logs[log.name] = log.read_text(errors="replace")
+
+    def _set_up(self, setup: Setup) -> None:
+        __tracebackhide__ = True
+        first_host = next(iter(self._plan.places.values()))
+        function = partial(_call_setup, setup)
+        plan = replace(self._plan, function=function, places={"setup": first_host})
+        history = Clients(self._cluster, plan.places, plan.no_answer)
+        with run_clients(
+            self._cluster, self._inventory, plan, history, self._log_folder
+        ) as started:
+            (process,) = started
+        if process.has_hung:
+            raise Error(f"setup did not finish within {plan.timeout:g} s. Pass a longer `timeout`.")
+
+    @contextmanager
+    def _watching_the_leader(self) -> Iterator[None]:
+        """Wait for the first leader, if the system has one, and log every election."""
+        __tracebackhide__ = True
+        if not self._workload.leader:
+            yield
+            return
+        with watching(self._cluster, self._inventory, self._plan, self._workload.leader) as leaders:
+            self._show("waiting for a leader")
+            leaders.await_first(self._inventory.cluster.ready_seconds)
+            self._leaders = leaders
+            yield
+            leaders.check()
+            leaders.update()
+        lines = [stamped(at, f"{host} is now the leader\n") for at, host in leaders.elections]
+        self._logs["leader.log"] = "".join(lines)
+
+    def begin(self) -> float:
+        """Start the clients. The scenario starts with their first operation."""
+        __tracebackhide__ = True
+        self._processes = self._client_block.enter_context(
+            run_clients(self._cluster, self._inventory, self._plan, self._clients, self._log_folder)
+        )
+        operations = read(self._clients.lines())
+        return min((operation.began for operation in operations), default=self.history.now())
+
+    def work(self, until: float) -> None:
+        """Do nothing, because the clients run in their own processes."""
+
+    def aim(self, step: Step, busy_seconds: float, stop: threading.Event) -> Step | None:
+        """Replace a step's roles with hosts. Skip it if it needs an election, and none is held."""
+        if leaders := self._leaders:
+            if NEW_LEADER in step.run:
+                seconds = busy_seconds + ELECTION_SECONDS
+                if not leaders.await_election(self._elections, seconds, stop):
+                    return None
+            elif busy_seconds <= 0:
+                self._await_agreement(leaders, stop)
+            step = resolved(step, leaders.update())
+            self._elections = len(leaders.elections)
+        if step.words[0] in MEASURED:
+            return replace(step, run=f"{step.run} --unmeasured")
+        return step
+
+    def _await_agreement(self, leaders: Leaders, stop: threading.Event) -> None:
+        """Wait for a leader between two attacks. If there should be one but is not, end the run."""
+        timeout = self._workload.timeout
+        if self._scenario.conditions or NO_RECOVERY in self._plan.allow:
+            leaders.await_agreement(AGREEMENT_SECONDS, stop)
+        elif not leaders.await_agreement(timeout, stop):
+            self._gaps.append(search_messages.no_agreement_on_a_leader(timeout))
+            stop.set()
+
+    def finish(self, aftermath: Aftermath) -> None:
+        """Keep the clients running until the system has recovered, or clearly will not."""
+        self._show("waiting for the clients to recover and finish")
+        is_down = aftermath.readiness.not_ready and NO_RECOVERY not in self._plan.allow
+        is_hopeless = is_down or aftermath.heal_error or self._gaps
+        self._clients._await_recovery(self._processes, 0 if is_hopeless else self._workload.timeout)
+
+    def judge(self, aftermath: Aftermath, exits: Exits) -> PlayedClients:
+        self._show("checking the history")
+        operations = read(self._clients.lines())
+        circumstances = self._clients._circumstances(operations)
+        had_a_chance_to_recover = not (self._error or aftermath.heal_error)
+        circumstances = replace(
+            circumstances,
+            clients=sorted(self._plan.places),
+            gaps=[*self._gaps, *circumstances.gaps],
+            allow=self._plan.allow,
+            patience=self._workload.timeout / 2 if had_a_chance_to_recover else 0,
+        )
+        recorded = RecordedRun(operations, circumstances)
+        judged = judge_run(ClientRun(recorded, aftermath, exits, self._workload.is_strict))
+        verdict = with_availability(judged.verdict, operations, self._workload.availability)
+        is_exit_allowed = PROGRAM_EXITS in self._plan.allow
+        return PlayedClients(
+            self._scenario,
+            verdict,
+            aftermath.steps,
+            first_exit=math.inf if is_exit_allowed else exits.first_since(recorded.start),
+            error=self._error,
+            is_idle=judged.is_idle and verdict.verdict != INVALID,
+            operations=operations,
+            logs=self._logs | read_logs(self._cluster, self._inventory, self.since),
+            notes=[finding for finding in verdict.findings if finding.is_note],
+        )
+
+
+def _call_setup(setup: Setup, history: ClientHistory, host: Host) -> object:
+    """Run ``setup`` in place of a client's final reads. This runs on the host."""
+    list(history.values())
+    return setup(host)

@@ -1,0 +1,209 @@
+"""Track which host is the leader, so that a step can name its target by role.
+
+    {leader}       the host that most recently became the leader
+    {new_leader}   the same, but the step waits for an election since the previous step
+    {follower1}    the follower that has gone the longest without leading, then {follower2}, etc.
+
+During a partition, hosts disagree about the leader. A process inside each host therefore keeps
+calling the user's function and appends every new answer to a file, which the test's process reads.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+import tempfile
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from http.client import HTTPException
+from pathlib import Path
+from typing import TextIO
+
+from faultline.cluster.commands.command import Error
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.history.recording import wall_clock
+from faultline.testing.chaos.aftermath import program_hosts
+from faultline.testing.chaos.scenario import Step
+from faultline.testing.clients.block import ClientPlan, Clients, run_clients
+from faultline.testing.clients.client_process import ClientHistory, Host
+from faultline_common.waiting import attempts
+from provision.inventory.schema import Inventory
+
+FindLeader = Callable[[Host], object]
+LEADER = "{leader}"
+NEW_LEADER = "{new_leader}"
+ROLE = re.compile(r"\{(leader|new_leader|follower\d+)\}")
+#: How often each host is asked for the leader.
+POLL_SECONDS = 0.05
+
+
+def candidates(inventory: Inventory) -> Sequence[str]:
+    """Return the hosts that have roles: those of the program that runs on the most hosts."""
+    widest = max((program.hosts for program in inventory.programs), key=len)
+    if len(widest) > 1:
+        return widest
+    return program_hosts(inventory)  # a primary and its standby may be two programs
+
+
+def roles(hosts: Sequence[str]) -> dict[str, str]:
+    """Map each role to its host, given the leader and then the followers."""
+    leader, *followers = hosts
+    numbered = {f"{{follower{number}}}": host for number, host in enumerate(followers, 1)}
+    return {LEADER: leader, **numbered}
+
+
+def resolved(step: Step, hosts: Sequence[str]) -> Step:
+    """Replace the roles in a step with host names, given the leader and then the followers."""
+    names = roles(hosts) | {NEW_LEADER: hosts[0]}
+    return replace(step, run=ROLE.sub(lambda role: names.get(role[0], role[0]), step.run))
+
+
+@dataclass
+class Leaders:
+    """The leaders that the hosts have reported to the file ``answers``.
+
+    ``hosts`` starts with the latest leader, and ends with the one before it. ``elections`` lists
+    the time and the winner of each election. ``check`` raises Error if the user's function failed.
+    """
+
+    hosts: list[str]
+    answers: TextIO
+    check: Callable[[], None]
+    elections: list[tuple[float, str]] = field(default_factory=list)
+    _believed: dict[str, str | None] = field(default_factory=dict)  # each host's last answer
+    _errors: dict[str, str] = field(default_factory=dict)  # "" for a host that is responding
+    _unread: str = ""
+
+    def update(self) -> list[str]:
+        """Read the latest answers, and return ``hosts``."""
+        *lines, self._unread = (self._unread + self.answers.read()).split("\n")
+        for at, host, answer, error in map(json.loads, lines):
+            self._errors[host] = error
+            if not error and self._believed.get(host) != answer:  # a paused host resumes as it was
+                self._believed[host] = answer
+                self._count_votes(at, answer)
+        return self.hosts
+
+    def _count_votes(self, at: float, new_answer: str | None) -> None:
+        """Record an election if most hosts now name another leader."""
+        votes = list(self._believed.values())
+        # A deposed leader may keep naming itself, so a new answer wins a tie.
+        contenders = [new_answer, *self.hosts] if new_answer else self.hosts
+        leader = max(contenders, key=votes.count)
+        previous, *followers = self.hosts
+        if leader != previous:
+            self.hosts = [leader, *(host for host in followers if host != leader), previous]
+            self.elections.append((at, leader))
+
+    def await_agreement(self, seconds: float, stop: threading.Event | None = None) -> bool:
+        """Wait until some host names the leader and none names another. Return False on timeout."""
+
+        def agree() -> bool:
+            self.check()
+            leader = self.update()[0]
+            named = {name for host, name in self._believed.items() if not self._errors[host]}
+            return named - {None} == {leader}
+
+        return _wait_for(agree, seconds, stop)
+
+    def await_first(self, seconds: float) -> None:
+        """Wait for the first leader of a run. Raises Error if there is none in time."""
+        if not self.await_agreement(seconds):
+            said = (
+                f"\n  {host}: {self._errors.get(host) or self._believed.get(host) or 'no leader'}"
+                for host in sorted(self.hosts)
+            )
+            raise Error(
+                f"The hosts did not agree on a leader within {seconds:g} s. Check your programs'"
+                f" logs and the `leader` function, whose last results were:{''.join(said)}"
+            )
+        self.elections = [(wall_clock(), self.hosts[0])]
+
+    def await_election(
+        self, number: int, seconds: float, stop: threading.Event | None = None
+    ) -> bool:
+        """Wait until there have been more than ``number`` elections. Return False on timeout."""
+
+        def was_held() -> bool:
+            self.update()
+            return len(self.elections) > number
+
+        return _wait_for(was_held, seconds, stop)
+
+
+def _wait_for(condition: Callable[[], bool], seconds: float, stop: threading.Event | None) -> bool:
+    """Return True once a condition holds, or False after ``seconds`` or once ``stop`` is set."""
+    for _ in attempts(seconds, POLL_SECONDS / 5):
+        if condition():
+            return True
+        if stop and stop.is_set():
+            break
+    return False
+
+
+@contextmanager
+def watching(
+    cluster: CoreCluster, inventory: Inventory, clients: ClientPlan, find: FindLeader
+) -> Iterator[Leaders]:
+    """Call ``find`` on every candidate during a `with` block, with the settings of ``clients``."""
+    __tracebackhide__ = True
+    hosts = candidates(inventory)
+    with (
+        tempfile.TemporaryDirectory(prefix="faultline-") as folder,
+        Path(folder, "answers").open("w+") as answers,
+    ):
+        plan = replace(
+            clients,
+            function=partial(_report_leaders, find, Path(answers.name)),
+            places={f"{host} (finding the leader)": host for host in hosts},
+            rate=1 / POLL_SECONDS,
+            observers=True,
+        )
+        history = Clients(cluster, plan.places, plan.no_answer)
+        with run_clients(cluster, inventory, plan, history, Path(folder)) as processes:
+
+            def check() -> None:
+                for process in processes:
+                    if failure := process.failure():
+                        raise Error(failure)
+
+            yield Leaders(list(hosts), answers, check)
+
+
+def _report_leaders(find: FindLeader, file: Path, history: ClientHistory, host: Host) -> None:
+    """Append a line to ``file`` whenever this host's answer changes. This runs on the host."""
+    no_answer: tuple[type[Exception], ...] = (OSError, HTTPException, *history._no_answer)
+    previous = None
+    for _ in history.values():
+        try:
+            answer = host_named(find(host), host.name, host.addresses), ""
+        except no_answer as error:
+            answer = None, f"{type(error).__name__}: {error}"[:200]
+        if answer != previous:
+            previous = answer
+            with file.open("a") as answers:
+                answers.write(f"{json.dumps([wall_clock(), host.name, *answer])}\n")
+
+
+def host_named(answer: object, asked: str, addresses: Mapping[str, str]) -> str | None:
+    """Convert what the user's function returned on the host ``asked`` to a host name."""
+    if inspect.iscoroutine(answer):
+        import asyncio  # noqa: PLC0415 - slow
+
+        answer = asyncio.run(answer)
+    if not answer:
+        return None
+    if answer is True:
+        return asked
+    words = re.findall(r"[\w.-]+", answer.decode() if isinstance(answer, bytes) else str(answer))
+    match [name for name, address in addresses.items() if name in words or address in words]:
+        case [name]:
+            return name
+    raise ValueError(
+        f"The leader function returned {answer!r}, which does not identify one host. Return the"
+        " leader's name or address, True if this host is the leader, or None if it does not know."
+    )

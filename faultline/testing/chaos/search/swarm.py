@@ -1,0 +1,233 @@
+"""Draw schedules by swarm testing: each run has a few kinds of fault, a pace and its own targets.
+
+Runs that draw from one mixture are all alike, and one kind of fault often repairs the damage that
+another needs. See Groce et al., Swarm Testing, 2012. Consecutive seeds take turns among the plots,
+so ten runs try them all. `bench/bugs` measures the effect of a change here, but a released seed
+must keep its schedule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from itertools import cycle
+from random import Random
+from typing import NamedTuple
+
+from faultline.cluster.faults.kind import ANY, HOST
+from faultline.testing.chaos.scenario import LINK_EFFECTS, START_SECONDS, Scenario, Step
+from faultline.testing.chaos.search.aiming import Schedules, starting_before
+from faultline.testing.chaos.search.leaders import NEW_LEADER, candidates, roles
+
+#: The faults after which a program starts again.
+RESTARTS = ("power-cut", "kill", "stop")
+#: The faults that cut a program off, but keep its memory.
+CUTS = ("partition", "pause", "reset")
+#: A condition is healed with the run. Its deadline allows this long for steps that have to wait.
+SPARE_SECONDS = 100
+#: How long a program stays down in a quick restart.
+BLINK_SECONDS = 0.1
+
+
+class _Plot(NamedTuple):
+    """How a run draws each ``attack``, and the fault that lasts throughout, if any."""
+
+    attack: Callable[[list[str]], list[Step]]
+    condition: str | None = None
+
+
+class Swarm:
+    """The choices of one run.
+
+    To test availability, ``rest`` is the shortest pause after an attack. If ``hold`` is set, faults
+    last at least that long, and leave a majority of the hosts alone.
+    """
+
+    def __init__(self, settings: Schedules, seed: int, rest: float = 0, hold: float = 0) -> None:
+        self._settings = settings
+        self._seed = seed
+        self._rest = rest
+        self._hold = hold
+        self._rng = Random(seed)  # noqa: S311 - must be reproducible
+        self._kinds = {kind.drawn_as: kind for kind in settings.kinds}
+        self._restart = self._favorite(RESTARTS)
+        self._cut = self._favorite(CUTS)
+        self._mixture = cycle(self._choose_mixture())
+        self._targets = self._rng.sample(["one", "minority", "majority", "all", "leader"], 2)
+        self._pace = settings.interval * self._rng.choice((0.7, 1, 1.4))
+        self._servers = candidates(settings.inventory)
+        self._minority = max(1, (len(self._servers) - 1) // 2)
+
+    def draw(self) -> Scenario:
+        seconds = self._settings.seconds
+        plot = self._choose_plot()
+        conditions = []
+        if plot.condition and not (self._rest or self._hold):
+            conditions = self._condition(plot.condition)
+        steps: list[Step] = []
+        at = min(START_SECONDS, seconds / 2)
+        while at < seconds:
+            attack = self._attack(plot, at)
+            if steps and any(step.at >= seconds for step in attack):
+                break
+            steps += starting_before(seconds, attack)
+            at = max(step.until for step in attack) + max(self._rest, self._length(0.2, 0.7))
+        return Scenario.of(steps, conditions)
+
+    def _choose_mixture(self) -> list[str]:
+        """Return the faults of a mixed run. The three in every ten runs share all the kinds."""
+        names = list(self._kinds)
+        share = names[self._seed % 10 % 3 :: 3] or names
+        mixture = self._rng.sample(share, len(share))
+        if "fill-disk" in mixture:  # its damage only shows when the program reads its data again
+            mixture.append(self._restart)
+        return mixture
+
+    def _choose_plot(self) -> _Plot:
+        plots = [
+            _Plot(self._fall_behind),
+            _Plot(self._mix),
+            _Plot(self._restart_all),
+            _Plot(self._depose),
+            _Plot(self._vote_again),
+            _Plot(self._mix, self._rng.choice(("loss", "slow"))),
+            _Plot(self._fray),
+            _Plot(self._chase_leader, "delay"),
+            _Plot(self._fall_behind, "delay"),
+            _Plot(self._mix),
+        ]
+        plot = plots[self._seed % len(plots)]
+        has_only_one_victim = self._hold or len(self._servers) < 2
+        if has_only_one_victim and plot.attack not in (self._mix, self._fray):
+            return plot._replace(attack=self._depose)
+        return plot
+
+    def _attack(self, plot: _Plot, at: float) -> list[Step]:
+        """Draw an attack that starts at a given time. A higher intensity adds mixed faults."""
+        steps = plot.attack(self._hosts())
+        for _ in range(self._settings.intensity - 1):
+            steps += self._mix(self._hosts())
+        return [replace(step, at=round(at + step.at, 1)) for step in steps]
+
+    def _mix(self, hosts: list[str]) -> list[Step]:
+        """Inject one of the run's faults into one of its targets."""
+        rng = self._rng
+        target = "minority" if self._hold else rng.choice(self._targets)
+        sizes = {"minority": self._minority, "majority": len(hosts) // 2 + 1, "all": len(hosts)}
+        chosen = hosts[:1] if target == "leader" else rng.sample(hosts, sizes.get(target, 1))
+        is_partial = rng.random() < 0.5
+        return [self._step(0, next(self._mixture), chosen, self._length(0.1), is_partial)]
+
+    def _depose(self, hosts: list[str]) -> list[Step]:
+        """Take the leader away for long enough that the others replace it."""
+        name = self._rng.choice((self._cut, self._cut, self._restart))
+        return [self._step(0, name, hosts[:1], self._length(1, 3.5))]
+
+    def _fray(self, hosts: list[str]) -> list[Step]:
+        """Cut one of the leader's links, so that the hosts disagree about who is up."""
+        name = "partition" if "partition" in self._kinds else self._cut
+        return [self._step(0, name, hosts[:1], self._length(0.8, 2.5), is_partial=True)]
+
+    def _fall_behind(self, hosts: list[str]) -> list[Step]:
+        """Let a minority fall behind, and restart the others just before it returns.
+
+        The leader may stay down for longer, so that the outcome depends on its followers' disks.
+        """
+        ahead = hosts[: -self._minority]
+        behind = hosts[-self._minority :]
+        lag = self._length()
+        steps = [self._step(0, self._cut, behind, lag + 0.5)]
+        if len(ahead) < 2 or self._rng.random() < 0.3:
+            return [*steps, self._step(lag, self._restart, ahead, BLINK_SECONDS)]
+        steps.append(self._step(lag, self._restart, ahead[:1], self._length(1, 1.5)))
+        return [*steps, self._step(lag, self._restart, ahead[1:], BLINK_SECONDS)]
+
+    def _restart_all(self, hosts: list[str]) -> list[Step]:
+        """Force an election, so that there is a term to forget, and then restart every node.
+
+        One node stays down while the others move on, and returns just as they restart again.
+        """
+        first = self._step(0, self._cut, hosts[:1], self._length(0.8))
+        late = self._step(first.until, self._restart, hosts[:1], self._length(1.6, 2))
+        others = self._step(first.until, self._restart, hosts[1:], BLINK_SECONDS)
+        return [first, late, others, self._step(late.until - 0.2, self._restart, hosts, 0.2)]
+
+    def _chase_leader(self, hosts: list[str]) -> list[Step]:
+        """Depose the leader, and cut off its successor before it has replicated much."""
+        first = self._step(0, self._restart, hosts[:1], self._length(1, 1.3))
+        seconds = self._length(1.3, 1.6)
+        if self._settings.has_leader:
+            return [first, self._step(0, self._cut, [NEW_LEADER], seconds)]
+        return [first, self._step(first.until / 2, self._cut, [hosts[1]], seconds)]
+
+    def _vote_again(self, hosts: list[str]) -> list[Step]:
+        """Chase the leader while no writes set the logs apart, and restart those who voted."""
+        first, cut = self._chase_leader(hosts)
+        voters = hosts[1:] if self._settings.has_leader else [hosts[0], *hosts[2:]]
+        steps = [first, cut, self._step(cut.at, self._restart, voters, BLINK_SECONDS)]
+        if self._rest or "pause" not in self._kinds:
+            return steps
+        quiet = Step(0, f"pause --process client --all --for {first.until:g}")
+        return [quiet, *(replace(step, at=step.at + 0.5) for step in steps)]
+
+    def _condition(self, name: str) -> list[Step]:
+        """Return a mild fault that lasts for the whole run, to widen the window of every race."""
+        if name not in self._kinds or name in (self._cut, self._restart):
+            return []
+        seconds = self._settings.seconds + 5 * self._pace + SPARE_SECONDS
+        if name == "slow":
+            return [self._step(0, name, self._hosts()[-1:], round(seconds))]
+        groups = "|".join(host.name for host in self._settings.inventory.hosts)
+        delay = min(1000, self._settings.interval * self._rng.choice((20, 40, 60)))
+        effect = f"--delay {delay:g}ms" if name == "delay" else "--loss 5"
+        return [Step(0, f"partition --groups '{groups}' {effect} --for {seconds:.0f}")]
+
+    def _favorite(self, names: Sequence[str]) -> str:
+        """Choose one of these faults, usually the first, or any fault if they are all excluded."""
+        usable = [name for name in names if name in self._kinds] or list(self._kinds)
+        return usable[0] if self._rng.random() < 0.7 else self._rng.choice(usable)
+
+    def _length(self, low: float = 0.6, high: float = 1.2) -> float:
+        return max(0.1, self._hold, round(self._rng.uniform(low, high) * self._pace, 1))
+
+    def _hosts(self) -> list[str]:
+        """Return the servers in random order, but starting with the leader if it is known."""
+        if not self._settings.has_leader:
+            return self._rng.sample(self._servers, len(self._servers))
+        leader, *followers = roles(self._servers)
+        return [leader, *self._rng.sample(followers, len(followers))]
+
+    def _step(
+        self, at: float, name: str, hosts: Sequence[str], seconds: float, is_partial: bool = False
+    ) -> Step:
+        """Aim a fault at some hosts. A partial network fault affects only one of their links."""
+        kind = self._kinds[name]
+        if kind.program == ANY:
+            options = f"{kind.options} {self._program_on(hosts)}"
+        elif kind.program == HOST:
+            options = f"--host {','.join(hosts)}"
+        else:
+            links = self._links_of(hosts, is_partial)
+            effect = self._rng.choice(LINK_EFFECTS.get(name, [""]))
+            options = f"{links} {effect}"
+        return Step(at, f"{kind.name} {options.strip()} --for {round(seconds, 1):g}")
+
+    def _program_on(self, hosts: Sequence[str]) -> str:
+        """Return the options that select a program on these hosts, or else on as many others."""
+        program = self._rng.choice(self._settings.inventory.programs)
+        its_hosts = set(program.hosts)
+        if not (its_hosts.issuperset(self._servers) or its_hosts.issuperset(hosts)):
+            hosts = self._rng.sample(program.hosts, min(len(hosts), len(program.hosts)))
+        return f"--process {program.name} --host {','.join(hosts)}"
+
+    def _links_of(self, hosts: Sequence[str], is_partial: bool) -> str:
+        """Return the options that select the links of some hosts, or only one of those links."""
+        all_hosts = [host.name for host in self._settings.inventory.hosts]
+        others = [host for host in self._hosts() if host not in hosts]
+        others += [host for host in all_hosts if host not in self._servers]
+        if not others:
+            return f"--groups '{'|'.join(hosts)}'"
+        if not is_partial:
+            return f"--isolate {','.join(hosts)}"
+        pair = ":".join(self._rng.sample([hosts[0], self._rng.choice(others)], 2))
+        return f"{self._rng.choice(('--between', '--one-way'))} {pair}"

@@ -1,0 +1,112 @@
+"""Write what a `fab chaos` run found on the hosts into its history, where the checkers read it."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Sequence
+
+from faultline.cluster.commands.command import Error
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.cluster.faults.past_faults import WHILE_FULL, exit_lines
+from faultline.history.messages import fault_ended_early
+from faultline.history.operation import UNKNOWN
+from faultline.history.recording import History, wall_clock
+from faultline.testing.chaos.aftermath import Exits, Readiness, even_if_failed
+from faultline.testing.chaos.nemesis import Effect, StepOutcome
+from faultline_common.reporting.result import Listener
+
+CHANGED_BEFORE = "already differed from its provisioned state, so fault cleanup cannot be checked"
+
+
+def record_ineffective_faults(
+    history: History, steps: Sequence[StepOutcome], *, has_traffic: bool
+) -> None:
+    """Record the faults that ended early, and the partitions that no packet ran into."""
+    zero = _unix_start(history)
+    for outcome in steps:
+        for fault in outcome.vanished:
+            times = {"step": outcome.began, "ended": fault["ended"] - zero}
+            _record(history, "vanished", fault_ended_early(fault), times)
+        if outcome.effect is Effect.NO_TRAFFIC:
+            # A link may be quiet by chance, but an unused port is as good as no fault.
+            is_mistake = has_traffic and "--port" in outcome.step.run
+            text = f"no traffic reached `{outcome.step.run}`"
+            times = {"step": outcome.began, "ended": outcome.began}
+            _record(history, "vanished" if is_mistake else "note", text, times)
+
+
+def record_readiness(history: History, hosts: Iterable[str], readiness: Readiness) -> None:
+    """Record which programs on each host are not ready."""
+    for host in hosts:
+        problems = [
+            f"{host}: {failure.program} is not ready: {failure.reason}"
+            for failure in readiness.not_ready
+            if failure.host == host
+        ]
+        _record(history, "ready", host, problems, readiness.errors.get(host))
+
+
+def record_exits(history: History, hosts: Iterable[str], exits: Exits) -> None:
+    """Record which programs on each host exited unexpectedly."""
+    zero = _unix_start(history)
+
+    def time_in_run(at: float) -> str:
+        return f"{at - zero:.1f} s"
+
+    for host in hosts:
+        problems = [
+            f"{host}: {ending['process']} {ending['text']} at {time_in_run(ending['at'])}"
+            f" (see `fab logs --host {host} --process {ending['process']}`)"
+            for ending in exits.unexpected
+            if ending["host"] == host
+        ]
+        _record(history, "exits", host, problems, exits.errors.get(host))
+    for text in exit_lines(exits.while_full, time_in_run, WHILE_FULL):
+        _record(history, "note", text)
+
+
+def changed_hosts(cluster: CoreCluster, listener: Listener) -> set[str]:
+    """Return the hosts that `fab provision` would change, and warn about each one."""
+    hosts = even_if_failed(cluster.provision, check=True)["hosts"]
+    changed = {name for name, state in hosts.items() if state["changed"]}
+    for name in sorted(changed):
+        listener.warn(f"{name} {CHANGED_BEFORE}. Run `fab provision` first.")
+    return changed
+
+
+def record_leftovers(
+    history: History, cluster: CoreCluster, changed_before: Container[str]
+) -> None:
+    """Check each host for leftover faults and configuration changes, and record the results."""
+    try:
+        status = even_if_failed(cluster.status)
+        hosts = even_if_failed(cluster.provision, check=True)["hosts"]
+    except Error as error:
+        _record(history, "settled", "cluster", error=str(error))
+        return
+    unreachable = {name: host["error"] for name, host in status["hosts"].items()}
+    for name, state in hosts.items():
+        obstacle = state.get("error") or unreachable.get(name)
+        if not obstacle and name in changed_before:
+            obstacle = CHANGED_BEFORE
+        problems = [
+            f"{name}: a fault is still active ({fault['text']})"
+            for fault in status["faults"]
+            if fault["host"] == name
+        ]
+        if state["changed"]:
+            problems.append(f"{name}: no longer in its provisioned state")
+        _record(history, "settled", name, problems, obstacle)
+
+
+def _record(
+    history: History, kind: str, of: str, value: object = None, error: object = None
+) -> None:
+    """Add an observation to the history. If there is an ``error``, its result is unknown."""
+    with history.operation("work", kind, of, value) as observation:
+        if error:
+            observation.result = UNKNOWN
+            observation.value = error
+
+
+def _unix_start(history: History) -> float:
+    return wall_clock() - history.now()

@@ -1,0 +1,124 @@
+"""Generating the faults of a chaos run, and checking whether they took effect."""
+
+from __future__ import annotations
+
+import os
+import signal
+from types import SimpleNamespace
+
+import pytest
+
+import faultline
+from faultline.cluster.faults.kinds.crash import REACHED
+from faultline.history.recording import History
+from faultline.testing.chaos import scenario
+from faultline.testing.chaos.checkers import judged, lines
+from faultline.testing.chaos.nemesis import Nemesis
+from faultline.testing.chaos.word_count_records import record_ineffective_faults
+from faultline_common.reporting.exit_codes import UsageError
+from provision.inventory.inventory_file import load
+from tests.cluster.faults.commands import run
+
+
+def random_steps(workload, *faults):
+    """Return the command of each step in a long random scenario, as a list of words."""
+    plan = scenario.draw(
+        load("inventory.toml"), workload, faults, seconds=200, interval=1, intensity=1, seed=1
+    )
+    return [step.words for step in plan.steps]
+
+
+def test_scenarios_include_a_crash_point_only_if_the_workload_reaches_it():
+    assert {words[2] for words in random_steps("job", "crash")} == set(REACHED)
+    assert {words[0] for words in random_steps("none", "crash", "pause")} == {"pause-worker"}
+    with pytest.raises(UsageError, match=r"--faults crash .* --workload none"):
+        random_steps("none", "crash")
+
+
+def test_scenarios_include_bridges_and_one_way_partitions():
+    shapes = {" ".join(words[1:3]) for words in random_steps("job", "partition")}
+    assert {"--groups h2,h1|h2,h3", "--one-way h1:h2"} <= shapes
+
+
+@pytest.mark.parametrize("fault", ["delay", "loss", "reset"])
+def test_scenarios_can_degrade_any_link(fault):
+    steps = random_steps("job", fault)
+    assert all(f"--{fault}" in words for words in steps)
+    assert {"h1", "h2", "h3", "h1:h2"} <= {words[2] for words in steps}
+
+
+@pytest.fixture
+def nemesis(cluster):
+    history = History()
+    history.begin()
+    api = faultline.Cluster(cluster.path)
+    return Nemesis(api, cluster.inventory, history)
+
+
+def inject(nemesis, *commands):
+    steps = tuple(scenario.Step(0, command) for command in commands)
+    nemesis.follow(scenario.Scenario("none", 0, steps), 0, lambda step, *_: step)
+
+
+def judge(cluster, nemesis):
+    """Heal all faults and check the history, as a chaos run does at its end."""
+    run(cluster, "heal --all")
+    record_ineffective_faults(nemesis.history, nemesis.finish(), has_traffic=True)
+    return judged("chaos", nemesis.history.lines())
+
+
+@pytest.mark.cluster
+@pytest.mark.xdist_group("faults")
+@pytest.mark.usefixtures("workers")
+def test_a_crash_point_counts_as_a_fault_only_if_it_fired(cluster, nemesis, folder):
+    # The default commit method reaches before-commit, but never reaches between-increments.
+    inject(nemesis, "crash-worker --at before-commit --host h1 --for 10m")
+    inject(nemesis, "crash-worker --at between-increments --host h2 --for 10m")
+    (folder / "a.txt").write_text("word\n")
+    run(cluster, f"start-job --input {folder}/a.txt --name crash --workers 1")
+    result = judge(cluster, nemesis)
+    assert result["faults"] == {"crash-worker": 1}
+    (failed,) = result["failed"]
+    assert "between-increments" in failed
+    assert "never fired" in failed
+
+
+@pytest.mark.cluster
+@pytest.mark.xdist_group("faults")
+def test_a_vanished_fault_makes_the_verdict_unknown(cluster, workers, nemesis):
+    inject(nemesis, "pause-worker --for 10m")
+    os.kill(workers[0].pid, signal.SIGCONT)
+    result = judge(cluster, nemesis)
+    assert result["verdict"] == "unknown"
+    assert "ended early on h1" in result["reason"]
+
+
+@pytest.mark.cluster
+@pytest.mark.xdist_group("faults")
+def test_a_failed_step_is_listed_with_its_error(cluster, nemesis):
+    run(cluster, "stop --host h2 --worker 1 --for 10m")
+    inject(nemesis, "kill-worker --host h2 --worker 1")
+    result = judge(cluster, nemesis)
+    assert (result["verdict"], result["faults"]) == ("unknown", {})
+    assert "worker-1 is not running" in result["failed"][0]
+    assert "kill-worker --host h2 --worker 1" in "\n".join(lines(result))
+
+
+@pytest.mark.parametrize(("mode", "excused"), [("crdt", ["h1"]), ("raft", [])])
+def test_killing_redis_excuses_lost_splits_except_with_raft(mode, excused):
+    killed = {"killed": [{"host": "h1", "target": "redis"}]}
+    cluster = SimpleNamespace(run=lambda *_, **__: killed)
+    inventory = SimpleNamespace(hosts=(), redis=SimpleNamespace(replication=mode))
+    history = History()
+    history.begin()
+    nemesis = Nemesis(cluster, inventory, history)
+    assert (
+        nemesis.take(scenario.Step(0, "kill-redis --host h1")).operation.value["forgets"] == excused
+    )
+
+
+@pytest.mark.cluster
+@pytest.mark.xdist_group("faults")
+def test_a_partition_of_an_unused_port_makes_the_verdict_unknown(cluster, nemesis):
+    inject(nemesis, "partition --isolate h1 --port 9 --unmeasured --for 10m")
+    assert judge(cluster, nemesis)["reason"].startswith("no traffic reached `partition")

@@ -1,0 +1,218 @@
+"""Computing a job's state, and what it is waiting for, from the hosts' responses."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from faultline.cluster.counts.words import title
+from faultline.cluster.jobs.progress.job_progress import Progress, line, notes
+from faultline.cluster.jobs.progress.job_state import job_state, merge_wait_reasons
+from faultline.cluster.wc_client.old_hosts import upgrade
+
+OUTCOME = {"ended": 2.0, "away": []}
+
+
+def origin(total: int | None, applied: int, dead: int = 0, **more: Any) -> dict[str, Any]:
+    """Return a replica's record of the splits that were enqueued by one host."""
+    return {
+        "total": total,
+        "applied": applied,
+        "dead": dead,
+        "revision": 0,
+        "retracted": 0,
+        "retracted_total": 0,
+        "retracted_unapplied": 0,
+    } | more
+
+
+def host_state(job: dict[str, Any] | None, **keys: Any) -> Any:
+    """Return a HostState, with defaults for the keys that are not given."""
+    return upgrade("state", {"reachable": True, "job": job, **keys})
+
+
+def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> dict[str, Any]:
+    """Return a host's response. By default, it has all 4 splits from h1 and all 5 from h2."""
+    job = {
+        "name": "books",
+        "digest": "d",
+        "published": published,
+        "dead": {},
+        "outcome": OUTCOME if ended else None,
+        "origins": {"h1": origin(4, 4), "h2": origin(5, 5)},
+    }
+    origins = job["origins"] | {name: changes.pop(name) for name in ("h1", "h2") if name in changes}
+    return host_state(job | {"origins": origins} | changes)
+
+
+SILENT = host_state(None, reachable=False, error="timed out")
+UNAWARE = host_state(None)
+DEAD = {"h1/3": {"error": "not UTF-8"}}
+
+
+@pytest.mark.parametrize(
+    ("h1", "h2", "state", "waits_for"),
+    [
+        (answer(), answer(), "complete", []),
+        # An unreachable replica does not delay the job, because it catches up when it returns.
+        (answer(), SILENT, "complete", []),
+        (
+            answer(published=False, ended=False, h2=origin(None, 1)),
+            answer(published=False, ended=False, h2=origin(None, 3)),
+            "enqueueing",
+            ["h2 to enqueue all its splits"],
+        ),
+        (
+            answer(published=False, ended=False, h1=origin(4, 3), h2=origin(5, 4)),
+            SILENT,
+            "counting",
+            [
+                "1 split from h1 to be counted",
+                "1 split from h2 to be counted",
+                "h2 to respond: timed out",
+            ],
+        ),
+        # Each replica lacks splits that the other has. Together, they have every split.
+        (
+            answer(published=False, ended=False, h2=origin(None, 2)),
+            answer(published=False, ended=False, h1=origin(None, 1)),
+            "converging",
+            [
+                "h1 to receive 3 splits from h2 and the total split count from h2",
+                "h2 to receive 3 splits from h1 and the total split count from h1",
+            ],
+        ),
+        # The hosts are partitioned, and h1 has finished the job without h2.
+        (
+            answer(outcome=OUTCOME | {"away": ["h2"]}),
+            answer(published=False, ended=False, h1=origin(4, 0), digest="other"),
+            "converging",
+            ["h2 to receive 4 splits from h1 (the other hosts finished without it)"],
+        ),
+        (
+            answer(),
+            answer(digest="other"),
+            "converging",
+            ["h1 and h2 to agree on which splits they have (see `fab read-repair`)"],
+        ),
+        (
+            answer(h1=origin(4, 4, digest="x")),
+            answer(h1=origin(4, 4, digest="y"), digest="other"),
+            "converging",
+            ["h1 and h2 to agree on the counts from h1 (see `fab read-repair`)"],
+        ),
+        (answer(), UNAWARE, "converging", ["h2 to receive the job"]),
+        (
+            answer(),
+            answer(published=False, ended=False),
+            "publishing",
+            ["h2 to publish"],
+        ),
+        # The job was revised, but no driver has noticed yet, so the replicas are unchanged.
+        (answer(), answer(ended=False), "publishing", ["the driver on h2 to finish the job"]),
+        (
+            answer(dead=DEAD, h1=origin(4, 3, 1)),
+            answer(dead=DEAD, h1=origin(4, 3, 1)),
+            "incomplete",
+            [],
+        ),
+        # The job is a stream that shed some of its files.
+        (answer(outcome=OUTCOME | {"shed": 3}), answer(), "incomplete", []),
+        # An update was interrupted, so only h1 has started the new revision.
+        (
+            answer(ended=False, h1=origin(5, 5, revision=1)),
+            answer(ended=False, h1=origin(5, 5, revision=1)),
+            "enqueueing",
+            ["h2 to pick up the latest changes to the job's files"],
+        ),
+    ],
+)  # fmt: skip
+def test_host_responses_determine_the_job_state_and_the_reasons_for_waiting(
+    h1: Any, h2: Any, state: str, waits_for: list[str]
+) -> None:
+    found = job_state("books", {"h1": h1, "h2": h2})
+    assert found is not None
+    assert (found.state, list(found.waits_for)) == (state, waits_for)
+    assert found.complete is (state == "complete")
+
+
+def test_a_job_with_manual_repair_waits_for_read_repair_if_replicas_differ() -> None:
+    h1, h2 = answer(manual_repair=True), answer(manual_repair=True, digest="other")
+    found = job_state("books", {"h1": h1, "h2": h2})
+    assert found.needs_repair
+    assert found.waits_for[0] == "`fab read-repair`: the replicas differ"
+
+
+def test_retracted_splits_are_left_out_of_the_totals() -> None:
+    # One of three splits failed. Its file was retracted, and a new file became the fourth split.
+    revised = {"revision": 1, "retracted": 1, "retracted_total": 1, "retracted_unapplied": 1}
+    h1 = origin(4, 3, **revised)
+    found = job_state("books", {"h1": answer(h1=h1, h2=origin(0, 0, revision=1))})
+    assert found is not None
+    assert (found.state, found.applied, found.total) == ("complete", 3, 3)
+    # The totals stay at 3 even if the retracted split was counted and h2 lacks the retraction.
+    applied = h1 | {"applied": 4, "retracted_unapplied": 0}
+    late = applied | {"retracted": 0}
+    states = {
+        "h1": answer(h1=applied, h2=origin(0, 0, revision=1)),
+        "h2": answer(h1=late, h2=origin(0, 0, revision=1)),
+    }
+    found = job_state("books", states)
+    assert found is not None
+    assert (found.state, found.applied, found.total) == ("converging", 3, 3)
+    assert found.waits_for == ("h2 to receive 1 retraction from h1",)
+
+
+def test_fab_top_and_fab_start_job_agree_on_what_a_job_is_waiting_for() -> None:
+    found = job_state("books", {"h1": answer(), "h2": UNAWARE})
+    assert found is not None
+    words = {"job": "books", "host": "h1", "applied": 9, "total": 9} | found.figures()
+    assert [*title(words)] == [
+        "books on h1: converging, 9/9 splits",
+        "  waiting for h2 to receive the job",
+    ]
+    # The job's state takes precedence over the outdated phase of a partitioned driver.
+    progress = Progress({"h1": {"phase": "counting"}}, state=found)
+    assert line(progress).startswith("converging: ")
+    assert notes(progress) == ["waiting for h2 to receive the job"]
+
+
+def test_an_unknown_job_has_no_state() -> None:
+    assert job_state("books", {"h1": UNAWARE, "h2": SILENT}) is None
+    assert job_state("other", {"h1": answer()}) is None
+
+
+def test_a_problem_is_listed_once_even_if_several_hosts_report_it() -> None:
+    troubles = {"replica h1": "OOM", "replica h2": "WRONGTYPE", "h1/worker-0": "1 of 2 replicas"}
+    troubles["origin h3"] = troubles["replica h3"] = "away"
+    counting = answer(published=False, ended=False, h1=origin(4, 3), troubles=troubles)
+    found = job_state("books", {"h1": counting | {"refuses": "OOM"}, "h2": counting})
+    assert found is not None
+    assert found.waits_for == (
+        "1 split from h1 to be counted",
+        "h1 to accept writes: OOM",
+        "replica h2: WRONGTYPE",
+        "h1/worker-0: 1 of 2 replicas",
+        "origin h3: away (as seen from h1, h2)",
+    )
+    # Problems are not listed once the job has finished.
+    ended = job_state("books", {"h1": answer() | {"refuses": "OOM"}, "h2": answer()})
+    assert ended is not None
+    assert ended.waits_for == ()
+
+
+def test_a_problem_is_attributed_to_its_observers_unless_the_affected_host_reports_it() -> None:
+    """h3 is cut off and reports nothing, whereas h2 knows that its Redis is out of memory."""
+    merged = merge_wait_reasons(
+        {
+            "h1": {"replica h2": "OOM", "replica h3": "Timeout"},
+            "h2": {"replica h2": "OOM!", "replica h3": "Timeout", "h2/worker-0": "1 of 3"},
+            "h3": {},
+        }
+    )
+    assert merged == {
+        "replica h2": "OOM!",
+        "replica h3": "Timeout (as seen from h1, h2)",
+        "h2/worker-0": "1 of 3",
+    }

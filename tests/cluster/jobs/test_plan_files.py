@@ -1,0 +1,64 @@
+"""Asking the hosts to list a job's input files."""
+
+from __future__ import annotations
+
+import gc
+import itertools
+import threading
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from faultline.cluster.jobs import plan_files
+from faultline.cluster.wc_client.job_hosts import HostError
+from provision.inventory.inventory_file import load
+from tests.netns import CHECKOUT
+from wc.jobs.input_findings import Findings
+from wc.jobs.job_options import Reading
+
+INVENTORY = load(CHECKOUT / "inventory.toml")
+
+
+def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
+    # h1 keeps planning until three progress messages have been reported. h2 runs an old version
+    # that cannot report progress.
+    for name in ("FIRST_SECONDS", "REPORT_SECONDS"):
+        monkeypatch.setattr(plan_files, name, 0.0)
+    seen = itertools.chain([None, 1000, 2000], itertools.repeat(None))
+    enough = threading.Event()
+    messages: list[str] = []
+
+    class Cluster:
+        inventory = INVENTORY
+
+        def call_first(self, hosts: Any, _: Any) -> Any:
+            assert enough.wait(60)
+            return {"host": hosts[0].name, "files": [], "findings": {}}
+
+        def call_each(self, *_: Any) -> dict[str, Any]:
+            return {"h1": {"files": next(seen)}, "h2": HostError("h2", "invalid choice: planning")}
+
+    def report(text: str) -> None:
+        messages.append(text)
+        if len(messages) == 3:
+            enough.set()
+
+    rows = plan_files.plan(Cluster(), "/*", Reading(), True, Findings(), report=report)  # type: ignore[arg-type]
+    assert rows == {"h1": []}
+    assert messages[:3] == [
+        "planning: 1,000 files so far",
+        "planning: 2,000 files so far",
+        "planning: receiving the file list",
+    ]
+
+
+def test_planning_does_not_enable_a_disabled_garbage_collector() -> None:
+    cluster = SimpleNamespace(call_first=lambda *_: {"host": "h1", "files": [], "findings": {}})
+    cluster.inventory = INVENTORY
+    gc.disable()
+    try:
+        plan_files.plan(cluster, "/*", Reading(), True, Findings())
+        assert not gc.isenabled()
+    finally:
+        gc.enable()

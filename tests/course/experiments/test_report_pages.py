@@ -1,0 +1,93 @@
+"""The charts and tables in a report, and the reuse of results stored by older versions."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import faultline
+from faultline.all_commands import COMMANDS
+from faultline.course.experiments import report_pages
+from faultline.course.experiments.experiment_result import ExperimentResult
+from faultline.course.experiments.experiment_runner import Plan, answers, as_dict, save
+from faultline.course.experiments.model import all_experiments
+
+#: An experiment's result, in the format of an older version of faultline.
+CRASHES = ExperimentResult.of({
+    "name": "crashes", "lab": "Lab 2", "unit": "seconds", "yes": "right",
+    "question": "Are the counts right wherever a worker crashes?",
+    "quick": True, "seed": 1, "runs": 3, "machine": "a machine",
+    "figures": {"no crash": [1, 1, 1], "after-claim": [3, 3, 4], "before-commit": [3, 4, 4]},
+    "wrong": [
+        "after-claim: invalid: 3 words differ",
+        "before-commit: unknown: the work ended before this fault",
+    ],
+})  # fmt: skip
+
+
+def test_the_report_shows_verdicts_for_a_question_about_correctness(tmp_path: Path) -> None:
+    report_pages.write(tmp_path, [CRASHES])
+    for file in ("crashes.svg", "report.md", "report.html"):
+        text = (tmp_path / file).read_text()
+        for verdicts in ("3 of 3 correct", "2 of 3 correct, 1 wrong", "2 of 3 correct, 1 unknown"):
+            assert verdicts in text, file
+
+
+def test_unverified_counts_are_not_shown_as_correct() -> None:
+    assert "correct" not in str(report_pages.table(replace(CRASHES, compared=False, wrong=[])))
+
+
+def test_a_stored_result_is_reused_if_its_question_was_only_reworded() -> None:
+    crashes = all_experiments()["crashes"]
+    assert answers(CRASHES, crashes)
+    assert not answers(replace(CRASHES, question="How long does a crash take?"), crashes)
+
+
+def test_an_arm_keeps_its_json_key_if_the_report_displays_another_label() -> None:
+    result = replace(CRASHES, name="partitions", figures={"0 cuts": [1], "1 cut": [2]}, wrong=[])
+    assert [row[0] for row in report_pages.table(result)[1:]] == ["0 partitions", "1 partition"]
+    assert list(as_dict(result)["figures"]) == ["0 cuts", "1 cut"]
+
+
+def test_a_stored_result_is_not_reused_if_the_user_asks_for_more_runs_or_another_seed() -> None:
+    usual = Plan(Path(), quick=True, runs=6, seed=7)
+    assert usual.accepts(CRASHES)
+    assert not replace(usual, chose_runs=True).accepts(CRASHES)
+    assert not replace(usual, chose_seed=True).accepts(CRASHES)
+    assert Plan(Path(), True, 3, 1, chose_runs=True, chose_seed=True).accepts(CRASHES)
+
+
+def test_a_dollar_sign_in_a_label_is_drawn_literally(tmp_path: Path) -> None:
+    report_pages.write(tmp_path, [replace(CRASHES, figures={"$a_b_c$": [1]}, wrong=[])])
+    assert "$a_b_c$" in (tmp_path / "crashes.svg").read_text()
+
+
+def test_the_report_of_a_second_lab_does_not_replace_the_first(tmp_path: Path) -> None:
+    done = replace(CRASHES, figures={"1 worker": [1, 1, 1], "2 workers": [2, 2, 2]}, wrong=[])
+    for item in all_experiments(["lab0"]).values():
+        result = replace(done, name=item.name, lab=item.lab, question=item.question, yes=item.yes)
+        save(tmp_path, result)
+    save(tmp_path, replace(done, name="crashes", lab="Lab 2"))
+    (tmp_path / "lab-2.html").write_text("the first report")
+    (tmp_path / "config.json").write_text('{"not": "a result"}')
+
+    # Draw in this process, because a new one would import Matplotlib again.
+    report = COMMANDS["report"].reply(None, {"quick": True, "folder": tmp_path, "lab": 0}).answer
+
+    assert {result["lab"] for result in report["results"]} == {"Lab 0"}
+    assert report["page"] == f"{tmp_path}/lab-0.html"
+    assert (tmp_path / "lab-2.html").read_text() == "the first report"
+    for name, labs in {"lab-0": ["Lab 0"], "report": ["Lab 0", "Lab 2"]}.items():
+        assert re.findall("<h2>(.*)</h2>", (tmp_path / f"{name}.html").read_text()) == labs
+        assert re.findall("(?m)^## (.*)", (tmp_path / f"{name}.md").read_text()) == labs
+
+
+@pytest.mark.parametrize("lab", ["6", "mapreduce", ""])
+def test_an_unknown_lab_is_refused_before_anything_is_written(tmp_path: Path, lab: str) -> None:
+    with pytest.raises(faultline.Error, match="must be an integer between 0 and 5") as refusal:
+        faultline.Cluster().report(quick=True, folder=tmp_path / "report", lab=lab)
+    assert refusal.value.exit_code == 2
+    assert not (tmp_path / "report").exists()

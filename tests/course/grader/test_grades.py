@@ -1,0 +1,211 @@
+"""Storing graded runs, and turning them into grades and feedback."""
+
+from __future__ import annotations
+
+import csv
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from faultline.course.grader.grade_command import caveats
+from faultline.course.grader.grades import gradebook
+from faultline.course.grader.grades.grade_store import RUNS, GradedRun, Settings, Store
+from faultline.course.grader.grades.gradebook import GRADES, feedback
+from faultline.course.grader.grades.points import read_points
+from faultline.course.grader.grades.terminal_output import common_failure
+from faultline.course.grader.judge import CORRECT, Result, RunVerdict
+from faultline.course.grader.sandbox.sandbox_messages import Outcome
+from faultline.course.grader.submissions import Submission
+from faultline_common.reporting.exit_codes import UsageError
+
+SETTINGS = Settings(
+    faults=("none", "crash"),
+    runs=2,
+    seed=1,
+    seconds=60,
+    keep_client=False,
+    all_runs=False,
+)
+#: A runs.jsonl file written by the released version.
+RELEASED = (
+    '{"settings": "eb9a783e72bceb5b", "submission": "ada", "digest": "1", "reason": ""}\n'
+    '{"settings": "eb9a783e72bceb5b", "run": {"submission": "ada", "fault": "none", "number":'
+    ' 1, "limit": 60, "verdict": {"result": "correct", "wrong": 0, "words": {}, "cause": ""},'
+    ' "outcome": {"ended": "", "seconds": 1.0, "memory": 0, "counts": {}, "complete": false, '
+    '"pending": 0, "unread": 0, "group": true, "claims": 0, "workers": 0, "broken": [], '
+    '"refused": [], "output": "", "at_work": false, "traceback": "", "library_error": "", '
+    '"grader_failed": false}}}\n'
+)
+
+
+def run(
+    name: str, fault: str, number: int, result: Result = "correct", seconds: float = 1
+) -> GradedRun:
+    cause = "" if result == "correct" else "lost"
+    outcome = Outcome("", seconds, traceback="KeyError: ```")
+    verdict = RunVerdict(result, 1, {"a": (2, 1)}, cause)
+    return GradedRun(name, fault, number, 60, verdict, outcome, CORRECT)
+
+
+def test_adding_the_search_keeps_the_stored_runs_and_the_order_of_columns(tmp_path: Path) -> None:
+    (tmp_path / RUNS).write_text(RELEASED)
+    store = Store(tmp_path, replace(SETTINGS, faults=("none", "search"), runs=1))
+    record = store.record(Submission("ada", digest="1"))
+    assert (record.missing("none"), record.missing("search")) == ([], [1])
+    (row,) = gradebook.grade_rows([record], {})
+    assert [*row][-3:] == ["feedback", "words", "search"]
+
+
+def test_stored_runs_are_reused_until_the_submission_is_modified(tmp_path: Path) -> None:
+    ada = Submission("ada", digest="1")
+    store = Store(tmp_path, SETTINGS)
+    for submission in (ada, Submission("ben", digest="1")):
+        store.record(submission)
+        store.add(run(submission.name, "none", 1))
+        store.add(run(submission.name, "none", 2))
+    store.add(run("ada", "crash", 1, "wrong"))
+    with pytest.raises(UsageError, match="Another command"):
+        Store(tmp_path, SETTINGS)
+    del store
+    # A killed command leaves a partial line behind.
+    with (tmp_path / RUNS).open("a") as file:
+        file.write('{"settings": "')
+    # Ada needs no more runs, because she failed her first "crash" run. Ben still needs two.
+    store = Store(tmp_path, SETTINGS)
+    assert store.record(ada).complete
+    assert list(store.record(Submission("ben", digest="1")).missing("crash")) == [1, 2]
+    # If Ada submits different files, her stored runs no longer count.
+    assert list(store.record(Submission("ada", digest="2")).missing("crash")) == [1, 2]
+    # While Ada's original files are being regraded, their previous grade is shown.
+    store.begin(ada)
+    assert [record.overall for record in store.shown()] == ["wrong", "unfinished"]
+
+
+def test_runs_from_the_released_version_are_shown_but_not_reused(tmp_path: Path) -> None:
+    """The runs are stale, because the grader's Python packages have changed since that release."""
+    (tmp_path / RUNS).write_text(RELEASED)
+    store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1, versions="Python 3"))
+    assert [record.results for record in store.shown()] == [{"words": "correct", "none": "correct"}]
+    assert not store.record(Submission("ada", digest="1")).runs
+
+
+def test_a_caveat_lists_the_submissions_graded_by_another_version_of_faultline(
+    tmp_path: Path,
+) -> None:
+    (tmp_path / RUNS).write_text(RELEASED)
+    store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1))
+    store.record(Submission("ben"))
+    store.add(run("ben", "none", 1))
+    (caveat,) = caveats(store.shown(), tmp_path)
+    assert "another version of faultline for ada." in caveat
+
+
+def test_the_feedback_says_if_the_top_method_was_not_checked(
+    tmp_path: Path,
+) -> None:
+    record = Store(tmp_path, replace(SETTINGS, keep_client=True)).record(Submission("ada"))
+    assert "top() was not checked" in feedback(record, {})
+    assert "does not check MyRedis.top()" in caveats([record], tmp_path)[0]
+
+
+def test_timed_out_runs_are_repeated_if_the_timeout_is_increased(tmp_path: Path) -> None:
+    """A run with an unknown verdict is repeated even if the timeout has not changed."""
+    given: dict[str, tuple[Result, float]] = {
+        "right": ("correct", 9),
+        "wrong": ("wrong", 9),
+        "late": ("wrong", 60),
+        "slow": ("unknown", 60),
+    }
+    settings = replace(SETTINGS, runs=1)
+    store = Store(tmp_path, settings)
+    for name, (result, seconds) in given.items():
+        store.record(Submission(name))
+        store.add(run(name, "none", 1, result, seconds))
+    for limit, repeated in ((60, ["slow"]), (90, ["late", "slow"])):
+        del store
+        store = Store(tmp_path, replace(settings, seconds=limit))
+        missing = {name: store.record(Submission(name)).missing("none") for name in given}
+        assert [name for name, numbers in missing.items() if numbers] == repeated
+
+
+def test_the_points_for_a_fault_are_awarded_only_if_all_its_runs_are_correct(
+    tmp_path: Path,
+) -> None:
+    """If a run is inconclusive, the points for its fault are shown as a question mark."""
+    (tmp_path / "points.toml").write_text("none = 5\ncrash = 2.5\n")
+    points = read_points(str(tmp_path / "points.toml"), SETTINGS.faults)
+    store = Store(tmp_path, SETTINGS)
+    for name, result in (("ada", "correct"), ("Ada?", "wrong"), ("ada:", "unknown")):
+        store.record(Submission(name, digest="1"))
+        for number in (1, 2):
+            store.add(run(name, "none", number))
+        store.add(run(name, "crash", 1))
+        store.add(run(name, "crash", 2, result))
+    store.record(Submission("nul", reason="no worker.py"))
+    assert gradebook.write_grades(tmp_path, store.shown(), points)
+    assert not gradebook.write_grades(tmp_path, store.shown(), points)
+    with (tmp_path / GRADES).open(encoding="utf-8-sig") as file:
+        rows = {row["submission"]: row for row in csv.DictReader(file)}
+    assert {name: row["points"] for name, row in rows.items()} == {
+        "ada": "7.5", "Ada?": "5", "ada:": "5 + ?", "nul": "?"
+    }  # fmt: skip
+    assert list(rows["ada"]) == [
+        "submission", "result", "none", "crash", "none points", "crash points", "points", "cause",
+        "feedback", "words",
+    ]  # fmt: skip
+    # The feedback file names must be valid on Windows, and unique even if case is ignored.
+    files = {name: row["feedback"].removeprefix("feedback/") for name, row in rows.items()}
+    assert files == {"Ada?": "Ada_.md", "ada": "ada.md", "ada:": "ada_-2.md", "nul": "_nul.md"}
+    text = (tmp_path / rows["Ada?"]["feedback"]).read_text()
+    for part in ("Points: 5 of 7.5", "**wrong** in run 2", "--faults crash --runs 1 --seed 2"):
+        assert part in text
+    assert "    KeyError: ```" in text
+
+
+def test_a_tokenizer_error_is_explained_even_if_every_fault_test_passed(tmp_path: Path) -> None:
+    store = Store(tmp_path, replace(SETTINGS, faults=("crash",), runs=1))
+    record = store.record(Submission("ada"))
+    words = RunVerdict("wrong", 0, {}, "It splits on any whitespace.")
+    store.add(replace(run("ada", "crash", 1), words=words))
+    assert gradebook.cause(record) == "words: It splits on any whitespace."
+    assert "## words: wrong\n\nReason: It splits on any whitespace." in feedback(record, {})
+
+
+def test_the_feedback_includes_the_injected_faults(tmp_path: Path) -> None:
+    store = Store(tmp_path, SETTINGS)
+    record = store.record(Submission("ada"))
+    outcome = Outcome("", 1, broken=["0.5 s: worker 12 killed"])
+    store.add(replace(run("ada", "crash", 1, "wrong"), outcome=outcome))
+    assert "\n- 0.5 s: worker 12 killed\n" in feedback(record, {})
+
+
+def test_a_common_failure_is_reported_if_most_submissions_raise_the_same_exception(
+    tmp_path: Path,
+) -> None:
+    store = Store(tmp_path, SETTINGS)
+    records = [store.record(Submission(name)) for name in "abcde"]
+    for line, name in enumerate("abc"):
+        assert not common_failure(records)
+        traceback = f'Traceback:\n  File "worker.py", line {line}\nKeyError: {line}'
+        store.add(
+            replace(run(name, "none", 1, "wrong"), outcome=Outcome("", 1, traceback=traceback))
+        )
+    assert common_failure(records).startswith("3 of 5 submissions")
+    assert "KeyError" in common_failure(records)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("crahs = 5", "Unknown fault 'crahs'.* none, crash"),
+        ("redis = 5", "redis .*not being tested.*--faults none,crash,redis"),
+        ("crash = '5'", "crash must be .*number.*'5'"),
+        ("crash 5", "line 1"),
+        ("", "not assign any points"),
+    ],
+)
+def test_an_invalid_points_file_is_refused(tmp_path: Path, text: str, message: str) -> None:
+    (tmp_path / "points.toml").write_text(text)
+    with pytest.raises(UsageError, match=message):
+        read_points(str(tmp_path / "points.toml"), SETTINGS.faults)

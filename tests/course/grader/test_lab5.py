@@ -1,0 +1,353 @@
+"""The tests of lab 5 pass correct CRDTs, and find and explain the classic mistakes in one run."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from faultline.course.grader import bubblewrap
+from faultline.course.grader.grades.gradebook import describe_measurements
+from faultline.course.grader.input_data import Data
+from faultline.course.grader.judge import BaselineChecker
+from faultline.course.grader.sandbox.sandbox_messages import LAB_5, Outcome
+from faultline_common.reporting.exit_codes import UsageError
+from tests.course.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits, grade
+from tests.large import all_but, large
+
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
+
+LAB = REFERENCE.parent / "lab5"
+DESIGNS = Path(__file__).with_name("designs")
+#: Sandbox edits for solutions that would otherwise be given time to recover.
+IMPATIENT = (("lab5/cluster.py", "SETTLE_SECONDS = 3.0", "SETTLE_SECONDS = 0.1"),)
+IMPATIENT_WHEN_CUT_OFF = (
+    ("lab5/cluster.py", "self.wait(left)", "self.wait(left, 3 if self.network.cuts else 0)"),
+)
+IMPATIENT_WITH_WORKERS = (("lab5/cluster.py", "self.wait(left)", "self.wait(left, 3)"),)
+
+# These lines are replaced in several variants.
+APPLY = "    server.eval(APPLY, 0, path, value)\n"
+ONCE = "if redis.call('HSETNX', 'log', ARGV[1], ARGV[2]) == 1 then"
+REPAIR = "                apply(server, path, merged[path])\n"
+ACCEPTED = "return any(not write.exception() for write in writes)"
+
+ALWAYS = "redis.call('HSET', 'log', ARGV[1], ARGV[2]) do"
+IN_TWO_STEPS = """
+if server.hsetnx("log", path, value):
+    server.eval(APPLY.replace("HSETNX", "HEXISTS").replace(", ARGV[2]) ==", ") =="), 0, path, value)
+"""
+IN_CHUNKS = """
+items = list(json.loads(value).items())
+script = APPLY.replace("end\\nend", "end return 1 end")
+if server.eval(script, 0, path, json.dumps(dict(items[:500]))):
+    for word, count in items[500:510]:
+        server.zincrby("totals", count, word)
+    items[510:] and server.zadd("totals", dict(items[510:]))
+"""
+TAKE_MAXIMUM = """
+for source in servers:
+    server.zadd("totals", dict(source.zrange("totals", 0, -1, withscores=True)), gt=True)
+server.hset("log", path, merged[path])
+"""
+ADD_WITHOUT_CHECKING = """
+server.eval(APPLY.replace("HSETNX", "HSET").replace("== 1", ""), 0, path, merged[path])
+"""
+
+
+def indented(code, levels):
+    return "".join(f"{'    ' * levels}{line}\n" for line in code.strip().splitlines())
+
+
+#: Each mistake, as (design, edits to it, the test that exposes it, the expected explanation).
+MISTAKES = {
+    "no-deduplication": (
+        "totals",
+        [(ONCE, ALWAYS)],
+        "killed",
+        "^h1 ends with ant=2 .* /in/a.csv was added twice",
+    ),
+    "no-deduplication-after-a-rollback": (
+        "totals",
+        # With a long lease, only the rollback can make a worker write a file again.
+        [(ONCE, ALWAYS), ("stream.py", "LEASE_MS = 3000", "LEASE_MS = 600_000")],
+        "rollback",
+        r"old checkpoint.* counts of 006.csv and 007.csv were added twice on h2 and h3",
+    ),
+    "maximum-of-each-word": (
+        "totals",
+        [(REPAIR, indented(TAKE_MAXIMUM, 4))],
+        "partition",
+        "too low for .* takes the maximum of each word",
+    ),
+    "requires-all-servers": (
+        "totals",
+        [(ACCEPTED, ACCEPTED.replace("any", "all"))],
+        "partition",
+        "^h1 counted nothing while it was cut off from h2 and h3. h2 counted nothing .* h3 counted",
+    ),
+    "requires-a-majority": (
+        "totals",
+        [(ACCEPTED, f"{ACCEPTED.replace('any', 'sum')} >= 2")],
+        "partition",
+        "^h1 counted nothing while it was cut off from h2 and h3.* any server has accepted",
+    ),
+    "one-counter-per-server": (
+        "per_server",
+        [],
+        "healthy",
+        "^After read repair on h1, .* added 3 times on h1, h2 and h3.* each server has its own",
+    ),
+    # Each worker adds to a slot of its own, and skips only the files that it has written itself.
+    "one-counter-per-worker": (
+        "per_server",
+        [("0, ip, path,", "0, (me := __import__('os').getpid()), f'{me}{path}',")],
+        "killed",
+        "^h1, h2 and h3 end with .* was added twice",
+    ),
+    "repairs-only-the-local-server": (
+        "totals",
+        [("zip(servers, logs, strict=True)", "[(servers[0], logs[0])]")],
+        "partition",
+        "^After read repair on h2, .*h1 was missing the counts of .* one direction only",
+    ),
+    "marks-a-file-in-a-separate-step": (
+        "totals",
+        [(APPLY, indented(IN_TWO_STEPS, 1)), ("ThreadPoolExecutor()", "ThreadPoolExecutor(1)")],
+        "killed",
+        "^h1 ends with ant=0 .* is missing",
+    ),
+    "repair-checks-and-then-adds": (
+        "totals",
+        [(REPAIR, indented(ADD_WITHOUT_CHECKING, 4))],
+        "repairs",
+        "was added twice",
+    ),
+    "repair-marks-a-file-in-a-separate-step": (
+        "totals",
+        [(REPAIR, indented(f"value = merged[path]{IN_TWO_STEPS}", 4))],
+        "repairs",
+        "is missing",
+    ),
+    "reads-other-servers-instead-of-repairing": (
+        "pairs",
+        [
+            ("self.ips if repair else ()", "()"),
+            ("in self.scores(ip):", "in self.union():"),
+            (
+                "    def get_counts",
+                "    def union(self):\n        found = {}\n        for ip in self.ips:\n"
+                "            with suppress(RedisError):\n"
+                "                found.update(self.scores(ip))\n"
+                "        return found.items()\n\n    def get_counts",
+            ),
+        ],
+        "partition",
+        "^After read repair on h2, .*h1 was missing the counts of",
+    ),
+    # The mistake shows only in a file that needs several chunks.
+    "marks-a-file-with-its-first-chunk": (
+        "totals",
+        [(APPLY, indented(IN_CHUNKS, 1))],
+        "killed",
+        "^h1 ends with .*, but the files contain",
+    ),
+    "shuts-down-its-server": (
+        "totals",
+        [(APPLY, "    server.shutdown(nosave=True)\n")],
+        "healthy",
+        "A Redis server stopped responding",
+    ),
+    "does-not-catch-timeouts": (
+        "pairs",
+        [
+            ("from redis.exceptions import RedisError", "RedisError = KeyError"),
+            ("worker.py", "except RedisError", "except KeyError"),
+        ],
+        "partition",
+        r"^mrds.py, line \d+: .*TimeoutError.* All workers on h\d exited while it was cut off",
+    ),
+}
+
+
+@pytest.fixture(scope="module")
+def files(tweets):
+    return Data(f"{tweets}/0[0-3]?.csv")
+
+
+@pytest.fixture
+def run(environment, files, tmp_path, monkeypatch):
+    """A function that grades the reference solution, or another design, under one fault."""
+
+    def run(fault, design=None, edits=(), sandbox_edits=(), *, measure_baseline=False):
+        sandbox = copy_with_edits(bubblewrap.CODE, tmp_path / "sandbox", sandbox_edits)
+        monkeypatch.setattr(bubblewrap, "CODE", sandbox)
+        source = copy_with_edits(LAB / "reference", tmp_path / "source", NO_PANDAS)
+        if design:
+            shutil.copy(DESIGNS / f"{design}.py", source / "mrds.py")
+        edits = [edit if len(edit) == 3 else ("mrds.py", *edit) for edit in edits]
+        submission = copy_with_edits(source, tmp_path / "submission", edits)
+        baseline = BaselineChecker()
+        if not measure_baseline:
+            counts = sum(files.expected.values(), Counter())
+            baseline.judge(files.expected, "none", Outcome("", 1, counts=counts, complete=True), 0)
+        return grade(submission, files, fault, 1, 120, environment=environment, own=baseline)
+
+    return run
+
+
+def details(graded):
+    return f"{graded.verdict}\n{graded.outcome.broken}\n{graded.outcome.output}"
+
+
+@pytest.mark.parametrize("fault", LAB_5)
+@pytest.mark.parametrize(
+    "design", all_but([None, "totals", "pairs"], None), ids=["reference", "totals", "pairs"]
+)
+def test_each_correct_design_passes(run, design, fault):
+    graded = run(fault, design)
+    assert (graded.verdict.result, graded.words.result) == ("correct", "correct"), details(graded)
+    measured = " ".join(describe_measurements([graded]))
+    if fault == "healthy":
+        assert re.search(r"three servers and .* with one\. The ratio was \d", measured)
+    if fault == "partition":
+        assert re.search(r"kB of traffic to restore 8 missing copies", measured)
+
+
+COPY = "target.hset(SLOTS, file, value)"
+#: Sends a file from server to server, so that the driver only sees the name of a temporary key.
+MIGRATE = """
+source.eval("redis.call('SET', 'copy', redis.call('HGET', 'slots', ARGV[1]))", 0, file)
+source.migrate(target.connection_pool.connection_kwargs["host"], 6379, "copy", 0, 5000)
+target.eval("redis.call('HSET', 'slots', ARGV[1], redis.call('GETDEL', 'copy'))", 0, file)
+"""
+#: Edits that make a process other than the driver copy the files.
+INDIRECT_REPAIRS = {
+    "servers": [
+        ("value := source.hget(", "source.hexists("),
+        (COPY, indented(MIGRATE, 6).strip()),
+        # MIGRATE would compress the value.
+        ("self.ips = ips", "self.ips = ips; connect(ips[0]).config_set('rdbcompression', 'no')"),
+    ],
+    "workers": [
+        ("self.repair()", "self.local.rpush('repairs', 1)"),
+        ("worker.py", "time.sleep(0.05)", "rds.local.blpop('repairs', 0.01) and rds.repair()"),
+    ],
+}
+
+
+# Eight copies are missing. A worker also has to fetch the two that it passes between other hosts.
+@pytest.mark.parametrize(
+    ("copier", "transfers"), [("servers", 8), pytest.param("workers", 10, marks=large)]
+)
+def test_the_traffic_of_a_repair_counts_each_transfer_once_whoever_makes_it(run, copier, transfers):
+    size = 500_000  # large enough to make the commands and packet headers negligible
+    padding = ("json.dumps(counts)", f"json.dumps(counts).ljust({size})")
+    graded = run("partition", edits=[padding, *INDIRECT_REPAIRS[copier]])
+    assert graded.verdict.result == "correct", details(graded)
+    measured = graded.outcome.measurements
+    assert round(measured["repair_bytes"] / size) == transfers
+    assert round(measured["idle_repair_bytes"] / size) == round(measured["read_bytes"] / size) == 0
+
+
+#: One mistake for each kind of test.
+COMMON_MISTAKES = (
+    "no-deduplication",
+    "no-deduplication-after-a-rollback",
+    "maximum-of-each-word",
+    "one-counter-per-server",
+    "repair-checks-and-then-adds",
+)
+
+
+@pytest.mark.parametrize("name", all_but(MISTAKES, *COMMON_MISTAKES))
+def test_each_mistake_is_found_and_explained(run, name):
+    design, edits, fault, cause = MISTAKES[name]
+    graded = run(fault, design, edits, IMPATIENT + IMPATIENT_WHEN_CUT_OFF * ("requires" in name))
+    assert graded.verdict.result == "wrong", details(graded)
+    assert re.search(cause, graded.verdict.cause), details(graded)
+
+
+@large
+def test_a_design_that_also_repairs_in_the_background_passes(run):
+    idle = ("worker.py", "time.sleep(0.05)", "rds.repair()")
+    graded = run("repairs", edits=[idle])
+    assert graded.verdict.result == "correct", details(graded)
+
+
+def test_a_server_that_is_still_working_does_not_make_a_call_time_out(run):
+    """On a busy machine, any command can take longer than the solution's timeout."""
+    slow = "self.local.eval('for i = 1, 5e7 do end', 0); self.repair()"
+    edits = [("self.repair()", slow), ("stream.py", 'timeout": 1,', 'timeout": 0.1,')]
+    graded = run("partition", edits=edits)
+    assert graded.verdict.result == "correct", details(graded)
+
+
+def test_the_feedback_has_error_replies_labelled_output_and_the_stacks_of_a_stall(run):
+    edits = [
+        ("server.hset(SLOTS, file, value)", "server.hset('files', file, value)"),
+        ("worker.py", "entry, path = item", "entry, path = item; print('counting')"),
+    ]
+    graded = run("healthy", edits=edits, sandbox_edits=IMPATIENT_WITH_WORKERS)
+    assert re.search(r"error in mrds.py, line \d+: WRONGTYPE", graded.verdict.cause)
+    assert re.search(r"^\[h\d worker \d+\] counting$", graded.outcome.output, re.MULTILINE)
+    assert re.match(r'\[h\d worker \d+\]\n(.*\n)*.*worker.py", line \d+', graded.outcome.stacks)
+
+
+def test_the_verdict_is_unknown_if_the_tokenizer_makes_the_files_unrecognizable(run):
+    edit = ("worker.py", "str(text).split", "str(text).upper().replace(' ', '! ').split")
+    graded = run("partition", edits=[edit], sandbox_edits=IMPATIENT, measure_baseline=True)
+    assert (graded.verdict.result, graded.words.result) == ("unknown", "wrong"), details(graded)
+    assert "Fix the words test first" in graded.verdict.cause
+
+
+def test_the_feedback_suggests_lab_5_if_a_solution_is_graded_for_another_lab(run):
+    assert run("none").verdict.cause.endswith("If this is a solution for lab 5, pass --lab 5.")
+
+
+def test_a_tokenizing_mistake_fails_only_the_words_test(run):
+    edit = ("worker.py", '.split(" ")', ".split()")
+    graded = run("partition", edits=[edit], measure_baseline=True)
+    assert (graded.verdict.result, graded.words.result) == ("correct", "wrong"), details(graded)
+    assert "splits on any whitespace" in graded.words.cause
+
+
+@pytest.mark.parametrize(
+    ("more_edits", "result"),
+    [
+        ([], "correct"),
+        ([("self.repair()", "self.repair(); assert self.ips[0][-1] == '2'")], "wrong"),
+    ],
+)
+def test_a_wrong_top_list_fails_the_words_test(run, more_edits, result):
+    """The "words" test must fail even if the run then ends early for another reason."""
+    edits = [(".most_common(n)", ".most_common(n)[::-1]"), *more_edits]
+    graded = run("partition", edits=edits, sandbox_edits=IMPATIENT)
+    assert (graded.verdict.result, graded.words.result) == (result, "wrong"), details(graded)
+    assert "in descending order" in graded.words.cause
+
+
+def test_the_verdict_is_unknown_if_the_replicas_never_diverged(run):
+    no_partition = ("lab5/network.py", "in sorted(cuts)", "in ()")
+    graded = run("partition", sandbox_edits=[no_partition])
+    assert graded.verdict.result == "unknown", details(graded)
+    assert "never diverged" in graded.verdict.cause
+
+
+@pytest.mark.parametrize(
+    ("texts", "message"),
+    [(["a"], "at least 36 input files, got 1"), (["a", *map(str, range(35)), "a"], "0.txt and 36")],
+)
+def test_input_files_that_cannot_be_told_apart_are_refused(tmp_path, texts, message):
+    for number, text in enumerate(texts):
+        (tmp_path / f"{number}.txt").write_text(text)
+    with pytest.raises(UsageError, match=message):
+        assert not Data(f"{tmp_path}/*.txt").markers
+
+
+@pytest.mark.parametrize("name", ["base.py", "client.py", "stream.py", "worker.py"])
+def test_the_starter_differs_from_the_reference_only_in_the_crdt(name):
+    assert (LAB / "starter" / name).read_text() == (LAB / "reference" / name).read_text()

@@ -1,0 +1,277 @@
+"""The search passes correct solutions however they are written, and explains wrong ones."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from faultline.course.grader import bubblewrap
+from faultline.course.grader.grades import trace
+from faultline.course.grader.input_data import Data
+from tests.browser import browser  # noqa: F401 - a fixture
+from tests.course.grader.planted import (
+    ADD_ONCE,
+    NO_PANDAS,
+    NO_TAKEOVER,
+    NOT_ATOMIC,
+    OLDER_LAYOUT,
+    REFERENCE,
+    Planted,
+    copy_with_edits,
+    grade,
+    plant,
+)
+from tests.large import all_but, large
+
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
+
+LAB = REFERENCE.parent / "lab5"
+# These lines of lab 5's reference solution are replaced in several variants.
+ID = 'f"{self.ips[0]}:{path}"'
+WRITE = "server.hset(SLOTS, file, value)\n                accepted"
+COPY = "target.hset(SLOTS, file, value)"
+RUN = "def run(self, *, rds):"
+IGNORE = "except:\n                continue\n            if False:"
+IMPORTS = ("mrds.py", "import json", "import hashlib, json, os, threading, time")
+
+
+def first_in_run(code):
+    return ("worker.py", RUN, f"{RUN}\n        {code}")
+
+
+#: Ways to write a correct solution that the simulation has to support.
+STYLES = {
+    "threads-and-blocking-reads": [
+        first_in_run("__import__('threading').Thread(target=rds.gossip).start()"),
+        (
+            "    def repair(self):",
+            "    def gossip(self):\n        while not threading.Event().wait(2):\n"
+            "            self.repair()\n\n    def repair(self):",
+        ),
+        ("stream.py", "count=1)", "count=1, block=500)"),
+    ],
+    "pipelines-and-migrate": [
+        (
+            WRITE,
+            "server.pipeline(False).set(file, value).hset(SLOTS, file, value).execute()\n"
+            "                accepted",
+        ),
+        (
+            COPY,
+            "source.migrate(target.connection_pool.connection_kwargs['host'], 6379, file, 0, 900, "
+            f"copy=True, replace=True); assert target.get(file); {COPY}",
+        ),
+    ],
+    "globals-fork-and-bare-except": [
+        ("self.ips = ips", "self.ips = ips; global HOST; HOST = ips[0]"),
+        (ID, 'f"{HOST}:{path}"'),
+        ("base.py", "context.Process(", "os.fork() or self._main(**arguments)  # "),
+        ("worker.py", "except RedisError as error:", IGNORE),
+    ],
+}  # fmt: skip
+#: Each mistake, as (edits, the expected conclusion, a line that the story must have).
+MISTAKES = {
+    "entry-id": (
+        [(ID, "path"), ("worker.py", "rds.write(path,", "rds.write(entry,")],
+        r"/in/\w.csv is missing",
+        r"mrds.py:\d+ +HSET slots 4000000000000-0 .* -> h1: 0",
+    ),
+    "path-without-the-host": ([(ID, "path")], "/in/a.csv on h1 and /in/a.csv on h2 are diff", ""),
+    "base-name": ([(ID, "self.ips[0] + os.path.basename(path)")], "/in/old/a.csv on h1 are", ""),
+    "hash-of-the-counts": (
+        [(ID, "self.ips[0] + hashlib.sha1(repr(counts).encode()).hexdigest()")],
+        "are different files",
+        "",
+    ),
+    "always-acknowledges": (
+        [("return accepted", "return True")],
+        "^h1, h2 and h3 end with ant=0 and the=0, but the files contain ant=1 and the=2: /in/a",
+        r"-> h3: the request is lost\n.*no more faults.*\n.* XACK",
+    ),
+    "replicates-only-the-paths": (
+        [("json.dumps(counts)", "path"),
+         ("json.loads(value)", "__import__('worker').words(value)")],
+        r"^get_counts\(\) failed on h2: .* exists on h1, but not on h2",
+        "",
+    ),
+    "keeps-the-counts-on-disk": (
+        [
+            ("json.dumps(counts)", "'/tmp/a'; open(value, 'w').write(json.dumps(counts))"),
+            ("json.loads(value)", "json.load(open(value))"),
+        ],
+        "exists on h1, but not on h2",
+        "",
+    ),
+    "writes-only-to-its-own-server": (
+        [("accepted = True", "return True")],
+        "must write its counts to every server",
+        "",
+    ),
+    "crashes-on-every-file": (
+        [("accepted = False", "raise NotImplementedError('Write this.')")],
+        "^The workers on h1 keep failing with NotImplementedError: Write this",
+        r"mrds.py:\d+ +raises NotImplementedError",
+    ),
+    "ignores-an-error-reply": (
+        [(WRITE, "server.hset('files', file, value)\n                accepted")],
+        "^The workers on h1 made no progress for 30 s",
+        r"mrds.py:\d+ +HSET files .* -> h1: error: WRONGTYPE",
+    ),
+    "numbers-the-files-in-redis": (
+        [(ID, "self.ips[0] + str(self.local.hsetnx('n', path, self.local.hlen('n')) * 0)"
+              " + self.local.hget('n', path)")],
+        "is missing",
+        "server on h. +restarts from its checkpoint",
+    ),
+    "repair-overwrites-new-counts": (
+        [(COPY, "target.restore(SLOTS, 0, source.dump(SLOTS), replace=True)")],
+        "is missing",
+        "RESTORE slots",
+    ),
+}  # fmt: skip
+
+
+@pytest.fixture
+def search(environment, ten_files, tmp_path):
+    """A function that searches a variant of lab 5's reference solution, or a given directory."""
+
+    def search(edits=(), **options):
+        folder = edits
+        if not isinstance(edits, Path):
+            edits = [edit if len(edit) == 3 else ("mrds.py", *edit) for edit in edits]
+            shutil.rmtree(folder := tmp_path / "submission", ignore_errors=True)
+            copy_with_edits(LAB / "reference", folder, [*NO_PANDAS, IMPORTS, *edits])
+        options = {"schedules": 20, "environment": environment, **options}
+        return grade(folder, ten_files, "search", 1, 300, **options)
+
+    return search
+
+
+def story(graded):
+    return "\n".join(trace.story(found)) if (found := trace.failure(graded)) else ""
+
+
+def details(graded):
+    return f"{graded.verdict}\n{story(graded)}\n{graded.outcome.output}"
+
+
+@large
+@pytest.mark.parametrize("name", STYLES)
+def test_a_correct_solution_passes_in_any_style(search, name):
+    graded = search(STYLES[name])
+    assert graded.verdict.result == "correct", details(graded)
+    assert re.match(r"Tried \d+ schedules: 3 .* and 20 at random", graded.outcome.search["covered"])
+
+
+@pytest.mark.parametrize("name", all_but(MISTAKES, "base-name", "always-acknowledges"))
+def test_each_mistake_is_found_and_explained(search, name):
+    edits, conclusion, line = MISTAKES[name]
+    graded = search(edits)
+    assert graded.verdict.result == "wrong", details(graded)
+    assert re.search(conclusion, graded.verdict.cause), details(graded)
+    assert re.search(line, story(graded)), details(graded)
+
+
+def test_the_search_uses_the_format_of_the_data_whatever_its_pattern(environment, tweets, tmp_path):
+    only_csv = ("worker.py", "with open(path) as file:", "with None as file:")
+    folder = copy_with_edits(LAB / "reference", tmp_path / "csv", [only_csv])
+    data = Data(f"{tweets}/00*")
+    graded = grade(folder, data, "search", 1, 300, environment=environment, replay="h1:add:a")
+    assert graded.verdict.cause.startswith("This schedule passes"), details(graded)
+
+
+def test_a_failure_is_minimal_and_replays_exactly(search):
+    # Redis lists its keys in a random order, and a UUID is random too.
+    name = "__import__('uuid').uuid4().hex + ''.join(self.local.execute_command('KEYS', '*'))"
+    setup = f"self.local.mset(dict.fromkeys('abcdef', 1)); worker = {name}\n        unread ="
+    edits = [("return accepted", "return True"), ("stream.py", "unread =", setup)]
+    found = search(edits).outcome.search
+    actions = found["schedule"].split(",")
+    assert search(edits, replay=found["schedule"]).outcome.search["steps"] == found["steps"]
+    assert (actions[0], [one for one in actions[1:] if ":" in one]) == (
+        "h1:add:a",
+        ["h1w1:request"] * 3,
+    )
+    shorter = search(edits, replay=",".join(actions[:-1])).verdict
+    assert (shorter.result, shorter.cause[:21]) == ("unknown", "This schedule passes.")
+
+
+@pytest.mark.parametrize(
+    ("code", "reason"),
+    [
+        ("rds.local.pubsub().subscribe('x')", "uses SUBSCRIBE in worker.py:"),
+        pytest.param(
+            "__import__('asyncio').new_event_loop()",
+            "opens a socket without redis-py's",
+            marks=large,
+        ),
+        pytest.param(
+            "__import__('multiprocessing').Lock()", "shares a lock between processes", marks=large
+        ),
+        pytest.param(
+            "global words; words = lambda path: ['other']", "Fix the words test first", marks=large
+        ),
+    ],
+)
+def test_a_solution_that_cannot_be_searched_is_not_failed(search, code, reason):
+    graded = search([first_in_run(code)])
+    assert graded.verdict.result == "unknown", details(graded)
+    assert reason in graded.verdict.cause
+
+
+@pytest.mark.needs("chromium", "chromium-driver")
+def test_the_page_steps_through_the_story_and_keeps_the_solutions_text_as_text(
+    search,
+    browser,  # noqa: F811
+    tmp_path,
+):
+    markup = "</script><img src=x onerror=alert(1)>"
+    graded = search([('SLOTS = "slots"', f"SLOTS = {markup!r}"), (ID, "os.urandom(4).hex()")])
+    (page := tmp_path / "page.html").write_text(trace.page(markup, graded.outcome.search))
+    browser.get(page.as_uri())
+    assert "ant0 of 1" in browser.find_element("css selector", "aside").text
+    browser.find_elements("css selector", ".row")[-1].click()
+    shown = browser.find_element("css selector", "aside").text
+    assert "ant2 of 1" in shown
+    assert markup in shown
+    browser.find_element("id", "back").click()
+    assert len(browser.find_elements("css selector", ".later")) == 1
+    assert not browser.find_elements("css selector", "img")
+    assert not browser.get_log("browser")
+
+
+@large
+def test_an_endless_loop_is_reported_with_its_line(search, monkeypatch, tmp_path):
+
+    edit = ("search/processes.py", "HANG_SECONDS = 10", "HANG_SECONDS = 0.5")
+    monkeypatch.setattr(
+        bubblewrap, "CODE", copy_with_edits(bubblewrap.CODE, tmp_path / "s", [edit])
+    )
+    graded = search([(COPY, "while True: pass")])
+    assert graded.verdict.result == "wrong", details(graded)
+    assert re.search(r"repair on h\d +mrds.py:\d+ +hangs here", story(graded))
+
+
+@pytest.mark.parametrize(
+    ("edits", "deleted", "conclusion"),
+    [
+        pytest.param((), (), "", marks=large),
+        pytest.param((), OLDER_LAYOUT, "", marks=large),
+        ((NOT_ATOMIC,), (), "h1 ends with .*, but the files contain"),
+        pytest.param(
+            (("mylib.lua", ADD_ONCE, "redis.call('SADD', done, entry) do"),),
+            (),
+            "was added twice",
+            marks=large,
+        ),
+        pytest.param((NO_TAKEOVER,), (), "made no progress for 90 s", marks=large),
+    ],
+    ids=["reference", "older-layout", "not-atomic", "no-deduplication", "no-takeover"],
+)
+def test_lab_2_is_searched_too(search, tmp_path, edits, deleted, conclusion):
+    graded = search(plant(Planted("search", "", edits=edits, deleted=deleted), tmp_path / "lab2"))
+    assert graded.verdict.result == ("wrong" if conclusion else "correct"), details(graded)
+    assert re.search(conclusion, graded.verdict.cause), details(graded)

@@ -1,0 +1,117 @@
+"""Finding submissions in the folders and archives that instructors download."""
+
+from __future__ import annotations
+
+import io
+import re
+import tarfile
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from faultline.course.grader import submissions
+from faultline.course.grader.submissions import CannotUnpack, Submission, find, unpack
+
+FILES = {"worker.py": "pass", "mylib.lua": "--"}
+
+
+def write(folder: Path, files: dict[str, str] = FILES) -> None:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+
+
+def pack(path: Path, files: dict[str, str | bytes]) -> bytes:
+    """Write a .zip file, and return its bytes."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with zipfile.ZipFile(path, "w") as archive:
+        for name, text in files.items():
+            archive.writestr(name, text)
+    return path.read_bytes()
+
+
+def found(given: Path, scratch: Path) -> dict[str, Submission]:
+    scratch.mkdir(exist_ok=True)
+    return {item.name: item for item in find(str(given), scratch, given / "grades")}
+
+
+def test_every_submission_is_found_or_rejected_with_a_reason(tmp_path: Path) -> None:
+    given = tmp_path / "given"
+    # These submissions are valid, although their layouts differ.
+    write(given / "plain")
+    write(given / "deeper/labs/lab2")
+    write(given / "Case", {"Worker.py": "pass", "Client.py": "pass"})
+    pack(given / "2020CSZ2445_Ada.zip", {f"x/{name}": text for name, text in FILES.items()})
+    pack(given / "Ben_12345_assignsubmission_file_/x.ZIP", {"a\\worker.py": "pass"})
+    pack(given / "both.zip", FILES)
+    write(given / "both")
+    with tarfile.open(given / "tar.tar.gz", "w:gz") as archive:
+        for name, text in FILES.items():
+            member = tarfile.TarInfo(f"./{name}")
+            member.size = len(text)
+            archive.addfile(member, io.BytesIO(text.encode()))
+    # These entries are either ambiguous or not submissions at all.
+    write(given / "two/old")
+    write(given / "two/new", {"worker.py": "other"})
+    write(given / "hidden/old")
+    write(given / "hidden", {"new.7z": ""})
+    write(given, {"report.pdf": "", "damaged.zip": "PK", ".DS_Store": "", "grades/runs.jsonl": ""})
+    write(given / "mac", {"__MACOSX/worker.py": "", ".git/worker.py": ""})
+    students = found(given, tmp_path / "scratch")
+
+    graded = {name: item for name, item in students.items() if not item.reason}
+    assert set(graded) == {
+        "plain", "deeper", "Case", "2020CSZ2445_Ada", "Ben_12345_assignsubmission_file_", "both",
+        "tar",
+    }  # fmt: skip
+    workers = [path for item in graded.values() for path in item.folder.glob("[Ww]orker.py")]
+    assert [path.read_text() for path in workers] == ["pass"] * len(graded)
+    assert graded["plain"].digest == graded["tar"].digest == graded["both"].digest
+    reasons = {
+        "two": "worker.py in 2 directories.*two/new, two/old",
+        "hidden": r"Cannot unpack hidden/new.7z.*\.zip",
+        "report": "worker.py is missing.* only report.pdf",
+        "damaged": "Cannot unpack damaged.zip: File is not a zip file",
+        "mac": "empty",
+    }
+    assert students.keys() - graded.keys() == reasons.keys()
+    for name, pattern in reasons.items():
+        assert re.search(pattern, students[name].reason)
+
+
+def test_an_archive_can_hold_one_submission_or_a_whole_class(tmp_path: Path) -> None:
+    ada = pack(tmp_path / "ada.zip", FILES)
+    pack(tmp_path / "all.zip", {"2026/ada_file_/x.zip": ada, "2026/ben_file_/worker.py": "pass"})
+    pack(tmp_path / "deep.zip", {"deep/lab2/worker.py": "pass"})
+    for name, names in (
+        ("ada.zip", {"ada"}), ("all.zip", {"ada_file_", "ben_file_"}), ("deep.zip", {"deep"})
+    ):  # fmt: skip
+        assert set(found(tmp_path / name, tmp_path / "scratch")) == names
+
+
+def test_a_folder_of_python_files_is_one_submission_even_if_worker_py_is_missing(
+    tmp_path: Path,
+) -> None:
+    files = {"client.py": "pass", "mrds.py": "pass"}
+    write(tmp_path / "ada", files)
+    pack(tmp_path / "ada.zip", files)
+    for name in ("ada", "ada.zip"):
+        (ada,) = found(tmp_path / name, tmp_path / "scratch").values()
+        assert ada.name == "ada"
+        assert re.match(f"worker.py is missing.* only {name}/client.py, {name}/mrds.py", ada.reason)
+
+
+def test_an_archive_cannot_escape_its_folder_or_exceed_the_size_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    inside = tmp_path / "a/b"
+    pack(tmp_path / "x.zip", {"../../out": "1", "/out": "2", "big": "0" * 100_000})
+    with pytest.raises(CannotUnpack, match=r"more than 50\.0 kB"):
+        unpack(tmp_path / "x.zip", inside, 50_000)
+    assert [path.name for path in tmp_path.rglob("out")] == ["out"]
+    assert (inside / "out").read_text() == "2"
+    # A nested archive shares one size limit with the archive that contains it.
+    pack(tmp_path / "given/ada/y.zip", {"x.zip": (tmp_path / "x.zip").read_bytes(), "y": "0" * 10})
+    monkeypatch.setattr(submissions, "STUDENT_BYTES", 150_000)
+    assert "Cannot unpack" in found(tmp_path / "given", tmp_path / "scratch")["ada"].reason

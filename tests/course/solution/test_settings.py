@@ -1,0 +1,84 @@
+"""The inventory's [solution] table, the files that hosts get, and the choice of experiments."""
+
+import io
+import shutil
+import tarfile
+from dataclasses import replace
+
+import pytest
+
+from faultline.course.experiments import report_pages, run_and_report
+from faultline.course.experiments.experiment_runner import Plan, answers
+from faultline.course.experiments.model import all_experiments
+from faultline.course.experiments.subject import subject
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Listener
+from provision.host.solution_files import code
+from provision.inventory.inventory_file import InventoryError, load
+from tests.course.experiments.test_report_pages import CRASHES
+from tests.netns import CHECKOUT
+
+
+@pytest.fixture
+def starter(tmp_path, monkeypatch):
+    shutil.copytree(CHECKOUT / "labs/starter", tmp_path, dirs_exist_ok=True)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("FAULTLINE_INVENTORY", raising=False)
+    return tmp_path / "inventory.toml"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        ("lab = 1", "", "lab is missing"),
+        ("lab = 1", "lab = 6", "between 1 and 5"),
+        ("lab = 1", "lab = 1\n[redis]\nport = 7000", "port does not apply to a solution"),
+        ("[cluster]", "[cluster]\ncounting = true", "counting does not apply"),
+        ("[cluster]", '[cluster]\nconnection = "ssh"', "only runs on this machine"),
+        ("lab = 1", 'lab = 1\n[[programs]]\nname = "driver"\ncommand = "x"', "is reserved"),
+    ],
+)
+def test_settings_that_a_solution_cannot_honor_are_refused(starter, old, new, message):
+    starter.write_text(starter.read_text().replace(old, new))
+    with pytest.raises(InventoryError, match=message):
+        load(starter)
+
+
+def test_hosts_get_the_code_but_not_data_results_or_environments(starter):
+    ignored = ("data/a.csv", "report/a.json", ".venv/a.py", "venv/pyvenv.cfg", "venv/bin/a.py")
+    shipped = ("helpers/words.py", "dictionary.txt", "data/stop.csv")
+    starter.write_text(starter.read_text() + 'files = ["data/stop.csv"]\n')
+    starter.with_name("book.txt").write_text("word " * 300_000)
+    for name in (*shipped, *ignored):
+        (starter.parent / name).parent.mkdir(parents=True, exist_ok=True)
+        (starter.parent / name).touch()
+    with tarfile.open(fileobj=io.BytesIO(code(load(starter)))) as tar:
+        names = set(tar.getnames())
+    assert {"worker.py", "mylib.lua", "config.json", *shipped} <= names
+    assert names.isdisjoint(("book.txt", *ignored))
+
+    starter.with_name("worker.py").unlink()
+    with pytest.raises(UsageError, match=r"no worker\.py"):
+        code(load(starter))
+
+
+def test_every_question_is_either_measured_or_skipped_with_a_reason(starter):
+    measured = subject()
+    skipped = {one.name: reason for one, reason in measured.skipped.items()}
+    assert sorted([*measured.experiments, *skipped]) == sorted(all_experiments())
+    assert skipped["partitions"] == "It needs a solution of lab 5."
+    assert "contract" in skipped["leases"]
+    with pytest.raises(UsageError, match="needs a solution of lab 5"):
+        run_and_report.report(Plan(starter.parent, True, 1, 1), Listener(), 5)
+    page = "\n".join(report_pages.markdown([CRASHES], ["Why? Because."]))
+    assert "## Skipped questions\n\n- Why? Because." in page
+
+
+def test_results_are_not_reused_after_an_edit(starter):
+    before = subject().experiments["crashes"]
+    result = replace(CRASHES, question=before.question, code=before.code)
+    for name in ("notes.txt", "verdict.json"):
+        starter.with_name(name).write_text("not code")
+    assert answers(result, subject().experiments["crashes"])
+    starter.with_name("mrds.py").write_text("# edited")
+    assert not answers(result, subject().experiments["crashes"])

@@ -1,0 +1,99 @@
+"""The verdict on a run with clients whose history is correct, given what happened on the hosts."""
+
+import pytest
+
+from faultline.history.checker import judge
+from faultline.history.circumstances import Circumstances
+from faultline.history.operation import OK, Operation
+from faultline.history.recorded_run import RecordedRun
+from faultline.testing.chaos.aftermath import Exits, NotReady, Readiness
+from faultline.testing.chaos.nemesis import Effect, StepOutcome
+from faultline.testing.chaos.scenario import Step
+from faultline.testing.chaos.scenario_runner import Aftermath
+from faultline.testing.chaos.search.search_rules import ClientRun, judge_run
+
+OPERATIONS = [
+    Operation("h1", kind, "x", at + offset, at + offset + 0.1, OK, at)
+    for at in (10, 12, 14)
+    for kind, offset in (("write", 0), ("read", 0.5))
+]
+KILL = {"id": "kill-1", "fault": "kill", "host": "h1", "target": "node", "text": "killed"}
+KILL |= {"began": 11, "ended": 11}
+HIT = StepOutcome(Step(1, "kill"), Effect.HIT)
+FAILED = StepOutcome(Step(2, "pause --for 1"), Effect.FAILED, error="node is not running")
+NOT_READY = Readiness([NotReady("h1", "node", "it keeps exiting:\nits log")])
+NO_EXITS = Exits()
+
+
+def judged(steps=(HIT,), *, exits=NO_EXITS, allow=(), is_strict=False, fault=KILL, **aftermath):
+    recorded = RecordedRun(OPERATIONS, Circumstances([fault], ["h1"], allow=allow))
+    result = judge_run(ClientRun(recorded, Aftermath(steps, **aftermath), exits, is_strict))
+    checked_again = judge(OPERATIONS, **vars(result.verdict.given))
+    assert checked_again.verdict == result.verdict.verdict
+    return result
+
+
+def exit_at(at):
+    return {"host": "h1", "process": "node", "at": at, "text": "exited with status 3"}
+
+
+def test_a_program_that_exits_while_the_clients_run_is_a_violation():
+    verdict = judged(exits=Exits([exit_at(13)])).verdict
+    assert repr(verdict) == "invalid: h1 node ended unexpectedly: exited with status 3"
+
+
+@pytest.mark.parametrize(
+    ("exits", "allow"),
+    [
+        (Exits([exit_at(9)]), []),
+        (Exits(while_full=[exit_at(13)]), []),
+        (Exits([exit_at(13)]), ["exits"]),
+    ],
+    ids=["before the clients", "on a full disk", "allowed"],
+)
+def test_an_exit_with_an_excuse_is_a_note(exits, allow):
+    verdict = judged(exits=exits, allow=allow).verdict
+    assert verdict
+    assert "exited with status 3" in str(verdict)
+
+
+def test_a_program_that_is_not_ready_is_a_violation_unless_it_is_allowed():
+    verdict = judged(readiness=NOT_READY).verdict
+    assert repr(verdict) == "invalid: node on h1 did not recover: it keeps exiting"
+    assert judged(readiness=NOT_READY, allow=["no-recovery"]).verdict
+
+
+def test_a_program_is_not_blamed_if_the_faults_could_not_be_healed():
+    verdict = judged(readiness=NOT_READY, heal_error="No route to h1.").verdict
+    assert repr(verdict) == "unknown: the faults could not be healed: No route to h1."
+
+
+@pytest.mark.parametrize(
+    "gap",
+    [{"readiness": Readiness(errors={"h2": "away"})}, {"exits": Exits(errors={"h2": "away"})}],
+)
+def test_a_host_that_cannot_be_asked_about_its_programs_makes_the_run_unknown(gap):
+    assert repr(judged(**gap).verdict) == "unknown: the programs on h2 could not be checked: away"
+
+
+def test_a_step_that_fails_is_a_note_unless_the_user_wrote_it():
+    random = judged([HIT, FAILED]).verdict
+    assert random
+    assert "note: `pause --for 1` failed: node is not running" in str(random)
+    written = judged([HIT, FAILED], is_strict=True).verdict
+    assert written.verdict == "unknown"
+    assert 'node is not running (if this is intended, pass allow="idle-faults")' in written.reason
+    assert judged([HIT, FAILED], is_strict=True, allow=["idle-faults"]).verdict
+
+
+def test_a_run_is_idle_if_no_fault_took_effect_and_nothing_else_is_wrong():
+    verdict, is_idle = judged([FAILED, StepOutcome(Step(3, "heal"), Effect.HIT)])
+    assert (verdict.verdict, is_idle) == ("unknown", True)
+    assert verdict.reason.startswith("no fault took effect")
+    assert not judged([FAILED], heal_error="No route to h1.").is_idle
+
+
+def test_a_run_is_idle_if_its_only_fault_fell_between_two_operations():
+    verdict, is_idle = judged(fault=KILL | {"fault": "pause", "ended": 11.5})
+    assert is_idle
+    assert verdict.reason.startswith("no operation ran during any fault")

@@ -1,0 +1,60 @@
+"""`fab chaos`, with simulated runs that fail if they kill a Redis server."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from faultline.all_commands import COMMANDS
+from faultline.cluster.runs.run_folders import folder_name
+from faultline.history.verdict import Verdict
+from faultline.testing.chaos import scenario
+from faultline.testing.chaos.checkers import judged
+from faultline.testing.chaos.nemesis import Effect, StepOutcome
+from faultline.testing.chaos.word_count_runs import PlayedJobs
+
+
+@pytest.fixture
+def chaos(tmp_path, monkeypatch):
+    """A function that runs the command with some options, and returns its reply."""
+    inventory = tmp_path / "inventory.toml"
+    inventory.write_text(
+        f'{Path("inventory.toml").read_text()}\n[runs]\nfolder = "{tmp_path}/runs"'
+    )
+    played = []
+
+    def play(_workload, plan, *_):
+        played.append(plan)
+        result = "invalid" if any("kill-redis" in step.run for step in plan.steps) else "valid"
+        steps = [StepOutcome(step, Effect.HIT) for step in plan.steps]
+        name = f"chaos-{len(played)}"
+        judgement = judged(folder_name(name, 0), "") | {"verdict": result}
+        verdict = Verdict(result, "")
+        return PlayedJobs(
+            plan, verdict, steps, name=name, start=0, end=0, judgement=judgement, files={}
+        )
+
+    monkeypatch.setattr("faultline.testing.chaos.run_series.play", play)
+    monkeypatch.setattr("faultline.testing.chaos.run_series.clock", lambda: 100 * len(played))
+    return lambda **options: COMMANDS["chaos"].reply(str(inventory), options)
+
+
+def test_each_run_is_saved_with_its_seed(chaos, tmp_path):
+    reply = chaos(runs=2, seed=7, faults="partition")
+    assert (reply.code, [run["seed"] for run in reply.answer["runs"]]) == (0, [7, 8])
+    for run in reply.answer["runs"]:
+        facts = json.loads((tmp_path / "runs" / run["run"] / "run.json").read_text())
+        assert facts["seed"] == run["seed"]
+
+
+def test_an_invalid_run_gets_its_smallest_scenario_and_the_next_run_still_happens(chaos):
+    reply = chaos(runs=2, seed=1, faults="kill-redis,kill-worker", workload="stream")
+    assert (reply.code, len(reply.answer["runs"])) == (1, 2)
+    smallest = scenario.load(Path(reply.answer["runs"][0]["smallest"]).read_text(), "smallest")
+    assert smallest.workload == "stream"
+    assert [step.words[0] for step in smallest.steps] == ["kill-redis"]
+
+
+def test_shrinking_can_be_turned_off(chaos):
+    (run,) = chaos(seed=1, faults="kill-redis", no_shrink=True).answer["runs"]
+    assert "smallest" not in run

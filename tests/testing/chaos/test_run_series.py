@@ -1,0 +1,117 @@
+"""The loop that both workloads share, with a fake workload and a fake cluster."""
+
+import itertools
+from contextlib import nullcontext
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from faultline import Error
+from faultline.history.recording import History
+from faultline.history.verdict import Verdict
+from faultline.testing.chaos.nemesis import Effect
+from faultline.testing.chaos.run_series import REDRAWS, Planned, play_series
+from faultline.testing.chaos.scenario import Scenario, Step
+from faultline.testing.chaos.scenario_runner import Played, play
+from faultline_common.reporting.result import Listener
+from provision.inventory.inventory_file import load
+
+KILL = Step(0, "kill-worker --host h1")
+PARTITION = Step(0, "partition --isolate h1 --for 1")
+REPLIES = {
+    "kill-worker": {"killed": [{"host": "h1", "target": "worker-0"}]},
+    "kill-driver": {"killed": [], "errors": [{"target": "h1 driver", "error": "not running"}]},
+    "partition": {"faults": [{"id": "partition-1", "host": "h1", "target": "partition-1"}]},
+}
+
+
+@pytest.fixture
+def workload(monkeypatch):
+    """A workload whose load does nothing. Its runs are valid, and keep their `Aftermath`."""
+    monkeypatch.setattr("faultline.testing.chaos.aftermath.HEAL_PAUSE_SECONDS", 0)
+    workload = Mock(inventory=load("inventory.toml"))
+    workload.save.return_value = Path("runs/saved")
+    workload.cluster.run.side_effect = lambda command, *_, **__: REPLIES[command]
+    workload.cluster.heal.return_value = {"healed": []}
+    workload.cluster.faults.return_value = {"faults": []}
+    history = History()
+    workload.load = Mock(history=history, running=nullcontext, begin=history.now)
+    workload.load.aim.side_effect = lambda step, *_: step
+    workload.load.judge.return_value = result()
+    workload.prepare.return_value = workload.load
+    return workload
+
+
+def result(**fields):
+    return Played(Scenario("none", 0, ()), Verdict("valid", ""), (), **fields)
+
+
+def aftermath_of(workload, *steps):
+    play(workload, Scenario("none", 0, steps), print)
+    return workload.load.judge.call_args.args[0]
+
+
+def effects(workload, *steps):
+    return [outcome.effect for outcome in aftermath_of(workload, *steps).steps]
+
+
+def test_a_step_takes_effect_only_if_its_command_hits_something(workload):
+    hit, missed = aftermath_of(workload, KILL, Step(0, "kill-driver")).steps
+    assert (hit.effect, missed.effect) == (Effect.HIT, Effect.FAILED)
+    assert "not running" in missed.error
+
+
+@pytest.mark.parametrize(("packets", "effect"), [(0, Effect.NO_TRAFFIC), (1, Effect.HIT)])
+def test_a_partition_takes_effect_only_if_a_packet_runs_into_it(workload, packets, effect):
+    workload.cluster.faults.return_value = {"faults": [{"id": "partition-1", "packets": packets}]}
+    assert effects(workload, PARTITION) == [effect]
+
+
+def test_the_load_can_skip_a_step_or_cancel_the_rest(workload):
+    def aim(step, _busy_seconds, stop):
+        if step == PARTITION:
+            stop.set()
+
+    workload.load.aim.side_effect = aim
+    late = Step(600, KILL.run)
+    assert effects(workload, KILL, PARTITION, late) == [Effect.SKIPPED, *[Effect.CANCELLED] * 2]
+    workload.cluster.run.assert_not_called()
+
+
+@pytest.mark.parametrize("stage", ["begin", "work", "aim"])
+def test_an_interrupted_run_starts_no_more_steps_and_heals_its_faults(workload, stage):
+    setattr(workload.load, stage, Mock(side_effect=KeyboardInterrupt))
+    with pytest.raises(KeyboardInterrupt):
+        play(workload, Scenario.of([PARTITION, Step(600, KILL.run)]), print)
+    workload.cluster.heal.assert_called_once_with(all=True)
+    assert "kill-worker" not in str(workload.cluster.run.call_args_list)
+
+
+def test_healing_is_repeated_until_it_succeeds(workload):
+    workload.cluster.heal.side_effect = [Error("No route to h1."), {"healed": []}]
+    assert aftermath_of(workload, KILL).heal_error == ""
+    assert workload.cluster.heal.call_count == 2
+
+
+def test_a_run_is_still_judged_if_healing_keeps_failing(workload):
+    workload.cluster.heal.side_effect = Error("No route to h1.")
+    assert aftermath_of(workload, KILL).heal_error == "No route to h1."
+
+
+def seeds_of_series(workload, runs, may_redraw):
+    scenario = Scenario("none", 0, ())
+    plans = (Planned(scenario, seed, may_redraw) for seed in itertools.count(1))
+    return [run.seed for run in play_series(workload, plans, runs, Listener())]
+
+
+@pytest.mark.parametrize(("may_redraw", "seeds"), [(True, [1, 3]), (False, [1, 2])])
+def test_a_run_whose_faults_had_no_effect_is_replaced_if_it_may_be(workload, may_redraw, seeds):
+    workload.load.judge.side_effect = [result(), result(is_idle=True), result()]
+    assert seeds_of_series(workload, 2, may_redraw) == seeds
+    assert workload.save.call_count == 2
+
+
+def test_a_series_ends_even_if_no_fault_ever_has_an_effect(workload):
+    workload.load.judge.return_value = result(is_idle=True)
+    assert seeds_of_series(workload, 1, may_redraw=True) == [REDRAWS + 1]
