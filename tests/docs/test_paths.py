@@ -124,8 +124,8 @@ def test_messages_and_comments_refer_to_pages_that_exist() -> None:
     assert {page for page in pages if not (CHECKOUT / page).exists()} == set()
 
 
-def test_the_contributing_guide_describes_every_package() -> None:
-    text = (CHECKOUT / "CONTRIBUTING.md").read_text()
+def test_the_architecture_page_describes_every_package() -> None:
+    text = (CHECKOUT / "docs/explanation/architecture.md").read_text()
     assert [name for name in PACKAGES if f"`{name}/" not in text] == []
 
 

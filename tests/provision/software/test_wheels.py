@@ -134,7 +134,7 @@ def test_the_pinned_versions_satisfy_pyproject(python: tuple[int, ...]) -> None:
     version = ".".join(map(str, python[:2]))
     for wanted in map(Requirement, project["dependencies"]):
         if wanted.marker is None or wanted.marker.evaluate({"python_version": version}):
-            # To fix a failure, regenerate requirements.txt as described in CONTRIBUTING.md.
+            # To fix a failure, regenerate requirements.txt (docs/contributing/common-changes.md).
             assert wanted.specifier.contains(pins[canonicalize_name(wanted.name)]), wanted
             assert wanted.extras <= pins.keys()
 

@@ -1,4 +1,4 @@
-"""Tests of the stepped cluster itself. The first test is the example in CONTRIBUTING.md."""
+"""Tests of the stepped cluster itself. The first is the example in docs/contributing/tests.md."""
 
 from __future__ import annotations
 
