@@ -13,7 +13,7 @@ from faultline.cluster.jobs.progress.top_words import read_top_words
 from faultline.cluster.jobs.progress.worker_statistics import Batch
 from faultline.cluster.observe.cluster_status import compose, follow_snapshots
 from faultline.cluster.observe.drift_explanation import explain
-from faultline.cluster.observe.timeline_chart import colour
+from faultline.cluster.observe.timeline.timeline_chart import colour
 from faultline.cluster.runs.per_second import merged, percentiles
 from faultline.cluster.wc_client.job_hosts import HostError
 from faultline.cluster.wc_client.replica_drift import latest_repair_text

@@ -7,7 +7,7 @@ import pytest
 
 from faultline.all_commands import COMMANDS
 from faultline.cluster.jobs.progress.run_recording import csv_text
-from faultline.cluster.observe import timeline_html, timeline_png
+from faultline.cluster.observe.timeline import timeline_html, timeline_png
 from faultline.cluster.runs.per_second import rows_since, seconds
 from faultline_common.files import json_lines
 from tests.cluster.runs import streams

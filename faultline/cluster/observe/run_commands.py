@@ -128,7 +128,7 @@ def timeline(
         raise RunError(_no_timeline(selected, folder))
     try:
         # These are slow to import, so check the options first.
-        from faultline.cluster.observe import timeline_chart, timeline_html, timeline_png  # noqa: PLC0415
+        from faultline.cluster.observe.timeline import timeline_chart, timeline_html, timeline_png  # noqa: PLC0415
     except ModuleNotFoundError as error:
         raise RunError(
             f"Drawing a timeline requires {error.name}. Install it with "

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Literal, Self, TypedDict
 
-from faultline.cluster.observe import timeline_chart
-from faultline.cluster.observe.timeline_chart import Timeline
+from faultline.cluster.observe.timeline import timeline_chart
+from faultline.cluster.observe.timeline.timeline_chart import Timeline
 
 Yes = Literal["higher", "lower", "right"]
 #: A run is "disturbed" if other programs use more than this fraction of the CPU.

@@ -27,7 +27,7 @@ from faultline.cluster.faults.fault_results import targets_hit
 from faultline.cluster.faults.kind import Kind
 from faultline.cluster.faults.registry import KINDS
 from faultline.cluster.jobs import generated_text
-from faultline.cluster.observe import timeline_chart
+from faultline.cluster.observe.timeline import timeline_chart
 from faultline.cluster.runs.run_folders import Run, RunFolders
 from faultline.cluster.wc_client.job_hosts import Answer
 from faultline.course.experiments.background_load import Meter
@@ -386,7 +386,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
     def plot_timeline(self, run: str) -> None:
         with self.meter.paused():
-            from faultline.cluster.observe import timeline_png  # noqa: PLC0415 - slow to import
+            from faultline.cluster.observe.timeline import timeline_png  # noqa: PLC0415 - slow to import
 
             timeline = timeline_chart.read_timeline(RunFolders(Path(run).parent).find(run))
             self.timeline = timeline_png.draw(timeline, everything=True)

@@ -12,7 +12,7 @@ from matplotlib.artist import Artist
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure, SubFigure
 
-from faultline.cluster.observe import timeline_chart
+from faultline.cluster.observe.timeline import timeline_chart
 from faultline.course.experiments.conclusions import BUSY_MARK, BUSY_NOTE, Verdicts, verdicts_by_arm
 from faultline.course.experiments.experiment_result import Divergence, ExperimentResult
 

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 from matplotlib.image import imread
 
-from faultline.cluster.observe import timeline_chart, timeline_html, timeline_png
-from faultline.cluster.observe.timeline_chart import Timeline, read_timeline
+from faultline.cluster.observe.timeline import timeline_chart, timeline_html, timeline_png
+from faultline.cluster.observe.timeline.timeline_chart import Timeline, read_timeline
 from faultline.cluster.runs.run_folders import Run
 
 

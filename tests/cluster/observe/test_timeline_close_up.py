@@ -9,9 +9,9 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any
 
-from faultline.cluster.observe import timeline_close_up
-from faultline.cluster.observe.timeline_chart import read_timeline
-from faultline.cluster.observe.timeline_close_up import Bar, CloseUp, ends
+from faultline.cluster.observe.timeline import close_up_layout
+from faultline.cluster.observe.timeline.close_up_layout import Bar, CloseUp, ends
+from faultline.cluster.observe.timeline.timeline_chart import read_timeline
 from faultline.cluster.runs.record_history import keep_history
 from faultline.cluster.runs.run_folders import Run
 from faultline.history.checker import judge
@@ -64,7 +64,7 @@ def test_short_operations_that_are_far_apart_are_as_wide_as_their_labels(tmp_pat
     assert close_up.spans == [("pause", "h1 node paused", 4, 8)]
     for bar in bars:
         left, right = (close_up.x[point] for point in ends(bar.operation))
-        assert right - left > timeline_close_up.CHARACTER * max(map(len, bar.lines))
+        assert right - left > close_up_layout.CHARACTER * max(map(len, bar.lines))
     for first, second in permutations((bar.operation for bar in bars), 2):
         is_left = close_up.x[ends(first)[1]] < close_up.x[ends(second)[0]]
         assert is_left == (first.ended < second.began)
@@ -90,9 +90,9 @@ def test_a_read_of_a_set_names_the_element_that_it_lacks(tmp_path: Path) -> None
 
 def test_hundreds_of_clients_do_not_make_the_picture_larger(tmp_path: Path) -> None:
     close_up, _ = close_up_of(saved(tmp_path, stale_read(clients=300)))
-    assert len(close_up.lanes) == timeline_close_up.LANES == 302 - close_up.hidden["client"]
+    assert len(close_up.lanes) == close_up_layout.LANES == 302 - close_up.hidden["client"]
     assert {"a", "b"} < close_up.lanes.keys()
-    assert round(close_up.width) == timeline_close_up.WIDTH
+    assert round(close_up.width) == close_up_layout.WIDTH
 
 
 def test_a_run_from_before_verdicts_had_evidence_still_shows_its_faults(tmp_path: Path) -> None:

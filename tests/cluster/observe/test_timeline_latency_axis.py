@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from matplotlib.figure import Figure
 
-from faultline.cluster.observe import timeline_png
-from faultline.cluster.observe.timeline_chart import Timeline
+from faultline.cluster.observe.timeline import timeline_png
+from faultline.cluster.observe.timeline.timeline_chart import Timeline
 
 
 @pytest.mark.parametrize(

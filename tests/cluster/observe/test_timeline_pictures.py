@@ -10,8 +10,8 @@ import pytest
 from selenium import webdriver
 
 from faultline.cluster.jobs.progress.run_recording import csv_text
-from faultline.cluster.observe import timeline_chart, timeline_html, timeline_png
-from faultline.cluster.observe.timeline_chart import Timeline
+from faultline.cluster.observe.timeline import timeline_chart, timeline_html, timeline_png
+from faultline.cluster.observe.timeline.timeline_chart import Timeline
 from faultline.cluster.runs import events
 from faultline.cluster.runs.per_second import rows_since, seconds
 from faultline.cluster.runs.run_folders import Run

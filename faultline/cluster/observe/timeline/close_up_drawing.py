@@ -13,8 +13,15 @@ import matplotlib as mpl
 from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 
-from faultline.cluster.observe import timeline_chart as chart
-from faultline.cluster.observe.timeline_close_up import CHARACTER, SKIP, Bar, CloseUp, Span, ends
+from faultline.cluster.observe.timeline import timeline_chart as chart
+from faultline.cluster.observe.timeline.close_up_layout import (
+    CHARACTER,
+    SKIP,
+    Bar,
+    CloseUp,
+    Span,
+    ends,
+)
 from faultline.history.linearizability.register_steps import effect
 from faultline.history.operation import OK, REGISTERS, Operation
 from faultline_common.reporting.formats import format_list

@@ -10,9 +10,9 @@ import matplotlib as mpl
 from matplotlib.figure import Figure
 from matplotlib.ticker import Locator, LogLocator, MaxNLocator, NullFormatter
 
-from faultline.cluster.observe import timeline_chart as chart
-from faultline.cluster.observe import timeline_lanes
-from faultline.cluster.observe.timeline_chart import Timeline
+from faultline.cluster.observe.timeline import close_up_drawing
+from faultline.cluster.observe.timeline import timeline_chart as chart
+from faultline.cluster.observe.timeline.timeline_chart import Timeline
 
 #: Sizes in inches: the image width, and the heights of an event lane, a panel and the margins.
 WIDTH, LANE, PANEL, REST = 16.0, 0.23, 1.8, 1.3
@@ -41,7 +41,7 @@ def draw(timeline: Timeline, *, everything: bool = False) -> bytes:
     lanes = chart.lanes(timeline, CHARACTER)
     heights = [LANE * lanes.count, *[PANEL] * len(panels)]
     with mpl.rc_context(STYLE):
-        width, top = timeline_lanes.size(timeline.close_up) if timeline.close_up else (WIDTH, 0)
+        width, top = close_up_drawing.size(timeline.close_up) if timeline.close_up else (WIDTH, 0)
         height = sum(heights) + REST + (top and top + TITLE)
         figure = Figure(figsize=(width, height), dpi=100, layout="constrained")
         title = f"{timeline.title}\n{timeline.finding}".strip()
@@ -51,7 +51,7 @@ def draw(timeline: Timeline, *, everything: bool = False) -> bytes:
             bottom = 1 - (top + TITLE) / height
             figure.text(y=1 - 0.1 / height, s=title, va="top", **style)
             axes = figure.add_axes((0, bottom, 1, top / height))
-            timeline_lanes.draw(axes, timeline.close_up)
+            close_up_drawing.draw(axes, timeline.close_up)
             figure.text(0.01, bottom, "The whole run", va="top", fontsize=13, fontweight="bold")
             figure.set_layout_engine("constrained", rect=(0, 0, 1, bottom - 0.3 / height))
         else:

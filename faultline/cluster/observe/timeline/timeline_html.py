@@ -9,9 +9,9 @@ from plotly import io as plotly_io  # type: ignore[import-untyped]
 from plotly.graph_objects import Figure, Scatter  # type: ignore[import-untyped]
 from plotly.subplots import make_subplots  # type: ignore[import-untyped]
 
-from faultline.cluster.observe import timeline_chart as chart
-from faultline.cluster.observe import timeline_lanes
-from faultline.cluster.observe.timeline_chart import Timeline
+from faultline.cluster.observe.timeline import close_up_drawing
+from faultline.cluster.observe.timeline import timeline_chart as chart
+from faultline.cluster.observe.timeline.timeline_chart import Timeline
 from faultline.history.operation import grouped
 
 #: Heights in pixels of an event lane, a panel, the gap between panels, and the margins.
@@ -105,7 +105,7 @@ def draw(timeline: Timeline, *, everything: bool = False) -> str:
     if close_up := timeline.close_up:  # its heading replaces the figure's title
         figure.update_layout(title_text="", margin_t=30, height=height + REST - 70)
         texts = {"reason": escape(close_up.reason, quote=False), "title": escape(timeline.title)}
-        body = CLOSE_UP.format(colour=chart.RED, picture=timeline_lanes.svg(close_up), **texts)
+        body = CLOSE_UP.format(colour=chart.RED, picture=close_up_drawing.svg(close_up), **texts)
     options = {"displaylogo": False, "responsive": True}
     body += plotly_io.to_html(figure, options, include_plotlyjs=True, full_html=False)
     return PAGE.format(title=escape(timeline.title), body=body)

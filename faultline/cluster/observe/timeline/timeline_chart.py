@@ -16,7 +16,7 @@ from textwrap import shorten
 from typing import Any
 
 from faultline.cluster.faults.registry import KINDS
-from faultline.cluster.observe.timeline_close_up import CloseUp, read_close_up, read_witness
+from faultline.cluster.observe.timeline.close_up_layout import CloseUp, read_close_up, read_witness
 from faultline.cluster.runs.record_history import client_events
 from faultline.cluster.runs.run_folders import HISTORY, Run
 from faultline_common.reporting.formats import format_duration
