@@ -129,3 +129,15 @@ def test_wheel_downloads_ignore_a_pip_module_in_the_working_directory(
     monkeypatch.chdir(tmp_path)
     wheels.download("", "3.11", "x86_64", tmp_path / "wheels", "--no-index")
     assert (tmp_path / "wheels").is_dir()
+
+
+@pytest.mark.parametrize("has_leftovers", [False, True])
+def test_a_moved_program_runs_under_its_old_name(has_leftovers: bool, tmp_path: Path) -> None:
+    # `git pull` leaves the directory of a moved package behind if it contains bytecode.
+    (tmp_path / "chaos/cuts/__pycache__").mkdir(parents=True)
+    leftovers = [str(tmp_path)] if has_leftovers else []
+    program = (
+        f"import faultline, runpy; faultline.__path__ += {leftovers};"
+        " runpy.run_module('faultline.chaos.cuts', run_name='__main__')"
+    )
+    assert "--links" in python(tmp_path, "-c", program, "--help")

@@ -1,0 +1,32 @@
+"""A cluster that runs a solution keeps its counts through an upgrade."""
+
+import pytest
+
+from tests.course.grader.planted import NO_PANDAS, copy_with_edits
+from tests.end_to_end.old_versions import old_version
+from tests.large import large
+from tests.netns import CHECKOUT, netns_cluster
+
+pytestmark = pytest.mark.cluster
+
+#: A release whose hosts ran solutions with `python -m faultline.solution.host`.
+RELEASE = "f31f2504460a4b7bba17f6c4e12ac53dd9377e16"
+
+
+@large
+def test_a_solutions_job_can_be_verified_before_and_after_provisioning(tweets, tmp_path):
+    folder = copy_with_edits(CHECKOUT / "labs/lab5/reference", tmp_path / "solution", NO_PANDAS)
+    solution = {"lab": 5, "pip": ["redis==4.6.0"]}
+    with (
+        netns_cluster(folder, solution=solution, workers={"per_host": 1}) as new,
+        old_version(new, RELEASE, tmp_path) as old,
+    ):
+        old.fab("provision")
+        old.fab("start-job", "--input", tweets, "--name", "old")
+        assert new.call("verify", "--job", "old")["verdict"] == "valid"
+
+        new.fab("provision")
+        assert new.call("verify", "--job", "old")["verdict"] == "valid"
+
+        new.fab("start-job", "--input", tweets, "--name", "new")
+        assert new.call("verify", "--job", "new")["verdict"] == "valid"
