@@ -9,19 +9,12 @@ sys.path.insert(0, str(Path(__file__).with_name("_extensions")))
 gc.set_threshold(1_000_000)
 
 project = "faultline"
-extensions = ["myst_parser", "sphinx.ext.autodoc", "generated_reference", "navigation"]
+extensions = ["myst_parser", "navigation", "option_targets"]
 
 # Render the pages as GitHub does, including its anchors for headings.
 myst_heading_anchors = 4
 smartquotes = False
 highlight_language = "none"
-
-default_role = "literal"  # docstrings put code in single backticks
-autodoc_member_order = "bysource"
-python_use_unqualified_type_names = True
-maximum_signature_line_length = 160
-add_module_names = False
-toc_object_entries = False
 
 html_theme = "furo"
 html_title = "faultline"

@@ -35,8 +35,6 @@ USER_FILES = {
     for name in ("fabfile", "fabric", "faultline", "wc", "random", "cleaning", "longest")
 }
 LINK = re.compile(r"\]\(([^)\s]+)\)")
-#: Marks a page whose headings only exist in the built site, where Sphinx checks the links to them.
-GENERATED = "<!-- generate:"
 #: File extensions. A dotted name that ends in one, such as `inventory.toml`, is not a module.
 SUFFIXES = {"json", "toml", "log", "md", "py"}
 
@@ -78,7 +76,7 @@ def missing(text: str, document: Path) -> list[str]:
             continue
         if not file.exists():
             found.append(target)
-        elif anchor and anchor not in anchors(file) and GENERATED not in file.read_text():
+        elif anchor and anchor not in anchors(file):
             found.append(f"#{anchor} in {target}")
     return found
 

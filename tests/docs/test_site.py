@@ -53,7 +53,8 @@ def test_the_reference_has_every_released_command_and_option(site):
         ("python", "Cluster.partition("),
         ("python", "judge_availability("),
         ("results", "attached (bool): True if the job already existed."),
-        ("wc", "usage: python -m wc top"),
+        ("results", "Also available under its old name, Ran."),
+        ("wc", "--limit LIMIT: Number of words, or 0 for all"),
     ],
 )
 def test_the_reference_shows_what_the_code_declares(site, page, entry):
