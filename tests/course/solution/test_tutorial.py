@@ -31,7 +31,7 @@ SANDBOX_PACKAGES = ("async_timeout", "msgspec", "psutil", "redis")
 
 
 def install(user, package):
-    """Install the wheel as the tutorial does, but with the packages that the tests already have."""
+    """Install the wheel for the student, with the packages that the tests already have."""
     shutil.copytree(CHECKOUT / "labs", user.home / "faultline/labs", dirs_exist_ok=True)
     environment = user.home / "labs"
     base = Path(sys.base_prefix, "bin", f"python3.{sys.version_info.minor}")
@@ -59,9 +59,7 @@ def install(user, package):
 @large
 def test_a_student_watches_a_first_attempt_count_files_twice(student, wheel):  # noqa: F811
     install(student, wheel)
-    setup, *steps = tutorial_steps(PAGE, (CHECKOUT / PAGE).read_text())
-    assert "pip install" in setup.script
-    for step in steps:
+    for step in tutorial_steps(PAGE, (CHECKOUT / PAGE).read_text()):
         code = int(any(text in step.output for text in FAILING))
         script = f". ~/labs/bin/activate; cd ~; [ ! -d my-lab5 ] || cd my-lab5\n{step.script}"
         printed = student.run(script, code)
