@@ -25,12 +25,14 @@ class Block:
 
 def shell_blocks(page, text):
     """Yield the blocks in ``text``, from top to bottom."""
-    block, fenced = None, False
+    block = None
+    fenced = False
     for number, line in enumerate(text.splitlines(), 1):
         if line.startswith("```"):
             if block:
                 yield block
-            block, fenced = None, not fenced
+            block = None
+            fenced = not fenced
         elif fenced and line.startswith("$ "):
             if block:
                 yield block
@@ -48,9 +50,10 @@ def shell_blocks(page, text):
 def tutorial_steps(page, text):
     """Return the shell blocks, plus a block that writes each file after "Save this as `NAME`:"."""
     blocks = list(shell_blocks(page, text))
-    for found in SAVED_FILE.finditer(text):
-        line = text.count("\n", 0, found.start()) + 1
-        blocks.append(Block(f"{page}:{line}", f"cat >{found[1]} <<'EOF'\n{found[2]}EOF\n"))
+    for saved_file in SAVED_FILE.finditer(text):
+        name, contents = saved_file.groups()
+        line = text.count("\n", 0, saved_file.start()) + 1
+        blocks.append(Block(f"{page}:{line}", f"cat >{name} <<'EOF'\n{contents}EOF\n"))
     return sorted(blocks, key=lambda block: int(block.location.rpartition(":")[2]))
 
 
@@ -59,11 +62,13 @@ def matches(printed, expected):
 
     `...` matches any text, and a number matches any number. Line wrapping is ignored.
     """
-    printed, position = " ".join(printed.split()), 0
+    printed = " ".join(printed.split())
+    position = 0
     for part in expected.split("..."):
         literals = NUMBER.split(" ".join(part.split()))[::2]
         pattern = re.compile(NUMBER.pattern.join(re.escape(text) for text in literals))
-        if not (found := pattern.search(printed, position)):
+        match = pattern.search(printed, position)
+        if not match:
             return False
-        position = found.end()
+        position = match.end()
     return True

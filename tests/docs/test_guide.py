@@ -141,7 +141,8 @@ def run_block(block, environment):
 def test_the_examples_print_their_documented_output(cluster, public):
     if not cluster.programs("h1"):  # the quickstart test has not run
         cluster.fab("provision")
-    blocks, mismatches = examples(cluster, public), []
+    blocks = examples(cluster, public)
+    mismatches = []
     assert len(blocks) > 30
 
     with forking_fab(CHECKOUT, fork_agents=True) as fab:

@@ -7,7 +7,9 @@ project's top-level directories. Bare names of source files are checked too.
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -34,6 +36,7 @@ USER_FILES = {
     f"{name}.py"
     for name in ("fabfile", "fabric", "faultline", "wc", "random", "cleaning", "longest")
 }
+COMMAND = re.compile(r"(?<![\w/.-])(?:\.venv/bin/)?fab ([a-z][a-z-]*)")
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 #: File extensions. A dotted name that ends in one, such as `inventory.toml`, is not a module.
 SUFFIXES = {"json", "toml", "log", "md", "py"}
@@ -59,32 +62,46 @@ def is_module(name: str) -> bool:
     return path.is_dir() or path.with_suffix(".py").exists()
 
 
-def missing(text: str, document: Path) -> list[str]:
-    """Return the broken references in ``text``."""
-    found = []
-    for line in code(text):
-        paths = (p.rstrip(".") for p in PATH.findall(line) if "NAME" not in p)
-        found += [p for p in paths if not (CHECKOUT / p).exists()]
-        found += [name for name in MODULE.findall(line) if not is_module(name)]
-        found += [name for name in SOURCE.findall(line) if name not in SOURCES | USER_FILES]
-        names = re.findall(r"(?<![\w/.-])(?:\.venv/bin/)?fab ([a-z][a-z-]*)", line)
-        found += [f"fab {name}" for name in names if name not in TASKS | {"help"}]
+def unknown_names(line: str) -> list[str]:
+    """Return the paths, modules, source files and commands in a line of code that do not exist."""
+    paths = [path.rstrip(".") for path in PATH.findall(line) if "NAME" not in path]
+    unknown = [path for path in paths if not (CHECKOUT / path).exists()]
+    unknown += [name for name in MODULE.findall(line) if not is_module(name)]
+    unknown += [name for name in SOURCE.findall(line) if name not in SOURCES | USER_FILES]
+    unknown += [f"fab {name}" for name in COMMAND.findall(line) if name not in TASKS | {"help"}]
+    return unknown
+
+
+def broken_links(text: str, document: Path) -> Iterator[str]:
+    """Yield the links to files or headings that do not exist."""
     for target in LINK.findall(text):
+        if ":" in target:  # another website
+            continue
+
         path, _, anchor = target.partition("#")
         file = document.parent / path if path else document
-        if ":" in target:
-            continue
         if not file.exists():
-            found.append(target)
+            yield target
         elif anchor and anchor not in anchors(file):
-            found.append(f"#{anchor} in {target}")
-    return found
+            yield f"#{anchor} in {target}"
 
 
+def missing(text: str, document: Path) -> list[str]:
+    """Return the broken references in ``text``."""
+    names = [name for line in code(text) for name in unknown_names(line)]
+    return [*names, *broken_links(text, document)]
+
+
+@cache
 def anchors(document: Path) -> set[str]:
     """Return the link anchors that GitHub generates for a page's headings."""
     headings = re.findall(r"^#+ (.*)$", document.read_text(), flags=re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", h.lower()).replace(" ", "-") for h in headings}
+    slugs = [re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings]
+
+    known = set(slugs)
+    for slug, count in Counter(slugs).items():  # repeated headings are numbered
+        known.update(f"{slug}-{number}" for number in range(1, count))
+    return known
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=lambda p: str(p.relative_to(CHECKOUT)))
