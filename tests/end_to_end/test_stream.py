@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.cluster.jobs import run_stream
+from faultline.cluster.jobs import rate_search
 from faultline.cluster.runs.events import DIVERGED_SECONDS
 from faultline.cluster.runs.per_second import rows_since, seconds
 from faultline_common.files import json_lines
@@ -134,10 +134,10 @@ def one_trial(monkeypatch):
     A real search depends on the machine's speed, so it is simulated in tests/cluster/jobs/stream/.
     """
     monkeypatch.setattr(
-        run_stream, "search", lambda keeps_up: (10, 20) if keeps_up(10) else (0, 10)
+        rate_search, "search", lambda keeps_up: (10, 20) if keeps_up(10) else (0, 10)
     )
-    monkeypatch.setattr(run_stream, "TRIAL_SECONDS", 0.5)
-    monkeypatch.setattr(run_stream, "LAG_SECONDS", math.inf)
+    monkeypatch.setattr(rate_search, "TRIAL_SECONDS", 0.5)
+    monkeypatch.setattr(rate_search, "LAG_SECONDS", math.inf)
 
 
 @shares_one_host

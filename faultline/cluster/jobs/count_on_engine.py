@@ -9,16 +9,16 @@ from __future__ import annotations
 import shlex
 import time
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Sequence
 from contextlib import ExitStack
-from operator import itemgetter
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, cast
 
 import msgspec
 
 from faultline.cluster.jobs import input_notes, input_patterns
 from faultline.cluster.jobs.job_lookup import IncompleteJobError
 from faultline.cluster.jobs.job_request import JobRequest, job_request
+from faultline.cluster.jobs.option_values import OptionValues, RawOptions, specified
 from faultline.cluster.jobs.progress.top_words import table
 from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import (
@@ -35,7 +35,8 @@ from provision.software import extension
 from wc.errors import AppError, CannotRunJob
 from wc.inputs.expand import InputError, expand_all
 from wc.jobs.input_findings import Findings, RecordNotes
-from wc.jobs.job_options import MAP_REDUCE_OPTIONS
+from wc.jobs.job_options import MAP_REDUCE_OPTIONS, Reading
+from wc.jobs.manifests.manifest import InputFile
 from wc.mapreduce.base_job import WARNING_PREFIX, Counters
 from wc.mapreduce.engines.base import Engine
 from wc.mapreduce.formats import contents
@@ -48,6 +49,7 @@ from wc.mapreduce.word_count_job import (
     map_tasks,
     reduce_tasks,
 )
+from wc.requests.word_count_request import option_name
 
 if TYPE_CHECKING:
     from faultline.cluster.jobs.start_job import JobResult
@@ -57,9 +59,15 @@ _NO_JOB = "the cluster does not keep the job. Count all the files into a new --o
 _NO_HOSTS = "the engine runs the tasks on its own workers"
 #: The options that need a faultline cluster, and why.
 CLUSTER_OPTIONS = {
-    **dict.fromkeys(("repair", "write_quorum", "publish", "commit"), _NO_REPLICAS),
-    **dict.fromkeys(("update", "replace"), _NO_JOB),
-    **dict.fromkeys(("local", "workers", "no_speculation"), _NO_HOSTS),
+    "repair": _NO_REPLICAS,
+    "write_quorum": _NO_REPLICAS,
+    "publish": _NO_REPLICAS,
+    "commit": _NO_REPLICAS,
+    "update": _NO_JOB,
+    "replace": _NO_JOB,
+    "local": _NO_HOSTS,
+    "workers": _NO_HOSTS,
+    "no_speculation": _NO_HOSTS,
     "name": "the result is identified by its --output",
     "no_wait": "the job only runs for as long as this command does",
 }
@@ -67,20 +75,22 @@ REDUCES = count(1, int(MAP_REDUCE_OPTIONS["reduces"].maximum or 0))
 
 
 def count_on_engine(
-    inventory: Inventory, inputs: list[str], given: Mapping[str, Any], top: int, listener: Listener
+    inventory: Inventory, inputs: list[str], raw_options: RawOptions, top: int, listener: Listener
 ) -> Result[JobResult]:
     """Count the words in files, write all of the counts to --output, and return the top ones.
 
-    ``given`` has the command's options. Only the defaults for jobs are taken from the inventory.
+    Only the defaults for jobs are taken from the inventory.
     """
-    options = {name: one for name, one in given.items() if one is not None and one is not False}
-    target = _target(options)
+    options = specified(raw_options)
+    target = _pop_target(options)
     reduces = REDUCES.optional("--reduces", options.pop("reduces", None), 0)
+
     if not inputs and inventory.job.input:
         inputs = input_patterns.of_inventory(inventory)
         listener.say(f"Counting {inventory.job.input} (from [job] input in {inventory.path}).")
     request = job_request(inventory, inputs, **options)
-    handle_hangup()  # Remove the intermediate files in that case too.
+
+    handle_hangup()  # Remove the intermediate files even if the terminal is closed.
     try:
         answer = _run(request, target, reduces, top, listener)
     except (CannotRunJob, InputError, OSError) as error:
@@ -89,72 +99,28 @@ def count_on_engine(
         raise IncompleteJobError(f"The job failed, and wrote no output. {error}") from None
     except KeyboardInterrupt:
         raise Interrupted("The job was interrupted. Run the command again to start over.") from None
-    words, rate = plural(answer["distinct"], "distinct word"), answer["bytes"] / answer["seconds"]
-    listener.say(
-        f"complete: {words} ({answer['tokens']:,} total) in {format_duration(answer['seconds'])} "
-        f"({format_size(rate)}/s)"
-    )
+
+    listener.say(_summary(answer))
     listener.say(f"To check the counts, run `fab verify --output {shlex.quote(target.output)}`.")
-    return Result(answer, table(answer["words"]) if top else ())
+    word_table = table(answer["words"]) if top else ()
+    return Result(answer, word_table)
 
 
-def _run(
-    request: JobRequest, target: Target, reduces: int, top: int, listener: Listener
-) -> JobResult:
-    """Plan a job, run it and publish its output."""
-    began, findings, reading = time.monotonic(), Findings(listed=time.time()), request.reading
-    target.check()
-    with listener.activity() as show:
-        files = expand_all(
-            request.input.split("\n"),
-            reading,
-            findings,
-            progress=lambda seen: show(f"checking the input: {plural(seen, 'file')}"),
-        )
-    input_notes.require_field(reading, findings)
-    size, task_bytes = sum(file.size for file in files), request["split_size"]
-    batches = map_tasks(files, reading, 0 if task_bytes == "auto" else task_bytes)
-    job = WordCountJob(batches, reduces or reduce_tasks(files), target.new_folder(), reading, top)
-    listener.say(
-        f"counting on {target.engine}: {plural(len(files), 'file')}, {format_size(size)}, "
-        f"{plural(len(batches), 'map task')}, {plural(job.reduces, 'reduce task')}"
-    )
-    notes = input_notes.report(findings, listener)
-    _provide_extension(listener)
-    with ExitStack() as cleanup:
-        with running(job, target, cleanup) as (engine, job):
-            counted = _run_tasks(engine, job, size, listener)
-        input_notes.require_field(reading, findings, _record_notes(counted))
-        contents.record(job.output, escapes=False, quoted=True)
-        CountedInput(files, reading, request.input, findings.listed).save(job.output)
-        publish(job, output := absolute(target.output))
-    notes |= input_notes.report_records(reading, _record_notes(counted), listener)
-    words = _prefixed(counted, WORD_PREFIX).items()
-    return cast("JobResult", notes) | {
-        "engine": target.engine,
-        "output": output,
-        "complete": True,
-        "words": sorted(words, key=itemgetter(1, 0), reverse=True)[:top],
-        "distinct": counted["distinct"],
-        "tokens": counted["tokens"],
-        "bytes": size,
-        "maps": len(batches),
-        "reduces": job.reduces,
-        "shuffled": counted["shuffled"],
-        "seconds": time.monotonic() - began,
-        "warnings": sorted(_prefixed(counted, WARNING_PREFIX)),
-    }
-
-
-def _target(options: dict[str, Any]) -> Target:
+def _pop_target(options: OptionValues) -> Target:
     """Remove the options that say where the job runs from ``options``, and return them.
 
     Raises UsageError if --output is missing, or if an option needs a faultline cluster.
     """
-    engine, address, output, folder = (str(options.pop(name, "")) for name in Target._fields)
-    for name in sorted(options.keys() & CLUSTER_OPTIONS.keys()):
+    engine = str(options.pop("engine", ""))
+    address = str(options.pop("address", ""))
+    output = str(options.pop("output", ""))
+    folder = str(options.pop("folder", ""))
+
+    unsupported = [name for name in options if name in CLUSTER_OPTIONS]
+    if unsupported:
+        name = min(unsupported)
         raise UsageError(
-            f"--{name.replace('_', '-')} cannot be used with --engine {engine}, because "
+            f"{option_name(name)} cannot be used with --engine {engine}, because "
             f"{CLUSTER_OPTIONS[name]}."
         )
     if not output:
@@ -162,7 +128,73 @@ def _target(options: dict[str, Any]) -> Target:
             f"--engine {engine} requires --output. Specify a new directory for the counts, or a "
             "URL such as s3://bucket/counts."
         )
-    return Target(engine, address, output, folder and absolute(folder))
+    return Target(engine, address, output, folder=absolute(folder) if folder else "")
+
+
+def _run(
+    request: JobRequest, target: Target, reduces: int, top: int, listener: Listener
+) -> JobResult:
+    """Plan a job, run it and publish its output. If ``reduces`` is 0, the input size decides."""
+    started_at = time.monotonic()
+    findings = Findings(listed=time.time())
+    reading = request.reading
+    target.check()
+
+    files = _list_files(request.input, reading, findings, listener)
+    input_bytes = sum(file.size for file in files)
+    split_bytes = 0 if request["split_size"] == "auto" else request["split_size"]
+    batches = map_tasks(files, reading, split_bytes)
+    job = WordCountJob(batches, reduces or reduce_tasks(files), target.new_folder(), reading, top)
+
+    listener.say(
+        f"counting on {target.engine}: {plural(len(files), 'file')}, {format_size(input_bytes)}, "
+        f"{plural(len(batches), 'map task')}, {plural(job.reduces, 'reduce task')}"
+    )
+    notes = input_notes.report(findings, listener)
+    _provide_extension(listener)
+
+    with ExitStack() as cleanup:
+        with running(job, target, cleanup) as (engine, job):
+            counters = _run_tasks(engine, job, input_bytes, listener)
+        record_notes = _record_notes(counters)
+        input_notes.require_field(reading, findings, record_notes)
+
+        # Describe the output and its input, so that `fab verify` can check it later.
+        contents.record(job.output, escapes=False, quoted=True)
+        CountedInput(files, reading, request.input, findings.listed).save(job.output)
+        output = absolute(target.output)
+        publish(job, output)
+
+    notes |= input_notes.report_records(reading, record_notes, listener)
+    return cast("JobResult", notes) | {
+        "engine": target.engine,
+        "output": output,
+        "complete": True,
+        "words": _top_words(counters, top),
+        "distinct": counters["distinct"],
+        "tokens": counters["tokens"],
+        "bytes": input_bytes,
+        "maps": len(batches),
+        "reduces": job.reduces,
+        "shuffled": counters["shuffled"],
+        "seconds": time.monotonic() - started_at,
+        "warnings": sorted(_with_prefix(counters, WARNING_PREFIX)),
+    }
+
+
+def _list_files(
+    globs: str, reading: Reading, findings: Findings, listener: Listener
+) -> list[InputFile]:
+    """List and check the input files. Whatever is noticed about them is added to ``findings``."""
+    with listener.activity() as show:
+
+        def show_progress(file_count: int) -> None:
+            show(f"checking the input: {plural(file_count, 'file')}")
+
+        files = expand_all(globs.split("\n"), reading, findings, progress=show_progress)
+
+    input_notes.require_field(reading, findings)
+    return files
 
 
 def _provide_extension(listener: Listener) -> None:
@@ -174,28 +206,62 @@ def _provide_extension(listener: Listener) -> None:
             listener.warn(f"warning: Cannot build the C extension. {error}")
 
 
-def _run_tasks(engine: Engine, job: WordCountJob, size: int, listener: Listener) -> Counters:
+def _run_tasks(engine: Engine, job: WordCountJob, input_bytes: int, listener: Listener) -> Counters:
     """Run the map and reduce tasks, showing their progress and warnings, and sum their counters."""
-    counted: Counters = Counter()
+    tasks_by_phase: dict[str, Sequence[str | int]] = {
+        "map": list(job.splits),
+        "reduce": range(job.reduces),
+    }
+    totals: Counters = Counter()
+
     with listener.activity() as show:
-        for method, names in (("map", list(job.splits)), ("reduce", range(job.reduces))):
-            show(f"{method} 0/{len(names):,}")
-            for done, counters in enumerate(engine.run(job, method, names), 1):
-                for warning in _prefixed(counters, WARNING_PREFIX):
-                    if not counted[f"{WARNING_PREFIX}{warning}"]:
-                        listener.warn(f"warning: {warning}")
-                counted.update(counters)
-                read = f"{format_size(counted['bytes'])} of {format_size(size)} counted"
-                show(f"{method} {done:,}/{len(names):,}, {read}")
-    return counted
+        for phase, tasks in tasks_by_phase.items():
+            show(f"{phase} 0/{len(tasks):,}")
+            for finished, task_counters in enumerate(engine.run(job, phase, tasks), start=1):
+                _show_new_warnings(task_counters, totals, listener)
+                totals.update(task_counters)
+
+                counted = f"{format_size(totals['bytes'])} of {format_size(input_bytes)} counted"
+                show(f"{phase} {finished:,}/{len(tasks):,}, {counted}")
+    return totals
 
 
-def _record_notes(counted: Counters) -> RecordNotes:
+def _show_new_warnings(task_counters: Counters, totals: Counters, listener: Listener) -> None:
+    """Show a task's warnings, except for those that earlier tasks have added to ``totals``."""
+    for warning in _with_prefix(task_counters, WARNING_PREFIX):
+        if not totals[WARNING_PREFIX + warning]:
+            listener.warn(f"warning: {warning}")
+
+
+def _top_words(counters: Counters, limit: int) -> list[tuple[str, int]]:
+    """Return the most frequent words. Ties are in reverse alphabetical order."""
+    counts = _with_prefix(counters, WORD_PREFIX)
+    words = sorted(counts, key=lambda word: (counts[word], word), reverse=True)
+    return [(word, counts[word]) for word in words[:limit]]
+
+
+def _record_notes(counters: Counters) -> RecordNotes:
+    """Add up the tasks' notes, which each task reports as JSON in the name of a counter."""
     total = RecordNotes()
-    for notes in Counter(_prefixed(counted, NOTES_PREFIX)).elements():
-        total.add(msgspec.json.decode(notes, type=RecordNotes))
+    for encoded_notes, occurrences in _with_prefix(counters, NOTES_PREFIX).items():
+        notes = msgspec.json.decode(encoded_notes, type=RecordNotes)
+        for _ in range(occurrences):
+            total.add(notes)
     return total
 
 
-def _prefixed(counters: Counters, prefix: str) -> dict[str, int]:
-    return {name[len(prefix) :]: n for name, n in counters.items() if name.startswith(prefix)}
+def _with_prefix(counters: Counters, prefix: str) -> dict[str, int]:
+    """Return the counters whose names start with ``prefix``, by the rest of their names."""
+    return {
+        name.removeprefix(prefix): value
+        for name, value in counters.items()
+        if name.startswith(prefix)
+    }
+
+
+def _summary(answer: JobResult) -> str:
+    """Describe a finished job in one line."""
+    distinct_words = plural(answer["distinct"], "distinct word")
+    duration = format_duration(answer["seconds"])
+    throughput = format_size(answer["bytes"] / answer["seconds"])
+    return f"complete: {distinct_words} ({answer['tokens']:,} total) in {duration} ({throughput}/s)"

@@ -7,8 +7,18 @@ from collections.abc import Sequence
 from itertools import accumulate
 from pathlib import Path
 
-#: Files repeat one block of text, which has this many lines, words per line and distinct words.
-LINES, LINE_WORDS, VOCABULARY = 1200, 100, 20_000
+#: The number of distinct words.
+VOCABULARY = 20_000
+#: The files that `make` writes repeat one block of text, which has this shape.
+BLOCK_LINES = 1200
+WORDS_PER_LINE = 100
+
+#: The possible numbers of words in a line from `random_words`.
+WORD_COUNTS = (0, 4, 200, 6_000, 60_000, 200_000)
+#: Turns a number into a word, whose letters take one, two or three bytes in UTF-8.
+DIGITS_TO_LETTERS = str.maketrans("0123456789", "abcdefäßλ語")
+#: `add_random` spreads its files over this many subdirectories.
+SUBDIRECTORIES = 3
 
 
 def make(folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
@@ -17,34 +27,58 @@ def make(folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
     ``megabytes`` is their total size, and ``sizes`` gives their relative sizes.
     """
     if not folder.exists():
-        rng = random.Random(1)  # noqa: S311 - fixed seed
-        words = [f"word{number}" for number in range(VOCABULARY)]
-        weights = [1 / (number + 1) for number in range(VOCABULARY)]
-        lines = [" ".join(rng.choices(words, weights, k=LINE_WORDS)) for _ in range(LINES)]
-        twice = memoryview("".join(f"{line}\n" for line in lines * 2).encode())
-        starts = [0, *accumulate(len(line) + 1 for line in lines)]
-        folder.mkdir()
-        for number, size in enumerate(sizes):
-            # Start each file on a different line, so that counting the wrong file is detected.
-            first = starts[number % LINES]
-            block = twice[first : first + starts[-1]]
-            remaining = int(megabytes * 1e6 * size / sum(sizes))
-            with (folder / f"{number:07}.txt").open("wb") as file:
-                while remaining > 0:
-                    remaining -= file.write(block[:remaining])
+        total = sum(sizes)
+        _write_files(folder, [int(megabytes * 1e6 * size / total) for size in sizes])
     return f"{folder}/*.txt"
+
+
+def _write_files(folder: Path, file_sizes: Sequence[int]) -> None:
+    """Create a directory with a text file of each size, in bytes."""
+    lines = _block_lines()
+    block = b"".join(lines)
+    line_offsets = list(accumulate((len(line) for line in lines), initial=0))
+    # With two copies of the block, any rotation of it is a slice, which needs no copying.
+    two_blocks = memoryview(block + block)
+
+    folder.mkdir()
+    for number, size in enumerate(file_sizes):
+        # Start each file on a different line, so that counting the wrong file is detected.
+        start = line_offsets[number % BLOCK_LINES]
+        rotated_block = two_blocks[start : start + len(block)]
+
+        with (folder / f"{number:07}.txt").open("wb") as file:
+            remaining = size
+            while remaining > 0:
+                remaining -= file.write(rotated_block[:remaining])
+
+
+def _block_lines() -> list[bytes]:
+    """Return the same random lines every time. Their words follow Zipf's law, like real text."""
+    rng = random.Random(1)  # noqa: S311 - fixed seed
+    vocabulary = [f"word{number}" for number in range(VOCABULARY)]
+    weights = [1 / rank for rank in range(1, VOCABULARY + 1)]
+
+    lines = []
+    for _ in range(BLOCK_LINES):
+        words = rng.choices(vocabulary, weights, k=WORDS_PER_LINE)
+        lines.append(" ".join(words).encode() + b"\n")
+    return lines
 
 
 def random_words(rng: random.Random) -> str:
     """Return a line of up to 200,000 random words in mixed alphabets, with skewed frequencies."""
-    words = rng.choice((0, 4, 200, 6_000, 60_000, 200_000))
-    numbers = " ".join(str(int(rng.paretovariate(0.5)) % VOCABULARY) for _ in range(words))
-    return numbers.translate(str.maketrans("0123456789", "abcdefäßλ語")) + "\n"
+    word_count = rng.choice(WORD_COUNTS)
+    numbers = [int(rng.paretovariate(0.5)) % VOCABULARY for _ in range(word_count)]
+    line = " ".join(map(str, numbers))
+    return line.translate(DIGITS_TO_LETTERS) + "\n"
 
 
 def add_random(folder: Path, rng: random.Random, files: int) -> None:
-    """Add sequentially numbered files of random words, spread over three subdirectories."""
-    first = max((int(file.stem) + 1 for file in folder.rglob("*.txt")), default=0)
-    for number in range(first, first + files):
-        (folder / f"d{number % 3}").mkdir(parents=True, exist_ok=True)
-        (folder / f"d{number % 3}/{number}.txt").write_text(random_words(rng), "utf-8")
+    """Add sequentially numbered files of random words, spread over several subdirectories."""
+    used_numbers = [int(file.stem) for file in folder.rglob("*.txt")]
+    first_number = max(used_numbers, default=-1) + 1
+
+    for number in range(first_number, first_number + files):
+        subdirectory = folder / f"d{number % SUBDIRECTORIES}"
+        subdirectory.mkdir(parents=True, exist_ok=True)
+        (subdirectory / f"{number}.txt").write_text(random_words(rng), "utf-8")

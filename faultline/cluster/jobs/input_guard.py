@@ -24,6 +24,7 @@ from wc.requests.job_requests import ReadSpec
 STATE_FILE_START = b"SQLite format 3\0"
 #: The first bytes of each format of `fab top --output`.
 EXPORT_STARTS = (b"word\tcount\n", b'\xef\xbb\xbf"word","count"\n', b'{"word": ')
+#: How much of a file to read in order to recognize these formats.
 HEAD_BYTES = 64
 
 
@@ -34,7 +35,7 @@ def require_not_input(
 
     ``hosts`` are the replicas from which the jobs are being exported.
     """
-    if not output.exists() or _head(output).startswith(STATE_FILE_START):
+    if not output.exists() or _first_bytes(output).startswith(STATE_FILE_START):
         return
 
     for job in jobs:
@@ -58,8 +59,9 @@ def _require_uncounted(
         )
 
     # A host may be down or gone, and hosts cannot list the files of every kind of stream.
+    # In that case, only overwrite a file that looks like an earlier export.
     is_unknown = len(replies) < len(origins)
-    if is_unknown and not _head(output).startswith(EXPORT_STARTS):
+    if is_unknown and not _first_bytes(output).startswith(EXPORT_STARTS):
         raise UsageError(
             f"Cannot write to {output}, because it matches the input of job {job} and may have "
             "been counted. Choose another file."
@@ -79,6 +81,7 @@ def _input_names(globs: str, file: Path) -> list[str]:
 
 
 def _local_matches(glob: str) -> Iterator[str]:
+    """Yield the paths on this machine that match a glob. A URL matches nothing."""
     if os.path.isfile(glob):  # File names can contain brackets.
         yield glob
     elif os.path.isabs(glob):
@@ -86,7 +89,8 @@ def _local_matches(glob: str) -> Iterator[str]:
             yield path
 
 
-def _head(path: Path) -> bytes:
+def _first_bytes(path: Path) -> bytes:
+    """Return the start of a file, or nothing if we are not allowed to read it."""
     with suppress(PermissionError), path.open("rb") as file:
         return file.read(HEAD_BYTES)
     return b""

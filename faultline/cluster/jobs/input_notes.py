@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sized
+from itertools import chain
 from typing import Any, TypedDict
 
 import msgspec
@@ -67,39 +68,65 @@ class InputNotes(TypedDict, total=False):
 
 
 def report(findings: Findings, listener: Listener) -> InputNotes:
-    """Show the findings, and return them for the command's result."""
-    notes = InputNotes()
-    if skipped := sorted(findings.skipped.items()):
-        notes["skipped_rows"] = {without_secret(path): rows for path, rows in skipped}
-    for path, rows in skipped[:MAX_LISTED]:
-        listener.say(f"{printable(path)}: skipped {_describe(rows)}")
-    if more := len(skipped[MAX_LISTED:]):
-        listener.say(f"Title rows or empty rows were also skipped in {plural(more, 'other file')}.")
-    for message in findings.uncommitted_notes():
-        notes["skipped_directories"] = sorted(findings.uncommitted)
-        listener.say(message)
-    if unchecked := sorted(findings.unchecked):
-        notes["unchecked_ends"] = [*map(without_secret, unchecked)]
-        listener.say(
-            f"{plural(len(unchecked), 'compressed file was', 'compressed files were')} not checked "
-            "for empty rows at the end. Any such rows are skipped."
-        )
-    if unclear := sorted(findings.unclear.items()):
-        notes["unclear_headers"] = {without_secret(path): lines for path, lines in unclear}
-    for path, (used, other) in unclear[:MAX_LISTED]:
-        listener.warn(
-            f"warning: {printable(path)}: Line {used} is used as the header, but line {other} "
-            "looks like one too. If it is, the counts will be wrong. Delete the extra line and "
-            "count the file again."
-        )
-    if more := len(unclear[MAX_LISTED:]):
-        listener.warn(f"warning: The header is also unclear in {plural(more, 'other file')}.")
+    """Show what planning noticed about the files, and return it for the command's result."""
+    notes = _report_skipped_rows(findings, listener)
+    notes |= _report_skipped_directories(findings, listener)
+    notes |= _report_unchecked_ends(findings, listener)
+    notes |= _report_unclear_headers(findings, listener)
     notes |= _report_repeated_columns(findings, listener)
     notes |= _report_lfs_pointers(findings, listener)
+
     if hint := _hint(findings):
-        notes["hint"] = hint
         listener.say(hint)
+        notes["hint"] = hint
     return notes
+
+
+def _report_skipped_rows(findings: Findings, listener: Listener) -> InputNotes:
+    skipped = sorted(findings.skipped.items())
+    if not skipped:
+        return {}
+
+    for path, rows in skipped[:MAX_LISTED]:
+        listener.say(f"{printable(path)}: skipped {_describe_skipped(rows)}")
+    if len(skipped) > MAX_LISTED:
+        listener.say(f"Title rows or empty rows were also skipped in {_other_files(skipped)}.")
+    return {"skipped_rows": {without_secret(path): rows for path, rows in skipped}}
+
+
+def _report_skipped_directories(findings: Findings, listener: Listener) -> InputNotes:
+    if not findings.uncommitted:
+        return {}
+
+    for message in findings.uncommitted_notes():
+        listener.say(message)
+    return {"skipped_directories": sorted(findings.uncommitted)}
+
+
+def _report_unchecked_ends(findings: Findings, listener: Listener) -> InputNotes:
+    paths = sorted(findings.unchecked)
+    if not paths:
+        return {}
+
+    files_were = plural(len(paths), "compressed file was", "compressed files were")
+    listener.say(f"{files_were} not checked for empty rows at the end. Any such rows are skipped.")
+    return {"unchecked_ends": [without_secret(path) for path in paths]}
+
+
+def _report_unclear_headers(findings: Findings, listener: Listener) -> InputNotes:
+    unclear = sorted(findings.unclear.items())
+    if not unclear:
+        return {}
+
+    for path, (header_line, other_line) in unclear[:MAX_LISTED]:
+        listener.warn(
+            f"warning: {printable(path)}: Line {header_line} is used as the header, but line "
+            f"{other_line} looks like one too. If it is, the counts will be wrong. Delete the "
+            "extra line and count the file again."
+        )
+    if len(unclear) > MAX_LISTED:
+        listener.warn(f"warning: The header is also unclear in {_other_files(unclear)}.")
+    return {"unclear_headers": {without_secret(path): lines for path, lines in unclear}}
 
 
 def _report_repeated_columns(findings: Findings, listener: Listener) -> InputNotes:
@@ -112,8 +139,8 @@ def _report_repeated_columns(findings: Findings, listener: Listener) -> InputNot
             f"warning: {printable(path)} has several columns named {name!r}, and only one of them "
             "is counted. Give the columns different names, and count each one with --column."
         )
-    if more := len(repeated[MAX_LISTED:]):
-        listener.warn(f"warning: The column is also repeated in {plural(more, 'other file')}.")
+    if len(repeated) > MAX_LISTED:
+        listener.warn(f"warning: The column is also repeated in {_other_files(repeated)}.")
     return {"repeated_columns": {without_secret(path): name for path, name in repeated}}
 
 
@@ -126,32 +153,61 @@ def _report_lfs_pointers(findings: Findings, listener: Listener) -> InputNotes:
     return {"lfs_pointers": [without_secret(path) for path in sorted(findings.lfs_pointers)]}
 
 
-def report_records(reading: Reading, found: RecordNotes | None, listener: Listener) -> InputNotes:
+def report_records(
+    reading: Reading, record_notes: RecordNotes | None, listener: Listener
+) -> InputNotes:
     """Show what was noticed while counting, and return it for the command's result.
 
-    ``found`` is None if the notes were lost.
+    ``record_notes`` is None if the notes were lost.
     """
     notes = InputNotes()
-    if reading.by_field and found:
-        notes |= {"records": found.records, "missing_values": found.missing}
-        if found.missing:
-            records, has = plural(found.records, "record"), "has" if found.missing == 1 else "have"
-            listener.say(f"{found.missing:,} of {records} {has} no value for {reading.column!r}.")
-    elif reading.by_field:
-        notes |= {"records": None, "missing_values": None}
+    if reading.by_field:
+        notes |= _report_missing_values(reading.column, record_notes, listener)
+    if record_notes:
+        notes |= _report_odd_quotes(record_notes, listener)
+    return notes
+
+
+def _report_missing_values(
+    column: str, record_notes: RecordNotes | None, listener: Listener
+) -> InputNotes:
+    if record_notes is None:
         listener.say(
-            f"The number of records with no value for {reading.column!r} is unknown, because no "
-            "reachable replica has it for every split. The word counts are not affected."
+            f"The number of records with no value for {column!r} is unknown, because no reachable "
+            "replica has it for every split. The word counts are not affected."
         )
-    if quotes := sorted(found.quotes.items() if found else ()):
-        notes["odd_quotes"] = {path: OddQuote(line=n, quoting=style) for path, (n, style) in quotes}
+        return {"records": None, "missing_values": None}
+
+    missing = record_notes.missing
+    if missing:
+        records = plural(record_notes.records, "record")
+        verb = "has" if missing == 1 else "have"
+        listener.say(f"{missing:,} of {records} {verb} no value for {column!r}.")
+    return {"records": record_notes.records, "missing_values": missing}
+
+
+def _report_odd_quotes(record_notes: RecordNotes, listener: Listener) -> InputNotes:
+    quotes = sorted(record_notes.quotes.items())
+    if not quotes:
+        return {}
+
     for path, (line, quoting) in quotes[:MAX_LISTED]:
         listener.warn(f"warning: {path}: Line {line} {ODD_QUOTES[quoting]}")
-    if more := len(quotes[MAX_LISTED:]):
-        listener.warn(
-            f"warning: There are also such quotes or escapes in {plural(more, 'other file')}."
-        )
-    return notes
+    if len(quotes) > MAX_LISTED:
+        listener.warn(f"warning: There are also such quotes or escapes in {_other_files(quotes)}.")
+
+    odd_quotes = {path: OddQuote(line=line, quoting=quoting) for path, (line, quoting) in quotes}
+    return {"odd_quotes": odd_quotes}
+
+
+def _other_files(files: Sized) -> str:
+    """Return a phrase such as "3 other files", for the files that are not listed by name."""
+    return plural(len(files) - MAX_LISTED, "other file")
+
+
+def is_field_unseen(findings: Findings) -> bool:
+    """Return True if planning searched JSON Lines files, and found the chosen field in no file."""
+    return bool(findings.keys) and not findings.has_field and not findings.has_column
 
 
 def require_field(reading: Reading, findings: Findings, counted: RecordNotes | None = None) -> None:
@@ -159,30 +215,45 @@ def require_field(reading: Reading, findings: Findings, counted: RecordNotes | N
 
     Planning only searches part of a large input, so call this again once it has been ``counted``.
     """
-    if not findings.keys or findings.has_field or findings.has_column:
+    if not is_field_unseen(findings):
         return
-    is_absent = 0 < counted.missing == counted.records if counted else not findings.may_have_field
+
+    if counted:
+        is_absent = counted.records > 0 and counted.missing == counted.records
+    else:
+        is_absent = not findings.may_have_field
+
     if is_absent:
         raise UsageError(
             f"No record has a value for {reading.column!r}. Choose the field to count with "
-            f"--column. {_fields(findings)}"
+            f"--column. {_describe_fields(findings)}"
         )
 
 
-def _fields(findings: Findings) -> str:
-    names = list(dict.fromkeys(repr(name) for keys in findings.keys.values() for name in keys))
-    more = [f"{len(names) - MAX_FIELDS:,} more"] if len(names) > MAX_FIELDS else []
-    return f"The first records have {format_list(names[:MAX_FIELDS] + more or ['no fields'])}."
+def _describe_fields(findings: Findings) -> str:
+    """Return a sentence that lists the fields at the start of the JSON Lines files."""
+    fields = dict.fromkeys(chain.from_iterable(findings.keys.values()))
+    names = [repr(field) for field in fields]
+    if not names:
+        return "The first records have no fields."
+
+    if len(names) > MAX_FIELDS:
+        names = [*names[:MAX_FIELDS], f"{len(names) - MAX_FIELDS:,} more"]
+    return f"The first records have {format_list(names)}."
 
 
-def record_notes(outcomes: Iterable[Mapping[str, Any]]) -> RecordNotes | None:
+def latest_record_notes(outcomes: Iterable[Mapping[str, Any]]) -> RecordNotes | None:
     """Return a finished job's notes from the host that finished last, or None if none has them."""
-    known = [outcome for outcome in outcomes if "notes" in outcome]
-    latest = max(known, key=lambda outcome: (outcome["revision"], outcome["ended"]), default=None)
-    return msgspec.convert(latest["notes"], RecordNotes) if latest else None
+    with_notes = [outcome for outcome in outcomes if "notes" in outcome]
+    if not with_notes:
+        return None
+
+    latest = max(with_notes, key=lambda outcome: (outcome["revision"], outcome["ended"]))
+    return msgspec.convert(latest["notes"], RecordNotes)
 
 
 def _hint(findings: Findings) -> str:
+    """Suggest using or checking --column if the files call for it. The hint may be empty."""
     if findings.table:
         return (
             f"{printable(findings.table)} looks like a CSV file, but is counted as plain text. "
@@ -201,14 +272,15 @@ def _hint(findings: Findings) -> str:
     if findings.keys and not findings.has_field:
         return (
             f"The start of {printable(min(findings.keys))} has no value for the chosen "
-            f"field. Check --column. {_fields(findings)}"
+            f"field. Check --column. {_describe_fields(findings)}"
         )
     return ""
 
 
-def _describe(rows: SkippedRows) -> str:
-    parts = (
-        (rows["title_rows"], "title row", "above the header"),
-        (rows["empty_rows"], "empty row", "at the end"),
-    )
-    return " and ".join(f"{plural(count, noun)} {place}" for count, noun, place in parts if count)
+def _describe_skipped(rows: SkippedRows) -> str:
+    parts = []
+    if rows["title_rows"]:
+        parts.append(f"{plural(rows['title_rows'], 'title row')} above the header")
+    if rows["empty_rows"]:
+        parts.append(f"{plural(rows['empty_rows'], 'empty row')} at the end")
+    return " and ".join(parts)

@@ -1,4 +1,4 @@
-"""Convert a job's input globs for storage and display.
+"""Store, compare and display a job's input globs.
 
 A job specification stores its globs as one newline-separated string. A host that does not support
 this treats the string as a single glob, so it matches nothing rather than part of the input.
@@ -7,21 +7,25 @@ this treats the string as a single glob, so it matches nothing rather than part 
 from __future__ import annotations
 
 from collections.abc import Container, Iterable
+from urllib.parse import urlsplit
 
 from faultline_common.files.redaction import is_link, without_secrets
-from faultline_common.files.user_paths import escape, is_literal, pattern, patterns, unescape
+from faultline_common.files.user_paths import FILE, escape, is_literal, pattern, patterns, unescape
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import SHOWN_INPUTS
 from provision.inventory.schema import Inventory
 
+#: A URL with one of these host names refers to a different server on each host.
+LOOPBACK_NAMES = ("localhost", "127.0.0.1", "::1")
 
-def joined(typed: Iterable[str]) -> str:
+
+def joined(globs: Iterable[str]) -> str:
     """Join the --input globs into one string for the job specification.
 
     Raises UsageError if a glob is invalid.
     """
     try:
-        return "\n".join(patterns(typed))
+        return "\n".join(patterns(globs))
     except ValueError as error:
         raise UsageError(f"--input {error}") from None
 
@@ -43,24 +47,36 @@ def is_same(first: str, second: str) -> bool:
     A file name may be stored with or without escaping, depending on whether the file existed when
     the job started.
     """
+    return first == second or _normalized(first) == _normalized(second)
 
-    def names(globs: str) -> list[str]:
-        lines = map(pattern, globs.split("\n"))
-        return [unescape(line) if is_literal(line) else line for line in lines]
 
-    return first == second or names(first) == names(second)
+def _normalized(globs: str) -> list[str]:
+    """Return the globs as a list, in which plain file names are not escaped."""
+    normalized = [pattern(glob) for glob in globs.split("\n")]
+    return [unescape(glob) if is_literal(glob) else glob for glob in normalized]
 
 
 def escape_literals(globs: str, paths: Container[str]) -> str:
     """Escape any glob that is really a file name in ``paths``, so that it matches literally."""
-    return "\n".join(
-        escape(unescape(line)) if unescape(line) in paths and not is_link(line) else line
-        for line in globs.split("\n")
-    )
+    escaped = []
+    for glob in globs.split("\n"):
+        path = unescape(glob)
+        is_file_name = path in paths and not is_link(glob)
+        escaped.append(escape(path) if is_file_name else glob)
+    return "\n".join(escaped)
+
+
+def is_remote(path: str) -> bool:
+    """Return True if a path or glob is a URL that means the same on every host."""
+    if is_link(path):
+        return urlsplit(path).hostname not in LOOPBACK_NAMES
+    return "://" in path and not path.startswith(FILE)
 
 
 def format_globs(globs: str) -> str:
     """Format globs for a message, hiding secrets and truncating long lists."""
     lines = without_secrets(globs).split("\n")
-    more = [f"and {len(lines) - SHOWN_INPUTS:,} more"] if len(lines) > SHOWN_INPUTS else []
-    return " ".join([*lines[:SHOWN_INPUTS], *more])
+    text = " ".join(lines[:SHOWN_INPUTS])
+    if len(lines) > SHOWN_INPUTS:
+        text += f" and {len(lines) - SHOWN_INPUTS:,} more"
+    return text

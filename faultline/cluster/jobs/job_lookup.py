@@ -13,8 +13,7 @@ import re
 import secrets
 import string
 import time
-from dataclasses import dataclass
-from itertools import count
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from faultline.cluster.wc_client.job_hosts import JobHosts
@@ -28,9 +27,12 @@ if TYPE_CHECKING:
     from wc.jobs.spec import JobSpec
 
 #: The maximum number of job names to suggest in a message.
-SHOWN = 5
-#: The characters used in the random suffix of a generated name.
-LETTERS = string.ascii_lowercase + string.digits
+MAX_SUGGESTIONS = 5
+#: A generated name ends with a random suffix, which has this length and these characters.
+SUFFIX_LENGTH = 5
+SUFFIX_CHARACTERS = string.ascii_lowercase + string.digits
+
+HOW_TO_START = "Start a job with `fab start-job --input '/path/*.txt'`."
 
 
 class JobError(CommandError):
@@ -47,22 +49,33 @@ class IncompleteJobError(CommandError):
 
 
 @dataclass(frozen=True)
-class Names:
-    """The names of existing jobs (oldest first) and deleted jobs on all reachable hosts."""
+class JobNames:
+    """The names that are in use on the reachable hosts."""
 
-    jobs: list[str]
-    deleted: set[str]
+    #: The existing jobs, oldest first.
+    jobs: list[str] = field(default_factory=list)
+    deleted: set[str] = field(default_factory=set)
+    #: The hosts that did not respond, and may have more jobs.
     unreachable: tuple[str, ...] = ()
-    """Hosts that did not respond and may have additional jobs."""
+
+
+@dataclass(frozen=True)
+class Lookup:
+    """The job that a name refers to, if any, and the names that were searched for it.
+
+    The ``names`` are only listed if no job had exactly the requested name.
+    """
+
+    spec: JobSpec | None
+    names: JobNames = field(default_factory=JobNames)
 
 
 def require(cluster: JobHosts, name: str = "") -> JobSpec:
     """Return a job's specification, as ``find`` does. Raises JobError if there is none."""
-    spec, names = look_up(cluster, name)
-    if spec is None:
-        assert names is not None  # set if no job was found  # noqa: S101
-        raise JobError(_not_found_message(name, names))
-    return spec
+    lookup = look_up(cluster, name)
+    if lookup.spec is None:
+        raise JobError(_not_found_message(name, lookup.names))
+    return lookup.spec
 
 
 def find(cluster: JobHosts, name: str = "") -> JobSpec | None:
@@ -71,41 +84,48 @@ def find(cluster: JobHosts, name: str = "") -> JobSpec | None:
     An empty name selects the latest job. If a deleted job's name was reused, the newer job is
     returned.
     """
-    return look_up(cluster, name)[0]
+    return look_up(cluster, name).spec
 
 
-def look_up(cluster: JobHosts, name: str) -> tuple[JobSpec | None, Names | None]:
-    """Look up a job as `find` does, and return (specification, names of all jobs).
+def look_up(cluster: JobHosts, name: str) -> Lookup:
+    """Look up a job as `find` does, for a caller that needs the other names if there is none."""
+    if spec := _read_spec(cluster, name):
+        return Lookup(spec)
 
-    If ``name`` matches a job exactly, the other names are not needed, so the second item is None.
-    """
-    if spec := _find(cluster, name):
-        return spec, None
     names = list_names(cluster)
-    reused = [job for job in names.jobs if is_named(job, name)]
-    if name in names.deleted and reused:  # choose the latest job that reused the name
-        return _find(cluster, reused[-1]), names
-    return None, names
+    successors = [job for job in names.jobs if is_named(job, name)]
+    if name in names.deleted and successors:
+        latest = successors[-1]
+        return Lookup(_read_spec(cluster, latest), names)
+    return Lookup(None, names)
 
 
-def _find(cluster: JobHosts, name: str) -> JobSpec | None:
+def _read_spec(cluster: JobHosts, name: str) -> JobSpec | None:
+    """Ask every host for the job with exactly this name, and return the newest specification."""
     from wc.jobs.spec import JobSpec, SpecError  # noqa: PLC0415 - slow, and not always needed
 
-    specs, _ = split_results(cluster.call_reachable(cluster.inventory.origins, ReadSpec(job=name)))
+    results = cluster.call_reachable(cluster.inventory.origins, ReadSpec(job=name))
+    replies, _ = split_results(results)
     try:
-        found = [JobSpec.from_json(json.dumps(spec)) for spec in specs.values() if spec]
+        specs = [JobSpec.from_json(json.dumps(reply)) for reply in replies.values() if reply]
     except SpecError as error:
         raise JobError(str(error)) from None
-    return max(found, key=lambda spec: spec.created, default=None)
+    return max(specs, key=lambda spec: spec.created, default=None)
 
 
-def list_names(cluster: JobHosts) -> Names:
+def list_names(cluster: JobHosts) -> JobNames:
     """Return the names of all jobs. Raises HostError if no host responds."""
     results = cluster.call_reachable(cluster.inventory.origins, ListJobNames())
-    reached, silent = split_results(results)
-    deleted = {name for answer in reached.values() for name in answer["deleted"]}
-    jobs = dict.fromkeys(name for answer in reached.values() for name in answer["jobs"])
-    return Names([name for name in jobs if name not in deleted], deleted, tuple(silent))
+    replies, errors = split_results(results)
+
+    stored: list[str] = []
+    deleted: set[str] = set()
+    for reply in replies.values():
+        stored += reply["jobs"]
+        deleted.update(reply["deleted"])
+
+    jobs = [name for name in dict.fromkeys(stored) if name not in deleted]
+    return JobNames(jobs, deleted, unreachable=tuple(errors))
 
 
 def is_named(job: str, name: str) -> bool:
@@ -113,23 +133,31 @@ def is_named(job: str, name: str) -> bool:
     return re.fullmatch(rf"{re.escape(name)}(\.[0-9]+)?", job) is not None
 
 
-def _not_found_message(name: str, names: Names) -> str:
-    """Build the error message for an unknown job, suggesting similar names."""
-    start = "Start a job with `fab start-job --input '/path/*.txt'`."
+def _not_found_message(name: str, names: JobNames) -> str:
+    """Build the error message for a job that does not exist."""
     where = "on this cluster"
     if names.unreachable:
         where = f"on the reachable hosts ({format_list(names.unreachable)} did not respond)"
     if not name:
-        return f"There are no jobs {where}. {start}"
-    text = f"There is no job {name!r} {where}."
+        return f"There are no jobs {where}. {HOW_TO_START}"
+
+    problem = f"There is no job {name!r} {where}."
     if name in names.deleted:
-        text += " It was deleted."
-    similar = difflib.get_close_matches(name, names.jobs, SHOWN)
-    similar += [job for job in reversed(names.jobs) if name in job and job not in similar]
+        problem += " It was deleted."
+    return f"{problem} {_suggestion(name, names.jobs)}"
+
+
+def _suggestion(name: str, jobs: list[str]) -> str:
+    """Suggest the jobs whose names resemble ``name``, or else the most recent jobs."""
+    if not jobs:
+        return HOW_TO_START
+
+    newest_first = list(reversed(jobs))
+    similar = difflib.get_close_matches(name, jobs, MAX_SUGGESTIONS)
+    similar += [job for job in newest_first if name in job and job not in similar]
     if similar:
-        return f"{text} Did you mean {format_list(similar[:SHOWN], 'or')}?"
-    latest = ", ".join(names.jobs[: -SHOWN - 1 : -1])
-    return f"{text} Recent jobs: {latest}." if latest else f"{text} {start}"
+        return f"Did you mean {format_list(similar[:MAX_SUGGESTIONS], 'or')}?"
+    return f"Recent jobs: {', '.join(newest_first[:MAX_SUGGESTIONS])}."
 
 
 def all_origins(cluster: JobHosts, spec: JobSpec) -> list[Host]:
@@ -139,27 +167,49 @@ def all_origins(cluster: JobHosts, spec: JobSpec) -> list[Host]:
     change of mode.
     """
     hosts = cluster.origins(spec)
-    if removed := set(spec.origins) - {host.name for host in hosts}:
-        names = ", ".join(sorted(removed))
-        cause = f"are no longer in the inventory ({names}). Add them back"
-        if removed <= {host.name for host in cluster.inventory.hosts}:
-            cause = f"no longer have a driver ({names}). Switch back to the mode that it ran in"
+    missing = set(spec.origins) - {host.name for host in hosts}
+    if not missing:
+        return hosts
+
+    names = ", ".join(sorted(missing))
+    in_inventory = {host.name for host in cluster.inventory.hosts}
+    if missing.issubset(in_inventory):
+        problem = f"no longer have a driver ({names})"
+        remedy = "Switch back to the mode that it ran in"
+    else:
+        problem = f"are no longer in the inventory ({names})"
+        remedy = "Add them back"
+    raise JobError(
+        f"Job {spec.name} depends on hosts that {problem}. {remedy}, or recount from scratch with "
+        f"`fab start-job --replace --name {spec.name} --input ...`."
+    )
+
+
+def require_valid_name(name: str) -> None:
+    """Raise JobError if a job name is invalid. An empty name is allowed."""
+    from wc.jobs.spec import NAME  # noqa: PLC0415 - slow, and not always needed
+
+    if name and not NAME.fullmatch(name):
         raise JobError(
-            f"Job {spec.name} depends on hosts that {cause}, or recount from scratch with "
-            f"`fab start-job --replace --name {spec.name} --input ...`."
+            f"Invalid job name {name!r}. Use 1 to 64 letters, digits, '.', '_' or '-', starting "
+            "with a letter or digit."
         )
-    return hosts
 
 
 def automatic_name(kind: str = "job") -> str:
     """Generate a unique job name from the current time and a random suffix."""
-    suffix = "".join(secrets.choice(LETTERS) for _ in range(5))
-    return f"{time.strftime(f'{kind}-%Y%m%d-%H%M%S')}-{suffix}"
+    suffix = "".join(secrets.choice(SUFFIX_CHARACTERS) for _ in range(SUFFIX_LENGTH))
+    timestamp = time.strftime("%Y%m%d-%H%M%S")
+    return f"{kind}-{timestamp}-{suffix}"
 
 
-def available_name(name: str, names: Names) -> str:
+def available_name(name: str, names: JobNames) -> str:
     """Return ``name``, with a numeric suffix added if a deleted job had the same name."""
     if name not in names.deleted:
         return name
-    numbered = (f"{name}.{number}" for number in count(2))
-    return next(n for n in numbered if n not in names.deleted and n not in names.jobs)
+
+    taken = names.deleted.union(names.jobs)
+    number = 2
+    while f"{name}.{number}" in taken:
+        number += 1
+    return f"{name}.{number}"

@@ -7,34 +7,52 @@ only reliable sign is that none of the files that were counted there can be foun
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
 
-from faultline.cluster.jobs.plan_files import is_remote
+from faultline.cluster.jobs.input_patterns import is_remote
 from faultline_common.files.redaction import printable, without_secret
 from faultline_common.reporting.formats import format_list
 from provision.stored_results.guard import Risk
 from wc.jobs.spec import JobSpec
 
 #: The maximum number of directories to name in a message.
-SHOWN = 5
+MAX_NAMED = 5
 
 PathsByHost = Mapping[str, Iterable[str]]
-#: A directory's path with a final slash, and its host, or None if every host sees the same one.
-Directory = tuple[str, str | None]
+
+
+class _Directory(NamedTuple):
+    #: The path, with a final slash.
+    path: str
+    #: The host that has the directory, or None if every host sees the same one.
+    host: str | None
+
+    def with_ancestors(self) -> Iterator[_Directory]:
+        """Yield each directory from the root down to this one."""
+        prefix = ""
+        for name in self.path.split("/")[:-1]:
+            prefix += f"{name}/"
+            yield _Directory(prefix, self.host)
+
+    def describe(self) -> str:
+        path = printable(self.path)
+        return f"{path} on {self.host}" if self.host else path
 
 
 def emptied_directories(spec: JobSpec, counted: PathsByHost, remaining: PathsByHost) -> list[Risk]:
     """Report the directories of `counted` files that have no `remaining` file in or below them."""
-    emptied = _directories(spec, counted)
-    if not emptied:
-        return []
-    for directory in _directories(spec, remaining):
-        emptied.difference_update(_with_ancestors(directory))
+    emptied = _parent_directories(spec, counted)
     if not emptied:
         return []
 
-    names = sorted(map(_describe, emptied))[:SHOWN]
-    if len(emptied) > SHOWN:
-        names.append(f"{len(emptied) - SHOWN:,} more")
+    for directory in _parent_directories(spec, remaining):
+        emptied.difference_update(directory.with_ancestors())
+    if not emptied:
+        return []
+
+    names = sorted(directory.describe() for directory in emptied)
+    if len(names) > MAX_NAMED:
+        names = [*names[:MAX_NAMED], f"{len(names) - MAX_NAMED:,} more"]
     cause = (
         f"All of the files that job {spec.name} counted in {format_list(names)} are missing, so"
         " their counts would be lost."
@@ -42,23 +60,12 @@ def emptied_directories(spec: JobSpec, counted: PathsByHost, remaining: PathsByH
     return [Risk(cause, "Check that the input is mounted and has not been moved.")]
 
 
-def _directories(spec: JobSpec, files: PathsByHost) -> set[Directory]:
-    directories: set[Directory] = set()
+def _parent_directories(spec: JobSpec, files: PathsByHost) -> set[_Directory]:
+    """Return the directories that directly contain the given files."""
+    directories = set()
     for host, paths in files.items():
-        for parent in {without_secret(path).rpartition("/")[0] for path in paths}:
+        parents = {without_secret(path).rpartition("/")[0] for path in paths}
+        for parent in parents:
             is_shared = spec.shared or is_remote(parent)
-            directories.add((f"{parent}/", None if is_shared else host))
+            directories.add(_Directory(f"{parent}/", None if is_shared else host))
     return directories
-
-
-def _with_ancestors(directory: Directory) -> Iterator[Directory]:
-    path, host = directory
-    prefix = ""
-    for name in path.split("/")[:-1]:
-        prefix += f"{name}/"
-        yield prefix, host
-
-
-def _describe(directory: Directory) -> str:
-    path, host = directory
-    return f"{printable(path)} on {host}" if host else printable(path)

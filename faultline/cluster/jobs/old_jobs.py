@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -16,18 +17,29 @@ from wc.requests.input_requests import FilesReply
 
 #: What version 3 of the map-reduce rules handles differently (wc/jobs/tasks.py).
 VERSION_2_RULES = "named tuples, byte order marks, `combine` and a second pass over the values"
+#: What version 2 handles differently from version 1.
+VERSION_1_RULES = "numbers, escapes, hash(), --arg"
+
+
+class AdaptedTasks(NamedTuple):
+    """A map-reduce job's options, and the warnings to show if they use an older version's rules."""
+
+    tasks: Tasks
+    warnings: list[str]
 
 
 def require_utf16_support(spec: JobSpec, replies: Mapping[str, FilesReply]) -> None:
     """Raise JobError if one of a job's hosts would read UTF-16 files as UTF-8."""
-    if older := [host for host, reply in replies.items() if not reply["reads_utf16"]]:
-        raise _too_old(f"add UTF-16 or UTF-32 files to job {spec.name}", older)
+    old_hosts = [host for host, reply in replies.items() if not reply["reads_utf16"]]
+    if old_hosts:
+        raise _too_old(f"add UTF-16 or UTF-32 files to job {spec.name}", old_hosts)
 
 
 def require_stream_updates(spec: JobSpec, replies: Mapping[str, FilesReply]) -> None:
     """Raise JobError if one of a stream's hosts cannot tell which files have been replaced."""
-    if older := [host for host, reply in replies.items() if "replaced" not in reply]:
-        raise _too_old(f"update stream {spec.name}", older)
+    old_hosts = [host for host, reply in replies.items() if "replaced" not in reply]
+    if old_hosts:
+        raise _too_old(f"update stream {spec.name}", old_hosts)
 
 
 def _too_old(action: str, hosts: list[str]) -> JobError:
@@ -37,40 +49,54 @@ def _too_old(action: str, hosts: list[str]) -> JobError:
     )
 
 
-def tasks_for_hosts(tasks: Tasks, version: int) -> tuple[Tasks, list[str]]:
+def tasks_for_hosts(tasks: Tasks, version: int) -> AdaptedTasks:
     """Adapt a new map-reduce job to the newest ``version`` that all hosts can run.
 
-    Returns the options to use, and any warning. Raises JobError if the job needs newer hosts.
+    Raises JobError if the job needs newer hosts.
     """
     if version >= VERSION:
-        return tasks, []
+        return AdaptedTasks(tasks, warnings=[])
+
     remedy = "Run `fab provision` to upgrade them."
     if tasks.errors != "strict":
         raise JobError(f"The hosts are too old to use --encoding-errors in map-reduce. {remedy}")
+
     warning = (
         "The hosts run an older version of faultline, so this job uses that version's handling of "
         f"{VERSION_2_RULES}. {remedy}"
     )
-    return replace(tasks, version=2), [warning]
+    return AdaptedTasks(replace(tasks, version=2), [warning])
 
 
-def tasks_for_resuming(job: str, tasks: Tasks, stored: Tasks) -> tuple[Tasks, list[str]]:
-    """Return the options that continue a job under its original rules, and any warning."""
+def tasks_for_resuming(job: str, tasks: Tasks, stored: Tasks) -> AdaptedTasks:
+    """Adapt a request so that it continues a job under the rules that the job started with."""
     if stored.version == VERSION:
-        return tasks, []
-    if stored.version == 1 and _is_same_app(tasks, stored):
-        tasks = replace(tasks, app=stored.app, source=stored.source, shipped="")
-    rules = "numbers, escapes, hash(), --arg, " if stored.version == 1 else ""
+        return AdaptedTasks(tasks, warnings=[])
+
+    old_rules = VERSION_2_RULES
+    if stored.version == 1:
+        old_rules = f"{VERSION_1_RULES}, {VERSION_2_RULES}"
+        if _is_same_app(tasks, stored):
+            tasks = replace(tasks, app=stored.app, source=stored.source, shipped="")
+
     warning = (
         f"Job {job} was started by an older version of faultline. It keeps the app that it started "
-        f"with, and that version's handling of {rules}{VERSION_2_RULES}. To rerun it with this "
-        "version, repeat the command with a new --name and --output."
+        f"with, and that version's handling of {old_rules}. To rerun it with this version, repeat "
+        "the command with a new --name and --output."
     )
-    return replace(tasks, version=stored.version), [warning]
+    return AdaptedTasks(replace(tasks, version=stored.version), [warning])
 
 
 def _is_same_app(requested: Tasks, stored: Tasks) -> bool:
-    """Version 1 stored --app as it was typed, and an upgrade moves and edits the bundled apps."""
-    new, old = Path(requested.app), Path(stored.app)
-    is_bundled = new.parent.resolve() == (DATA / "apps").resolve()
-    return requested.source == stored.source or (is_bundled and new.parts[-2:] == old.parts[-2:])
+    """Return True if a request names the app with which a version 1 job started.
+
+    The paths cannot simply be compared, because version 1 stored --app as it was typed.
+    """
+    if requested.source == stored.source:
+        return True
+
+    # An upgrade moves and edits the bundled apps, so recognize them by their "apps/NAME.py".
+    requested_path = Path(requested.app)
+    stored_path = Path(stored.app)
+    is_bundled = requested_path.parent.resolve() == (DATA / "apps").resolve()
+    return is_bundled and requested_path.parts[-2:] == stored_path.parts[-2:]

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from faultline_common.reporting.exit_codes import UsageError
-from provision.inventory.units import LONGEST, Quantity, count, duration, number, one_of, size
+from provision.inventory.units import DAY, LONGEST, Quantity, count, duration, number, one_of, size
 from wc.jobs.job_options import DEFAULT_PUBLISHED_WORDS, Option, OptionTable
 
 SPLIT_SIZE = size().or_word("auto", "auto")
@@ -22,30 +22,43 @@ WORDS = count().or_word("all", ALL_WORDS)
 #: Age of a job in seconds.
 AGE = duration(0)
 #: The refresh interval for `status --watch`, in seconds.
-EVERY = duration(0.01, 86400)
+EVERY = duration(0.01, DAY)
+
+#: Options as the user passed them, by name. None or False means that an option was left out.
+RawOptions = Mapping[str, Any]
+#: Parsed options, by name. Their types are declared in wc/jobs/job_options.py.
+OptionValues = dict[str, Any]
+
+
+def specified(options: RawOptions) -> OptionValues:
+    """Return only the options that the user specified."""
+    return {
+        name: value for name, value in options.items() if value is not None and value is not False
+    }
 
 
 def parse_options(
-    declared: OptionTable, typed: Mapping[str, Any], **parsers: Quantity[Any]
-) -> dict[str, Any]:
-    """Parse the options that were given. Raises UsageError if one is invalid.
+    declared: OptionTable, options: RawOptions, **custom_parsers: Quantity[object]
+) -> OptionValues:
+    """Parse the options that the user specified. Raises UsageError if one is invalid.
 
-    ``parsers`` has the parsers for options whose declaration cannot describe their values.
+    Most parsers are derived from the option's declaration. Pass ``custom_parsers`` for the options
+    whose declaration cannot describe their values.
     """
-    values = {}
-    for name, value in typed.items():
-        if value is None or value is False:
-            continue
+    values = specified(options)
+    for name, value in values.items():
         if name == "encoding":
             values[name] = _codec(value)
-        elif parser := parsers.get(name) or _parser(declared[name]):
-            values[name] = parser.option(f"--{name.replace('_', '-')}", value)
-        else:
-            values[name] = value
+            continue
+
+        parser = custom_parsers.get(name) or _parser(declared[name])
+        if parser:
+            flag = "--" + name.replace("_", "-")
+            values[name] = parser.option(flag, value)
     return values
 
 
-def _parser(option: Option) -> Quantity[Any] | None:
+def _parser(option: Option) -> Quantity[object] | None:
     """Return the parser for an option's declared values, or None for flags and free text."""
     if option.choices:
         return one_of(*option.choices)
@@ -53,14 +66,19 @@ def _parser(option: Option) -> Quantity[Any] | None:
         return duration(option.minimum, option.maximum or LONGEST)
     if option.placeholder == "SIZE":
         return size(int(option.minimum))
-    if type(option.default) is int:
-        return count(int(option.minimum), None if option.maximum is None else int(option.maximum))
-    if type(option.default) is float:
+
+    # Compare the exact type, because the default of a flag is a bool, which is also an int.
+    value_type = type(option.default)
+    if value_type is int:
+        maximum = None if option.maximum is None else int(option.maximum)
+        return count(int(option.minimum), maximum)
+    if value_type is float:
         return number(option.minimum, option.maximum or sys.float_info.max)
     return None
 
 
 def _codec(encoding: str) -> str:
+    """Return the standard name of an encoding. Raises UsageError if it is not supported."""
     from wc.text.charset import codec_name  # noqa: PLC0415 - every command imports this module
 
     try:

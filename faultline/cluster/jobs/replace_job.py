@@ -6,13 +6,19 @@ moment. The old job is only deleted once the new one has started on every host.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from faultline.cluster.jobs import job_lookup, list_and_delete, missing_input, submit_job
-from faultline.cluster.jobs.job_lookup import Names
-from faultline.cluster.jobs.job_request import JobRequest, require_valid_name
+from faultline.cluster.jobs import (
+    input_notes,
+    job_lookup,
+    list_and_delete,
+    missing_input,
+    submit_job,
+)
+from faultline.cluster.jobs.file_rows import FilesByHost, paths_of
+from faultline.cluster.jobs.job_request import JobRequest
 from faultline.cluster.jobs.plan_files import files_by_origin
 from faultline.cluster.jobs.submit_job import Submission, SubmittedJob
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
@@ -22,14 +28,14 @@ from provision.connect.hosts import split_results
 from provision.stored_results.guard import Risk, guarding
 from wc.jobs.input_findings import Findings
 from wc.jobs.spec import JobSpec
-from wc.requests.input_requests import ListFiles, Row
+from wc.requests.input_requests import ListFiles
 from wc.requests.job_requests import DeleteJobs
 
 
 def replace_job(
     cluster: JobHosts,
     request: JobRequest,
-    begun: Callable[[str], None],
+    on_start: Callable[[str], None],
     listener: Listener,
     *,
     force: bool = False,
@@ -38,38 +44,46 @@ def replace_job(
 
     Raises JobError if the old job is still running, or LastCopy if the guard refuses.
     """
-    require_valid_name(request.name)
+    job_lookup.require_valid_name(request.name)
     with guarding(cluster, force=force, warn=listener.warn) as guard:
-        old = job_lookup.find(cluster, request.name)
-        if old is None:
-            return submit_job.submit(cluster, request, begun, listener.say)
-        listing = list_and_delete.list_jobs(cluster)
-        list_and_delete.require_state(listing, old.name, running=False)
+        old_job = job_lookup.find(cluster, request.name)
+        if old_job is None:
+            return submit_job.submit(cluster, request, on_start, listener.say)
+        all_jobs = list_and_delete.list_jobs(cluster)
+        list_and_delete.require_state(all_jobs, old_job.name, running=False)
 
+        # Make sure that the new job has something to count before giving up the old counts.
         findings = Findings()
-        shares = files_by_origin(cluster, request, listener.say, findings)
-        risks = _unseen_field(request, findings) + _missing_files(cluster, old, request, shares)
-        guard.check(risks, f"Job {old.name} was not replaced.")
+        files = files_by_origin(cluster, request, listener.say, findings)
+        risks = _risk_of_absent_field(request, findings)
+        risks += _risk_of_missing_files(cluster, old_job, request, files)
+        guard.check(risks, f"Job {old_job.name} was not replaced.")
 
+        # Name the new job as if the old job had already been deleted.
         names = job_lookup.list_names(cluster)
-        names = replace(names, deleted=names.deleted | {old.name})
+        names = replace(names, deleted=names.deleted | {old_job.name})
         request = replace(request, name=job_lookup.available_name(request.name, names))
-        job = submit_job.encode(cluster.inventory, request, shares, findings, listener.say)
-        del shares  # free the memory, since there may be millions of files
-        _launch_or_withdraw(cluster, job, names)
-        begun(job.spec.name)
-        postponed = list_and_delete.delete(cluster, listing, [old.name])
 
-    listener.say(f"job {old.name}: deleted, recounting from scratch")
+        submission = submit_job.build_submission(
+            cluster.inventory, request, files, findings, listener.say
+        )
+        del files  # Free the memory, since there may be millions of files.
+        _launch_or_withdraw(cluster, submission, names.unreachable)
+        on_start(submission.spec.name)
+
+        postponed = list_and_delete.delete(cluster, all_jobs, [old_job.name])
+
+    listener.say(f"job {old_job.name}: deleted, recounting from scratch")
     for host, reason in postponed.items():
         listener.say(f"The deletion on {host} is postponed until the host recovers: {reason}")
-    return SubmittedJob(job.spec, attached=False, findings=findings)
+    return SubmittedJob(submission.spec, attached=False, findings=findings)
 
 
-def _unseen_field(request: JobRequest, findings: Findings) -> list[Risk]:
+def _risk_of_absent_field(request: JobRequest, findings: Findings) -> list[Risk]:
     """Report a field that planning did not find, for which the job may be refused at its end."""
-    if not findings.keys or findings.has_field or findings.has_column:
+    if not input_notes.is_field_unseen(findings):
         return []
+
     cause = (
         f"None of the first records has a value for {request.reading.column!r}, so the new job may"
         " count nothing."
@@ -77,38 +91,44 @@ def _unseen_field(request: JobRequest, findings: Findings) -> list[Risk]:
     return [Risk(cause, "Choose the field to count with --column.")]
 
 
-def _missing_files(
-    cluster: JobHosts, old: JobSpec, request: JobRequest, shares: Mapping[str, list[Row]]
+def _risk_of_missing_files(
+    cluster: JobHosts, old_job: JobSpec, request: JobRequest, new_files: FilesByHost
 ) -> list[Risk]:
     """Report the old job's input that a host no longer has, although the new globs match it.
 
     Planning refuses a glob that matches no shared files, but a host need not have files of its own.
     """
-    if request.shared or old.stream or old.tasks:
+    if request.shared or old_job.stream or old_job.tasks:
         return []
-    list_files = ListFiles(job=old.name, input=without_secrets(request.input))
-    replies, errors = split_results(cluster.call_each(cluster.origins(old), list_files))
+
+    list_files = ListFiles(job=old_job.name, input=without_secrets(request.input))
+    replies, errors = split_results(cluster.call_each(cluster.origins(old_job), list_files))
     if errors:
-        cause = f"Cannot tell whether the input of job {old.name} still exists. {reasons(errors)}"
+        cause = (
+            f"Cannot tell whether the input of job {old_job.name} still exists. {reasons(errors)}"
+        )
         return [Risk(cause, "Fix the problem and try again.")]
-    counted = {host: _paths(reply["files"]) for host, reply in replies.items()}
-    planned = {host: _paths(rows) for host, rows in shares.items()}
-    return missing_input.emptied_directories(old, counted, planned)
+
+    counted = {host: paths_of(reply["files"]) for host, reply in replies.items()}
+    remaining = {host: paths_of(rows) for host, rows in new_files.items()}
+    return missing_input.emptied_directories(old_job, counted, remaining)
 
 
-def _paths(rows: list[Row]) -> list[str]:
-    return [path for path, *_ in rows]
-
-
-def _launch_or_withdraw(cluster: JobHosts, job: Submission, names: Names) -> None:
+def _launch_or_withdraw(
+    cluster: JobHosts, submission: Submission, unreachable: Sequence[str]
+) -> None:
     """Start a job on every host, or else delete it, so that it cannot hide the old job."""
-    spec = job.spec
     try:
-        submit_job.launch(cluster, job, names)
+        submit_job.launch(cluster, submission, unreachable)
     except (HostError, KeyboardInterrupt):
-        with suppress(HostError):  # the first error is the one to report
-            started = job_lookup.find(cluster, spec.name)
-            if started and started.created == spec.created:  # not another controller's job
-                deletion = DeleteJobs(origins={spec.name: list(spec.origins)})
-                cluster.call_each(cluster.inventory.hosts, deletion)
+        with suppress(HostError):  # The first error is the one to report.
+            _withdraw(cluster, submission.spec)
         raise
+
+
+def _withdraw(cluster: JobHosts, spec: JobSpec) -> None:
+    """Delete a partly started job, unless the job with its name belongs to another controller."""
+    stored = job_lookup.find(cluster, spec.name)
+    if stored and stored.created == spec.created:
+        deletion = DeleteJobs(origins={spec.name: list(spec.origins)})
+        cluster.call_each(cluster.inventory.hosts, deletion)

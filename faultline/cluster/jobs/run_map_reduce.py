@@ -6,10 +6,9 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Mapping
-from typing import Any, TypedDict
+from typing import TypedDict
 
-from faultline.cluster.jobs.option_values import parse_options
+from faultline.cluster.jobs.option_values import RawOptions, parse_options
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result
@@ -19,6 +18,9 @@ from wc.jobs.job_options import MAP_REDUCE_OPTIONS
 from wc.mapreduce.apps.app_environment import missing_packages
 from wc.mapreduce.apps.app_source import AppSource
 from wc.requests.word_count_request import fits_argument, option_name
+
+#: How many characters at the end of the subprocess's error output to keep as the error message.
+ERROR_CHARACTERS = 2000
 
 
 class MapReduceResult(TypedDict, total=False):
@@ -58,42 +60,44 @@ class MapReduceResult(TypedDict, total=False):
 Output = MapReduceResult  # the name in earlier releases
 
 
-def app_file(typed: str) -> str:
+def app_file(app: str) -> str:
     """Resolve --app, which is either a file or the name of a bundled app.
 
     Raises UsageError if there is no such file or app.
     """
+    if os.path.exists(app):
+        return app
+
     bundled = {path.stem: str(path) for path in sorted((DATA / "apps").glob("*.py"))}
-    if os.path.exists(typed):
-        return typed
-    if typed not in bundled:
+    if app not in bundled:
         raise UsageError(
-            f"--app {typed} is neither a file nor a bundled app. The bundled apps are "
+            f"--app {app} is neither a file nor a bundled app. The bundled apps are "
             f"{format_list(bundled)}."
         )
-    return bundled[typed]
+    return bundled[app]
 
 
-def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[MapReduceResult]:
+def on_this_machine(options: RawOptions, listener: Listener) -> Result[MapReduceResult]:
     """Run an app locally with `python -m wc.mapreduce`.
 
     This needs a subprocess, because an app has its own hash seed, directory and imports.
     """
     # The subprocess validates the options, but it does not understand units such as 10m.
-    parsed = {name: options.get(name) for name in ("encoding", *MAP_REDUCE_OPTIONS.extra)}
-    options = {**options, **parse_options(MAP_REDUCE_OPTIONS, parsed)}
+    to_parse = {name: options.get(name) for name in ("encoding", *MAP_REDUCE_OPTIONS.extra)}
+    options = {**options, **parse_options(MAP_REDUCE_OPTIONS, to_parse)}
     options["packages"] = _provide_packages(options["app"], listener)
-    words = [] if listener.is_person else ["--json"]
-    stdin = None  # inherit the terminal, so that the app can use a debugger
+
+    command = [sys.executable, "-P", "-m", "wc.mapreduce"]
+    if not listener.is_person:
+        command.append("--json")
+
+    stdin = None  # Inherit the terminal, so that the app can use a debugger.
     if not fits_argument("\n".join(options["input"])):
-        stdin, options = json.dumps(options["input"]), {**options, "input": None}
-        words.append("--stdin")
-    for name, value in options.items():
-        for item in value if isinstance(value, list) else [value]:
-            if item is not None and item is not False:
-                words.append(option_name(name) if item is True else f"{option_name(name)}={item}")
-    done = subprocess.run(
-        [sys.executable, "-P", "-m", "wc.mapreduce", *words],
+        stdin = json.dumps(options.pop("input"))
+        command.append("--stdin")
+
+    process = subprocess.run(
+        command + _to_arguments(options),
         input=stdin,
         env=_environment(),
         stdout=None if listener.is_person else subprocess.PIPE,
@@ -102,8 +106,25 @@ def on_this_machine(options: Mapping[str, Any], listener: Listener) -> Result[Ma
         errors="replace",
         check=False,
     )
-    answer: MapReduceResult = json.loads(done.stdout.splitlines()[-1]) if done.stdout else {}
-    return Result(answer, failed=(done.stderr or "")[-2000:], passed_on=done.returncode)
+
+    answer = MapReduceResult()
+    if process.stdout:  # The app may print too, but the last line is the result.
+        answer = json.loads(process.stdout.splitlines()[-1])
+    error_output = process.stderr or ""
+    return Result(answer, failed=error_output[-ERROR_CHARACTERS:], passed_on=process.returncode)
+
+
+def _to_arguments(options: RawOptions) -> list[str]:
+    """Convert options to command-line arguments. An option is repeated for each item of a list."""
+    arguments = []
+    for name, value in options.items():
+        items = value if isinstance(value, list) else [value]
+        for item in items:
+            if item is True:
+                arguments.append(option_name(name))
+            elif item is not None and item is not False:
+                arguments.append(f"{option_name(name)}={item}")
+    return arguments
 
 
 def _provide_packages(app: str, listener: Listener) -> str | None:
@@ -111,33 +132,51 @@ def _provide_packages(app: str, listener: Listener) -> str | None:
 
     The user's environment is never changed. Raises UsageError if the packages cannot be installed.
     """
-    try:
-        pip = AppSource.read(app).pip if os.path.isfile(app) else ()  # do not consume a pipe
-    except (errors.AppError, errors.CannotRunJob):
-        return None  # `python -m wc.mapreduce` reports the error
-    if not pip or not (absent := missing_packages(pip)):
+    requirements = _requirements(app)
+    if not requirements:
         return None
+    missing = missing_packages(requirements)
+    if not missing:
+        return None
+
     # These imports are slow, and few apps need them.
     from provision.software.pip_bundles import install_in_cache  # noqa: PLC0415
     from provision.software.wheels import WheelError  # noqa: PLC0415
 
     try:
-        return str(install_in_cache(pip, listener.say))
+        return str(install_in_cache(requirements, listener.say))
     except (WheelError, OSError) as error:
         raise UsageError(
-            f"{app} needs {format_list(absent)}, which could not be installed on this machine. "
+            f"{app} needs {format_list(missing)}, which could not be installed on this machine. "
             f"{error}"
         ) from None
+
+
+def _requirements(app: str) -> tuple[str, ...]:
+    """Return the packages that an app declares, or nothing if the app cannot be read here."""
+    if not os.path.isfile(app):  # Reading a pipe would consume it.
+        return ()
+    try:
+        return AppSource.read(app).pip
+    except (errors.AppError, errors.CannotRunJob):
+        return ()  # `python -m wc.mapreduce` reports the error.
 
 
 def _environment() -> dict[str, str]:
     """Return the environment variables for running an app with this copy of faultline."""
     environment = {**os.environ, "PYTHONHASHSEED": "0"}
+
     # PYTHONPATH would let a stray random.py in the checkout shadow the standard library, so it is
     # only set if Python does not find this copy anyway.
-    probe = [sys.executable, "-P", "-c", "import wc; print(wc.__path__[0], end='')"]
-    found = subprocess.run(probe, capture_output=True, check=False).stdout
-    if not found or os.path.realpath(found) != bytes(PACKAGES / "wc"):
-        paths = (os.environ.get("PYTHONPATH"), str(PACKAGES))
-        environment["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
+    if not _python_finds_this_copy():
+        user_path = os.environ.get("PYTHONPATH")
+        paths = [user_path, str(PACKAGES)] if user_path else [str(PACKAGES)]
+        environment["PYTHONPATH"] = os.pathsep.join(paths)
     return environment
+
+
+def _python_finds_this_copy() -> bool:
+    """Return True if a new Python process would import `wc` from this copy of faultline."""
+    probe = [sys.executable, "-P", "-c", "import wc; print(wc.__path__[0], end='')"]
+    location = subprocess.run(probe, capture_output=True, check=False).stdout
+    return bool(location) and os.path.realpath(location) == bytes(PACKAGES / "wc")

@@ -6,8 +6,9 @@ import re
 from dataclasses import replace
 
 from faultline.cluster.jobs import job_lookup
-from faultline.cluster.jobs.job_request import DEFAULT_BYTES, JobRequest
+from faultline.cluster.jobs.job_request import JobRequest
 from faultline.cluster.jobs.progress.job_state import ask, facts_of, job_state
+from faultline.cluster.jobs.stream_options import IN_FLIGHT_BYTES
 from faultline.cluster.jobs.submit_job import submit_stream
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from provision.connect.factory import capabilities
@@ -16,24 +17,41 @@ from wc.jobs.manifests.schedule import Schedule
 from wc.jobs.spec import JobSpec, Stream
 from wc.requests.stream_requests import WriteSample
 
-#: The rate in files per second (about 20% of one core), and the duration in seconds.
-RATE, SECONDS = 8, 150
+#: Counting at this rate takes about 20% of one core.
+FILES_PER_SECOND = 8
+DURATION_SECONDS = 150
 NAME = re.compile(r"sample-(\d+)")
 
 
-def running(cluster: JobHosts) -> str:
-    """Return the name of the running sample job, or an empty string.
+def find_running(cluster: JobHosts) -> str | None:
+    """Return the name of the latest sample job if it is still running, or else None.
 
     Raises HostError if the hosts cannot be queried.
     """
-    for name in filter(NAME.fullmatch, reversed(job_lookup.list_names(cluster).jobs)):
-        if "/.sample/" in job_lookup.require(cluster, name).input:  # skip user jobs with such names
-            state = job_state(name, answers := ask(cluster, name))
-            # A finished sample looks unfinished while a replica that lost it is being repaired.
-            jobs = [job for host, job in facts_of(name, answers).items() if host in job["origins"]]
-            had_ended = jobs and all(job.get("has_ever_ended") for job in jobs)
-            return "" if had_ended or (state and state.ended) else name
-    return ""
+    for name in reversed(job_lookup.list_names(cluster).jobs):
+        if _is_sample(cluster, name):
+            return None if _has_ended(cluster, name) else name
+    return None
+
+
+def _is_sample(cluster: JobHosts, name: str) -> bool:
+    if not NAME.fullmatch(name):
+        return False
+    # Check the input too, because a user may have chosen such a name for another job.
+    return "/.sample/" in job_lookup.require(cluster, name).input
+
+
+def _has_ended(cluster: JobHosts, name: str) -> bool:
+    replies = ask(cluster, name)
+    state = job_state(name, replies)
+    if state and state.ended:
+        return True
+
+    # A finished sample looks unfinished while a replica that lost it is being repaired, so also
+    # check whether its origins remember finishing it.
+    facts_by_host = facts_of(name, replies)
+    origin_facts = [facts for host, facts in facts_by_host.items() if host in facts["origins"]]
+    return bool(origin_facts) and all(facts.get("has_ever_ended") for facts in origin_facts)
 
 
 def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
@@ -42,31 +60,53 @@ def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
     Raises JobError if the job cannot be started, or HostError if a request to a host fails.
     """
     origins = cluster.inventory.origins
+
     # The text is written to a host's own directory, which other machines cannot see.
-    shared = request.shared and capabilities(cluster.inventory).is_local
-    writers, files = (origins[:1], len(origins)) if shared else (origins, 1)
-    written = cluster.call_each(writers, WriteSample(files=files))
-    names = job_lookup.list_names(cluster)
-    used = [int(found[1]) for n in (*names.jobs, *names.deleted) if (found := NAME.fullmatch(n))]
-    schedule = Schedule(begins=0.0, seconds=float(SECONDS), rate=float(RATE), loop=True)
+    is_shared = request.shared and capabilities(cluster.inventory).is_local
+    if is_shared:
+        results = cluster.call_each(origins[:1], WriteSample(files=len(origins)))
+    else:
+        results = cluster.call_each(origins, WriteSample(files=1))
+
+    name = _next_name(job_lookup.list_names(cluster))
+    globs = [reply["input"] for reply in results_or_raise(results).values()]
     repair = "manual" if len(origins) > 1 else "auto"
+    schedule = Schedule(
+        begins=0.0, seconds=float(DURATION_SECONDS), rate=float(FILES_PER_SECOND), loop=True
+    )
+
     request = replace(
         request,
-        input="\n".join(answer["input"] for answer in results_or_raise(written).values()),
-        name=f"sample-{max(used, default=0) + 1}",
-        defaults=request.defaults | {"local": not shared, "repair": repair},
-        stream=Stream(schedule, most_bytes=DEFAULT_BYTES),
+        input="\n".join(globs),
+        name=name,
+        defaults=request.defaults | {"local": not is_shared, "repair": repair},
+        stream=Stream(schedule, most_bytes=IN_FLIGHT_BYTES),
     )
     return submit_stream(cluster, request).spec
 
 
-def lines(spec: JobSpec) -> list[str]:
+def _next_name(names: job_lookup.JobNames) -> str:
+    """Return a name whose number is higher than that of any earlier sample job."""
+    highest_number = 0
+    for name in names.deleted.union(names.jobs):
+        if match := NAME.fullmatch(name):
+            highest_number = max(highest_number, int(match[1]))
+    return f"sample-{highest_number + 1}"
+
+
+def describe(spec: JobSpec) -> list[str]:
     """Describe the new sample job and suggest what to run next."""
-    manual = ["Automatic repair is off for this job. Run `fab read-repair` if replicas diverge."]
-    return [
-        f"job {spec.name}: started, will run for {SECONDS} s",
-        f"Counting sample text (the Python language reference) at {RATE} files per second.",
-        *(manual if spec.manual_repair else []),
+    lines = [
+        f"job {spec.name}: started, will run for {DURATION_SECONDS} s",
+        f"Counting sample text (the Python language reference) at {FILES_PER_SECOND} files per "
+        "second.",
+    ]
+    if spec.manual_repair:
+        lines.append(
+            "Automatic repair is off for this job. Run `fab read-repair` if replicas diverge."
+        )
+    lines += [
         "To count your own files, add --input '/path/*.txt' or set [job] input.",
         "Next, try `fab slow-worker --cpu 50`, or run `fab start-job` to follow the job.",
     ]
+    return lines

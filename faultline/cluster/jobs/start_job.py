@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import asdict, replace
 from functools import partial
 from importlib import import_module
@@ -11,30 +12,30 @@ from threading import Thread
 from typing import Any, cast
 
 from faultline.cluster.jobs import input_notes, sample_job
+from faultline.cluster.jobs.build_spec import NON_ATOMIC_COMMITS
+from faultline.cluster.jobs.changed_files import compare_files
+from faultline.cluster.jobs.final_counts import wait_for_final_counts, why_incomplete
 from faultline.cluster.jobs.job_lookup import JobError
-from faultline.cluster.jobs.job_request import JobRequest, warn_of_ignored
-from faultline.cluster.jobs.progress import worker_statistics as worker_figures
-from faultline.cluster.jobs.progress.job_progress import (
-    RETRY_SECONDS,
-    Progress,
-    follow,
-    progress_bar,
-)
+from faultline.cluster.jobs.job_request import JobRequest
+from faultline.cluster.jobs.option_conflicts import warn_of_ignored
+from faultline.cluster.jobs.progress import worker_statistics
+from faultline.cluster.jobs.progress.job_progress import Progress, follow, progress_bar
 from faultline.cluster.jobs.progress.job_results import Figures, dead_lines, figures, summary_lines
-from faultline.cluster.jobs.progress.top_words import read_top_words, table
+from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.replace_job import replace_job
-from faultline.cluster.jobs.revise_job import Revision, compare_files
-from faultline.cluster.jobs.submit_job import NOT_ATOMIC, SubmittedJob, submit
+from faultline.cluster.jobs.revise_job import RevisedJob
+from faultline.cluster.jobs.submit_job import SubmittedJob, submit
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.wc_client import replica_drift
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.exit_codes import Detached
 from faultline_common.reporting.result import Listener, Result
-from faultline_common.wording import plural
 from provision.inventory.schema import Inventory
 from wc.jobs.input_findings import Findings
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import Words
+
+#: Modules that are slow to import, and are not needed until a job has finished.
+REPORTING_MODULES = ("faultline.cluster.jobs.progress.run_recording", "rich.table", "rich.console")
 
 
 class JobResult(Figures, input_notes.InputNotes, total=False):
@@ -91,7 +92,7 @@ class JobResult(Figures, input_notes.InputNotes, total=False):
     #: The number of splits in the job, not counting retracted splits, or None if it is unknown.
     total: int | None
     #: The statistics of each worker. Empty if the hosts no longer have them.
-    workers: list[worker_figures.Worker]
+    workers: list[worker_statistics.Worker]
     #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
     #: `copied` a number of `splits` to `replica`, or `adopted` the splits of the host named in
     #: `replica`.
@@ -128,64 +129,30 @@ def start_job(
     from_scratch: bool = False,
     force: bool = False,
 ) -> Result[JobResult]:
-    """Run a job and return its statistics and most frequent words.
+    """Run a job and return its statistics and its ``top`` most frequent words.
 
     If ``from_scratch`` is true, the job replaces a finished job with the same name. ``force``
     overrides the guard that protects the old job.
     """
-    begun: list[str] = []
     with JobHosts(inventory) as cluster:
-        try:
+        with _detach_on_interrupt() as on_start:
             if from_scratch:
-                job = replace_job(cluster, request, begun.append, listener, force=force)
+                job = replace_job(cluster, request, on_start, listener, force=force)
             else:
-                job = submit(cluster, request, begun.append, listener.say)
-            listener.say(f"job {job.headline(request.name)}")
-            if job.attached:
-                warn_of_ignored(request, job.spec, listener.warn)
-            answer = JobResult(job=job.name, attached=job.attached)
-            answer |= _notes(job.spec, job.findings, listener)
-            is_repeated = job.attached and bool(request.input)
-            if not wait:
-                outdated = _outdated(cluster, job, answer, listener) if is_repeated else ""
-                return Result(answer, failed=outdated)
-            # Import the reporting modules in the background while the hosts are working.
-            for module in (
-                "faultline.cluster.jobs.progress.run_recording",
-                "rich.table",
-                "rich.console",
-            ):
-                Thread(target=import_module, args=(module,), daemon=True).start()
-            progress, counts = _wait(cluster, job.spec, top, listener, is_new=not job.attached)
-        except KeyboardInterrupt:
-            if not begun:  # nothing has started on any host
-                raise
-            raise Detached(
-                f"Job {begun[0]} is still running. Run `fab start-job --name {begun[0]}` to follow "
-                "its progress."
-            ) from None
-        from faultline.cluster.jobs.progress.run_recording import try_to_record  # noqa: PLC0415 - see above
+                job = submit(cluster, request, on_start, listener.say)
 
-        noticed = input_notes.record_notes(progress.outcomes.values())
-        if progress.complete:
-            input_notes.require_field(job.spec.reading, job.findings, noticed)
-        if is_repeated and progress.had_ended:  # the user may expect a recount
-            listener.say(
-                f"Job {job.name} had already finished, so nothing was counted. Add --replace to "
-                "recount from scratch."
-            )
-        data = host_measurements.ask(cluster, job.name, job.spec.created)
-        workers = worker_figures.of_run(data)
-        for text in worker_figures.lines(workers, listener.out) + summary_lines(job.spec, progress):
-            listener.say(text)
-        results = cast(JobResult, {"complete": progress.complete, **figures(job.spec, progress)})
-        answer |= counts | results
-        answer |= {"workers": workers, "repairs": replica_drift.repairs(progress.outcomes)}
-        answer["commit"] = job.spec.commit
-        outdated = _outdated(cluster, job, answer, listener) if is_repeated else ""
-        answer["run"] = try_to_record(cluster, job.spec, results, listener, recorded_data=data)
-    words = table(answer["words"]) if top else ()
-    return Result(answer, words, failed=incomplete(job.name, progress) or outdated)
+            answer = _announce(job, request, listener)
+            if not wait:
+                file_check = _check_for_changed_files(cluster, job, request, listener)
+                return Result(answer | file_check.answer, failed=file_check.failed)
+
+            _import_reporting_modules_in_background()
+            progress, counts = _wait(cluster, job.spec, top, listener, is_new=not job.attached)
+
+        summary = _summarize_and_record(cluster, job, request, progress, listener)
+
+    word_table = table(counts["words"]) if top else ()
+    return Result(answer | counts | summary.answer, word_table, failed=summary.failed)
 
 
 def start_sample(
@@ -193,116 +160,210 @@ def start_sample(
 ) -> Result[JobResult]:
     """Start the sample job, or attach to it if it is already running."""
     with JobHosts(inventory) as cluster:
-        if not (name := sample_job.running(cluster)):
+        running_sample = sample_job.find_running(cluster)
+        if running_sample is None:
             spec = sample_job.start(cluster, request)
-            return Result(
-                JobResult(job=spec.name, attached=False, sample=True), sample_job.lines(spec)
-            )
-    return start_job(inventory, replace(request, name=name), listener, top=top, wait=wait)
+            answer = JobResult(job=spec.name, attached=False, sample=True)
+            return Result(answer, sample_job.describe(spec))
+
+    request = replace(request, name=running_sample)
+    return start_job(inventory, request, listener, top=top, wait=wait)
 
 
 def revise(
     inventory: Inventory,
-    change: Callable[[JobHosts], tuple[JobSpec, Revision, Findings]],
+    change: Callable[[JobHosts], RevisedJob],
     listener: Listener,
     *,
     top: int = 0,
     wait: bool,
 ) -> Result[JobResult]:
-    """Apply a revision, then follow the job until every replica has the new counts."""
-    start = time.time()
+    """Revise a job, then follow it until every replica has the new counts.
+
+    ``change`` makes the revision, by calling `update` or `retract` from revise_job.py.
+    """
+    started_at = time.time()
     with JobHosts(inventory) as cluster:
-        spec, changes, findings = change(cluster)
-        listener.say(changes.summary(spec.name))
-        answer = JobResult(job=spec.name, files=asdict(changes)) | _notes(spec, findings, listener)
+        job = change(cluster)
+        spec = job.spec
+        listener.say(job.changes.summary(spec.name))
+
+        answer = JobResult(job=spec.name, files=asdict(job.changes))
+        answer |= _report_caveats(spec, job.findings, listener)
         if not wait:
             return Result(answer)
+
         progress, counts = _wait(cluster, spec, top, listener, is_new=False)
         answer |= counts
-        listener.say(f"job {spec.name}: {'up to date' if progress.complete else 'incomplete'}")
-        for text in dead_lines(progress):
-            listener.say(text)
-        if changes != Revision():
-            from faultline.cluster.jobs.progress.run_recording import try_to_record  # noqa: PLC0415 - slow
 
-            results = {"complete": progress.complete, **figures(spec, progress)}
-            splits = changes.counted + changes.retracted_splits
-            answer["run"] = try_to_record(cluster, spec, results, listener, start, inputs=splits)
-    return Result(answer, table(answer["words"]) if top else (), incomplete(spec.name, progress))
+        state = "up to date" if progress.complete else "incomplete"
+        listener.say(f"job {spec.name}: {state}")
+        for line in dead_lines(progress):
+            listener.say(line)
+
+        if not job.changes.is_empty:
+            answer["run"] = _record_revision(cluster, job, progress, started_at, listener)
+
+    word_table = table(answer["words"]) if top else ()
+    return Result(answer, word_table, failed=why_incomplete(spec.name, progress))
+
+
+@contextmanager
+def _detach_on_interrupt() -> Iterator[Callable[[str], None]]:
+    """Turn Ctrl-C into Detached, which tells the user that the job keeps running.
+
+    Yields a function to call with the job's name when the job starts. Until then, nothing runs on
+    the hosts, so Ctrl-C is an ordinary interruption.
+    """
+    started_jobs: list[str] = []
+    try:
+        yield started_jobs.append
+    except KeyboardInterrupt:
+        if not started_jobs:
+            raise
+        name = started_jobs[0]
+        raise Detached(
+            f"Job {name} is still running. Run `fab start-job --name {name}` to follow its "
+            "progress."
+        ) from None
+
+
+def _announce(job: SubmittedJob, request: JobRequest, listener: Listener) -> JobResult:
+    """Tell the user that a job is running, and return what is known about it so far."""
+    listener.say(f"job {job.headline(request.name)}")
+    if job.attached:
+        warn_of_ignored(request, job.spec, listener.warn)
+
+    answer = JobResult(job=job.name, attached=job.attached)
+    return answer | _report_caveats(job.spec, job.findings, listener)
+
+
+def _report_caveats(spec: JobSpec, findings: Findings, listener: Listener) -> JobResult:
+    """Warn if a job's counts may be wrong, and report what the hosts noticed about its files."""
+    caveats = JobResult()
+    if spec.commit in NON_ATOMIC_COMMITS:
+        warning = (
+            f"Job {spec.name} uses --commit {spec.commit}, which is not atomic and is only meant "
+            "for comparison. If a worker or Redis crashes during a commit, some words will be "
+            "counted twice. Run `fab verify` to check the counts (see docs/how-to/experiments.md)."
+        )
+        listener.warn(f"warning: {warning}")
+        caveats["warning"] = warning
+
+    notes = input_notes.report(findings, listener)
+    return caveats | cast(JobResult, notes)
+
+
+def _import_reporting_modules_in_background() -> None:
+    """Use the time during which the hosts are working, so that the result appears sooner."""
+    for module in REPORTING_MODULES:
+        Thread(target=import_module, args=(module,), daemon=True).start()
 
 
 def _wait(
     cluster: JobHosts, spec: JobSpec, top: int, listener: Listener, *, is_new: bool
 ) -> tuple[Progress, JobResult]:
     """Show a progress bar until a job finishes, and return its progress and final counts."""
-    with listener.live(progress_bar) as report:
-        to_end = partial(follow, cluster, spec, report, is_new=is_new)
-        progress, words = final_words(cluster, spec.name, to_end, top, listener)
-    counts = JobResult(words=words["words"], applied=words["applied"], total=words["total"])
-    noticed = input_notes.record_notes(progress.outcomes.values())
-    counts |= cast(JobResult, input_notes.report_records(spec.reading, noticed, listener))
-    return progress, counts | {"host": words["host"], "complete": progress.complete}
-
-
-def final_words(
-    cluster: JobHosts, job: str, follow_to_end: Callable[[], Progress], top: int, listener: Listener
-) -> tuple[Progress, Words]:
-    """Follow a job until it finishes, and return its progress and most frequent words.
-
-    A crash or power cut can roll Redis back after the job has finished, and the driver takes a
-    moment to notice. To avoid returning stale counts, this function retries until the replica's
-    digest matches the job's final digest.
-    """
-    warned = False
-    while True:
-        progress = follow_to_end()
-        words = read_top_words(cluster, job, top, progress.outcomes)
-        states = {outcome["state"] for outcome in progress.outcomes.values()}
-        if not states or words["digest"] in (None, *states):
-            return progress, words
-        if not warned:
-            listener.warn(f"job {job}: waiting for {words['host']} to republish the results")
-            warned = True
-        time.sleep(RETRY_SECONDS)
-
-
-def incomplete(job: str, progress: Progress) -> str:
-    """Return the reason a finished job is incomplete, or an empty string if it is complete."""
-    if progress.complete:
-        return ""
-    if not progress.dead:
-        return f"Job {job} is incomplete because some files were dropped."
-    dot, error = min(progress.dead.items())
-    splits = plural(len(progress.dead), "split")
-    return f"Job {job} is incomplete because {splits} failed. Split {dot}: {error}"
-
-
-def _notes(spec: JobSpec, findings: Findings, listener: Listener) -> JobResult:
-    """Warn if a job's counts may be wrong, and report what the hosts noticed about its files."""
-    notes = JobResult()
-    if spec.commit in NOT_ATOMIC:
-        notes["warning"] = (
-            f"Job {spec.name} uses --commit {spec.commit}, which is not atomic and is only meant "
-            "for comparison. If a worker or Redis crashes during a commit, some words will be "
-            "counted twice. Run `fab verify` to check the counts (see docs/how-to/experiments.md)."
+    with listener.live(progress_bar) as show_progress:
+        follow_to_end = partial(follow, cluster, spec, show_progress, is_new=is_new)
+        progress, top_words = wait_for_final_counts(
+            cluster, spec.name, follow_to_end, top, listener
         )
-        listener.warn(f"warning: {notes['warning']}")
-    return notes | cast(JobResult, input_notes.report(findings, listener))
+
+    record_notes = input_notes.latest_record_notes(progress.outcomes.values())
+    notes = input_notes.report_records(spec.reading, record_notes, listener)
+
+    counts = JobResult(
+        words=top_words["words"], applied=top_words["applied"], total=top_words["total"]
+    )
+    counts |= cast(JobResult, notes)
+    counts["host"] = top_words["host"]
+    counts["complete"] = progress.complete
+    return progress, counts
 
 
-def _outdated(cluster: JobHosts, job: SubmittedJob, answer: JobResult, listener: Listener) -> str:
-    """Check an existing job's files for changes, and add the changes to ``answer``.
+def _summarize_and_record(
+    cluster: JobHosts,
+    job: SubmittedJob,
+    request: JobRequest,
+    progress: Progress,
+    listener: Listener,
+) -> Result[JobResult]:
+    """Show a finished job's statistics, record the run, and return the rest of the job's result."""
+    from faultline.cluster.jobs.progress.run_recording import try_to_record  # noqa: PLC0415 - slow
 
-    Return an error message if any file has definitely changed. Otherwise, return an empty string.
+    spec = job.spec
+    if progress.complete:
+        record_notes = input_notes.latest_record_notes(progress.outcomes.values())
+        input_notes.require_field(spec.reading, job.findings, record_notes)
+    if _may_expect_recount(job, request) and progress.had_ended:
+        listener.say(
+            f"Job {job.name} had already finished, so nothing was counted. Add --replace to "
+            "recount from scratch."
+        )
+
+    measurements = host_measurements.ask(cluster, job.name, spec.created)
+    workers = worker_statistics.of_run(measurements)
+    for line in worker_statistics.lines(workers, listener.out) + summary_lines(spec, progress):
+        listener.say(line)
+
+    repairs = replica_drift.repairs(progress.outcomes)
+    statistics = _statistics(spec, progress)
+    answer = statistics | JobResult(workers=workers, repairs=repairs, commit=spec.commit)
+
+    file_check = _check_for_changed_files(cluster, job, request, listener)
+    answer |= file_check.answer
+    answer["run"] = try_to_record(cluster, spec, statistics, listener, recorded_data=measurements)
+    return Result(answer, failed=why_incomplete(job.name, progress) or file_check.failed)
+
+
+def _record_revision(
+    cluster: JobHosts, job: RevisedJob, progress: Progress, started_at: float, listener: Listener
+) -> str | None:
+    """Record a revision as a separate run. Return its directory, or None if recording fails."""
+    from faultline.cluster.jobs.progress.run_recording import try_to_record  # noqa: PLC0415 - slow
+
+    statistics = _statistics(job.spec, progress)
+    affected_splits = job.changes.counted + job.changes.retracted_splits
+    return try_to_record(
+        cluster, job.spec, statistics, listener, started_at, inputs=affected_splits
+    )
+
+
+def _statistics(spec: JobSpec, progress: Progress) -> JobResult:
+    """Return the part of a finished job's result that is also recorded with the run."""
+    return cast(JobResult, {"complete": progress.complete, **figures(spec, progress)})
+
+
+def _may_expect_recount(job: SubmittedJob, request: JobRequest) -> bool:
+    """Return True if the user passed --input for a job that already existed."""
+    return job.attached and bool(request.input)
+
+
+def _check_for_changed_files(
+    cluster: JobHosts, job: SubmittedJob, request: JobRequest, listener: Listener
+) -> Result[JobResult]:
+    """Warn a user who expects a recount if the job's files have changed since they were counted.
+
+    The result has the numbers of changed files, and is a failure if any file definitely changed.
     """
+    if not _may_expect_recount(job, request):
+        return Result(JobResult())
+
     try:
         changes = compare_files(cluster, job.spec, Findings()).changes
     except (HostError, JobError) as error:
         listener.warn(f"Cannot check whether the files in job {job.name} have changed. {error}")
-        answer["files"] = None
-        return ""
-    if changes != Revision():
-        listener.warn(changes.outdated_warning(job.name))
-    keys = ("new", "changed", "deleted", "maybe_changed")
-    answer["files"] = {key: vars(changes)[key] for key in keys}
-    return changes.outdated_warning(job.name) if changes.is_certain else ""
+        return Result(JobResult(files=None))
+
+    warning = changes.outdated_warning(job.name)
+    if not changes.is_empty:
+        listener.warn(warning)
+
+    file_counts = {
+        "new": changes.new,
+        "changed": changes.changed,
+        "deleted": changes.deleted,
+        "maybe_changed": changes.maybe_changed,
+    }
+    return Result(JobResult(files=file_counts), failed=warning if changes.is_certain else "")

@@ -15,13 +15,13 @@ from faultline.cluster.counts.verify import Verification
 from faultline.cluster.counts.words import Counts
 from faultline.cluster.faults.fault_results import HealResult
 from faultline.cluster.jobs import option_values as allowed
-from faultline.cluster.jobs.job_request import DURATION, RATE
 from faultline.cluster.jobs.progress.job_state import job_state
 from faultline.cluster.jobs.progress.run_recording import save_verdict
 from faultline.cluster.jobs.progress.stream_results import in_ms
 from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.run_stream import EndedStream, StreamResult
 from faultline.cluster.jobs.start_job import JobResult
+from faultline.cluster.jobs.stream_options import DURATION, RATE
 from faultline.cluster.observe import run_commands
 from faultline.cluster.observe.cluster_status import Status, gather
 from faultline.cluster.observe.drift_explanation import explain

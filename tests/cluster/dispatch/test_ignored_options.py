@@ -14,12 +14,8 @@ from faultline.cluster.commands import result_copies
 from faultline.cluster.commands.command import Commands
 from faultline.cluster.dispatch.command_line import parse
 from faultline.cluster.jobs.job_lookup import JobError
-from faultline.cluster.jobs.job_request import (
-    JobRequest,
-    job_request,
-    require_same,
-    warn_of_ignored,
-)
+from faultline.cluster.jobs.job_request import JobRequest, job_request
+from faultline.cluster.jobs.option_conflicts import require_same_job, warn_of_ignored
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener, Result
 from provision.inventory.inventory_file import load
@@ -44,7 +40,7 @@ def inventory(tmp_path: Path) -> Inventory:
 
 
 def warnings_of(request: JobRequest, spec: JobSpec) -> list[str]:
-    require_same(request, spec)
+    require_same_job(request, spec)
     warn_of_ignored(request, spec, (listener := Listener()).warn)
     return listener.warnings
 
@@ -65,23 +61,23 @@ def test_an_option_is_refused_if_it_conflicts_with_the_existing_job(
     inventory: Inventory, inputs: list[str], options: dict[str, Any], setting: str
 ) -> None:
     with pytest.raises(JobError, match=setting):
-        require_same(job_request(inventory, inputs, name="j", **options), SPEC)
+        require_same_job(job_request(inventory, inputs, name="j", **options), SPEC)
 
 
 def test_the_column_option_is_refused_for_an_existing_plain_text_job(inventory: Inventory) -> None:
     with pytest.raises(JobError, match="no --column"):
-        require_same(job_request(inventory, [], name="j", column="text"), SPEC)
+        require_same_job(job_request(inventory, [], name="j", column="text"), SPEC)
 
 
 def test_a_job_that_counts_a_field_is_not_the_same_as_one_that_counts_plain_text(
     inventory: Inventory,
 ) -> None:
     field, text = (job_request(inventory, ["/in/*"], name="j", column=c) for c in ("text", None))
-    require_same(field, replace(SPEC, by_field=True))
+    require_same_job(field, replace(SPEC, by_field=True))
     with pytest.raises(JobError, match="no --column"):
-        require_same(field, SPEC)
+        require_same_job(field, SPEC)
     with pytest.raises(JobError, match="--column text"):
-        require_same(text, replace(SPEC, by_field=True))
+        require_same_job(text, replace(SPEC, by_field=True))
 
 
 def test_performance_options_cause_a_warning_if_the_job_already_exists(

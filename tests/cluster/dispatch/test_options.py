@@ -141,4 +141,4 @@ def test_a_compatible_commit_method_is_accepted(
     mode: str, typed: str | None, tmp_path: Path
 ) -> None:
     given = inventory(tmp_path, "", f'replication = "{mode}"')
-    assert job_request(given, ["/x/*"], commit=typed).given.get("commit") == typed
+    assert job_request(given, ["/x/*"], commit=typed).explicit.get("commit") == typed

@@ -10,12 +10,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from faultline.cluster.jobs.file_rows import SIZE
 from faultline.cluster.jobs.plan_files import (
     FILES_PER_MAP,
     FILES_PER_SPLIT,
-    MANY,
-    MANY_MAPS,
-    SIZE,
+    GROUPING_THRESHOLD,
+    MAP_GROUPING_THRESHOLD,
     assign_files,
     files_per_split,
 )
@@ -69,18 +69,22 @@ def test_the_largest_file_is_assigned_first() -> None:
 
 
 def test_files_are_grouped_into_splits_only_if_there_are_many_plain_text_files() -> None:
-    assert files_per_split(rows([1] * (MANY - 1)), Reading()) == files_per_split([], Reading()) == 1
-    assert files_per_split(rows([1] * MANY), Reading()) == FILES_PER_SPLIT
-    assert files_per_split(rows([1] * MANY), Reading("tweets-csv-4")) == 1
+    assert (
+        files_per_split(rows([1] * (GROUPING_THRESHOLD - 1)), Reading())
+        == files_per_split([], Reading())
+        == 1
+    )
+    assert files_per_split(rows([1] * GROUPING_THRESHOLD), Reading()) == FILES_PER_SPLIT
+    assert files_per_split(rows([1] * GROUPING_THRESHOLD), Reading("tweets-csv-4")) == 1
 
 
 @pytest.mark.parametrize(
     ("tasks", "files", "expected"),
     [
-        ({"kind": "map", "most_bad": 0}, MANY_MAPS, FILES_PER_MAP),
-        ({"kind": "map", "most_bad": 0}, MANY_MAPS - 1, 1),
-        ({"kind": "map", "most_bad": 1}, MANY_MAPS, 1),
-        ({"kind": "reduce", "most_bad": 0}, MANY_MAPS, 1),
+        ({"kind": "map", "most_bad": 0}, MAP_GROUPING_THRESHOLD, FILES_PER_MAP),
+        ({"kind": "map", "most_bad": 0}, MAP_GROUPING_THRESHOLD - 1, 1),
+        ({"kind": "map", "most_bad": 1}, MAP_GROUPING_THRESHOLD, 1),
+        ({"kind": "reduce", "most_bad": 0}, MAP_GROUPING_THRESHOLD, 1),
     ],
 )
 def test_many_files_can_share_a_map_task_unless_bad_records_may_be_skipped(

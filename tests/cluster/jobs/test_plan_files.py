@@ -23,7 +23,7 @@ INVENTORY = load(CHECKOUT / "inventory.toml")
 def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     # h1 keeps planning until three progress messages have been reported. h2 runs an old version
     # that cannot report progress.
-    for name in ("FIRST_SECONDS", "REPORT_SECONDS"):
+    for name in ("FIRST_REPORT_SECONDS", "REPORT_INTERVAL_SECONDS"):
         monkeypatch.setattr(plan_files, name, 0.0)
     seen = itertools.chain([None, 1000, 2000], itertools.repeat(None))
     enough = threading.Event()
@@ -44,7 +44,8 @@ def test_slow_planning_reports_its_progress(monkeypatch: pytest.MonkeyPatch) -> 
         if len(messages) == 3:
             enough.set()
 
-    rows = plan_files.plan(Cluster(), "/*", Reading(), True, Findings(), report=report)  # type: ignore[arg-type]
+    cluster: Any = Cluster()
+    rows = plan_files.list_files(cluster, "/*", Reading(), Findings(), shared=True, report=report)
     assert rows == {"h1": []}
     assert messages[:3] == [
         "planning: 1,000 files so far",
@@ -58,7 +59,7 @@ def test_planning_does_not_enable_a_disabled_garbage_collector() -> None:
     cluster.inventory = INVENTORY
     gc.disable()
     try:
-        plan_files.plan(cluster, "/*", Reading(), True, Findings())
+        plan_files.list_files(cluster, "/*", Reading(), Findings(), shared=True)
         assert not gc.isenabled()
     finally:
         gc.enable()

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from faultline.cluster.jobs import revise_job
+from faultline.cluster.jobs.changed_files import Changes
 from faultline.cluster.jobs.job_lookup import JobError
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from wc.jobs.spec import JobSpec
@@ -47,9 +48,9 @@ class Hosts:
         return {}
 
 
-def retract(monkeypatch: pytest.MonkeyPatch, hosts: Hosts, **options: str) -> revise_job.Revision:
+def retract(monkeypatch: pytest.MonkeyPatch, hosts: Hosts, **options: str) -> Changes:
     monkeypatch.setattr(revise_job, "require", lambda *_: replace(SPEC, **options))
-    return revise_job.retract(hosts, "j", "/in/1.txt")[1]  # type: ignore[arg-type]
+    return revise_job.retract(hosts, "j", "/in/1.txt").changes  # type: ignore[arg-type]
 
 
 def test_a_retraction_can_combine_the_archives_of_several_hosts(

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from faultline.cluster.jobs import job_lookup, submit_job
+from faultline.cluster.jobs.build_spec import build_spec
 from faultline.cluster.jobs.job_request import JobRequest
 from faultline.cluster.wc_client.job_hosts import HostError
 from wc.jobs.job_folder import JobFolder
@@ -32,7 +33,7 @@ def test_a_host_stores_the_file_lists_of_its_peers_only_if_files_are_shared(
     spec = JobSpec("job", '", "peers": ', "whitespace", "strict", 9, 1, HOSTS, shared, 1.0)
     for host in HOSTS:
         config: Any = SimpleNamespace(jobs=tmp_path / host, host=host)
-        text = submit_job.Submission(spec, shares).request(host)
+        text = submit_job.Submission(spec, shares).to_json(host)
         PrepareJob(submission=text, activate=True).run(LocalHost(config))
     for host in HOSTS:
         folder = JobFolder(tmp_path / host / "job")
@@ -53,7 +54,7 @@ def test_a_batch_holds_fewer_splits_if_each_split_contains_many_files(
     inventory: Any = SimpleNamespace(workers=workers, hosts=())
     request = JobRequest("/in/*", "job", {"split_size": 1 << 20})
     shares = {"h1": [[f"/in/{number}", 14, 1, "none", False] for number in range(files)]}
-    assert submit_job.specify(inventory, request, shares).batch == batch
+    assert build_spec(inventory, request, shares).batch == batch
 
 
 @pytest.mark.parametrize(("input_mib", "split_mib"), [(16, 2), (96, 24), (1024, 32)])
@@ -64,7 +65,7 @@ def test_a_large_input_gets_fewer_and_larger_splits(input_mib: int, split_mib: i
         cluster=SimpleNamespace(connection="ssh"),
     )
     shares = {"h1": [["/in/file", input_mib << 20, 1, "none", False]]}
-    spec = submit_job.specify(inventory, JobRequest("/in/*", "job", {}), shares)
+    spec = build_spec(inventory, JobRequest("/in/*", "job", {}), shares)
     assert spec.split_bytes == split_mib << 20
 
 
@@ -79,11 +80,10 @@ def test_a_job_is_not_submitted_if_it_may_already_exist_on_an_unreachable_host(
         return {name: HostError(name, "is down") if name == "h1" else {} for name in origins}
 
     spec = JobSpec("job", "/in/*", "whitespace", "strict", 9, 1, HOSTS, True, 1.0)
-    monkeypatch.setattr(
-        job_lookup, "look_up", lambda *_: (None, job_lookup.Names([], set(), ("h1",)))
-    )
+    lookup = job_lookup.Lookup(None, job_lookup.JobNames(unreachable=("h1",)))
+    monkeypatch.setattr(job_lookup, "look_up", lambda *_: lookup)
     monkeypatch.setattr(submit_job, "files_by_origin", lambda *_: {host: [] for host in HOSTS})
-    monkeypatch.setattr(submit_job, "specify", lambda *_: spec)
+    monkeypatch.setattr(submit_job, "build_spec", lambda *_: spec)
     monkeypatch.setattr(submit_job, "prepare", prepare)
     request = JobRequest("/in/*", "job", {"split_size": 9})
     with pytest.raises(HostError, match="h1: is down"):
@@ -113,4 +113,4 @@ def test_counts_are_compressed_if_the_input_would_strain_the_network_or_memory(
     )
     request = JobRequest("/in/*", "job", {"split_size": 1 << 20})
     shares = {"h1": [["/in/text", megabytes * 10**6, 1, "none", False]]}
-    assert submit_job.specify(inventory, request, shares).compressed == compressed
+    assert build_spec(inventory, request, shares).compressed == compressed

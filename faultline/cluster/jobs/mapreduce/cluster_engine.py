@@ -10,193 +10,178 @@ from __future__ import annotations
 import dataclasses
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from itertools import chain
 from pathlib import Path
 from typing import cast
 
 from msgspec.structs import replace
 
 from faultline.cluster.jobs import job_lookup, old_jobs
+from faultline.cluster.jobs.build_spec import SMALLEST_SPLIT
+from faultline.cluster.jobs.file_rows import (
+    COMPRESSION,
+    MTIME,
+    PATH,
+    SIZE,
+    WHOLE,
+    all_rows,
+    size_of,
+)
 from faultline.cluster.jobs.job_lookup import IncompleteJobError, JobError
-from faultline.cluster.jobs.job_request import require_same
-from faultline.cluster.jobs.mapreduce import job_output
-from faultline.cluster.jobs.mapreduce.cluster_request import MapReduceRequest
-from faultline.cluster.jobs.plan_files import plan, size_of
+from faultline.cluster.jobs.mapreduce import app_deployment, job_output
+from faultline.cluster.jobs.mapreduce.app_deployment import Platforms
+from faultline.cluster.jobs.mapreduce.cluster_request import MapReduceRequest, SplitSize
+from faultline.cluster.jobs.old_jobs import AdaptedTasks
+from faultline.cluster.jobs.option_conflicts import require_same_job
+from faultline.cluster.jobs.plan_files import list_files
 from faultline.cluster.jobs.progress import worker_statistics
-from faultline.cluster.jobs.progress.job_progress import follow, progress_bar
+from faultline.cluster.jobs.progress.job_progress import Progress, follow, progress_bar
 from faultline.cluster.jobs.progress.job_results import figures, summary_lines
 from faultline.cluster.jobs.progress.run_recording import try_to_record
 from faultline.cluster.jobs.run_map_reduce import MapReduceResult
-from faultline.cluster.jobs.submit_job import SMALLEST_SPLIT, SubmittedJob, submit
+from faultline.cluster.jobs.submit_job import SubmittedJob, submit
 from faultline.cluster.runs import host_measurements
-from faultline.cluster.wc_client.job_hosts import Answer, HostError, JobHosts, OutdatedHost
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.files.redaction import printable
 from faultline_common.reporting.exit_codes import Detached
-from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result
-from faultline_common.wording import sentence
-from provision.connect.contract import CommandFailed, ConnectionFailed, ConnectorError
-from provision.connect.factory import capabilities
-from provision.connect.hosts import results_or_raise, split_results
-from provision.inventory.schema import Host, Inventory
+from provision.connect.hosts import split_results
+from provision.inventory.schema import Inventory
 from wc.errors import AppError
 from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import Reading
 from wc.jobs.manifests.manifest import InputFile
-from wc.jobs.shipment import Shipment
 from wc.jobs.spec import JobSpec
-from wc.jobs.tasks import VERSION, Tasks
+from wc.jobs.tasks import Tasks
 from wc.mapreduce import job_summary
 from wc.mapreduce.apps.combiner_check import evenly
 from wc.requests.input_requests import ListFiles, Row
 from wc.requests.map_reduce_requests import (
     AppReply,
-    CheckApp,
     CheckCombiner,
     ClearTasks,
-    EndTasks,
-    InstallApp,
+    EndReply,
     OpenTasks,
-    PlatformReply,
-    ReadPlatform,
-    SaveApp,
 )
 from wc.requests.word_requests import ReadTop
 
-#: The index of the "do not split this file" flag in a row returned by `plan`.
-WHOLE = 4
+HOW_TO_START_AGAIN = "To start again, repeat the command with a new --name and --output."
 
-#: The Python version and architecture of each reachable host, by host name.
-Platforms = Mapping[str, PlatformReply]
-#: The size of a split in bytes, or "auto".
-Split = int | str
+
+class _ClusterSummary(job_summary.Summary):
+    """The result of a job on the cluster. ``job`` is the job that ran the reduce tasks."""
+
+    job: str
 
 
 def on_cluster(
-    inventory: Inventory, job: MapReduceRequest, listener: Listener
+    inventory: Inventory, request: MapReduceRequest, listener: Listener
 ) -> Result[MapReduceResult]:
+    """Run a map-reduce job on the cluster's workers, or resume it, and write its output.
+
+    Raises IncompleteJobError if any task fails permanently, or JobError if the job cannot be
+    started or its output cannot be written. A failed request to a host raises HostError, and other
+    local I/O failures raise OSError.
+    """
     with JobHosts(inventory) as cluster:
-        runner = _Runner(cluster, job, listener)
+        runner = _Runner(cluster, request, listener)
         try:
             summary = runner.run()
         except KeyboardInterrupt:
-            if not runner.begun:
+            if not runner.started_phases:
                 raise
             raise Detached(
-                f"The job is still running. Run the same command with --name {job.name} to follow "
-                "its progress and get the output."
+                f"The job is still running. Run the same command with --name {request.name} to "
+                "follow its progress and get the output."
             ) from None
+
     for warning in summary["warnings"]:
         listener.warn(warning)
-    return Result(
-        cast(MapReduceResult, summary), [job_summary.line(cast(job_summary.Summary, summary))]
-    )
+    return Result(cast(MapReduceResult, summary), [job_summary.line(summary)])
 
 
 class _Runner:
     """Takes one map-reduce job through both of its phases."""
 
     def __init__(self, cluster: JobHosts, request: MapReduceRequest, listener: Listener) -> None:
-        self.cluster, self.request, self.listener = cluster, request, listener
+        self.cluster = cluster
+        self.request = request
+        self.listener = listener
+
         self.findings = Findings()
-        self.begun: list[str] = []  # the phases that the workers may have started
-        self.has_files = False  # whether an earlier attempt left its intermediate files
+        #: The warnings to show when the job has finished.
+        self.warnings = list(request.warnings)
+        #: The names of the phases that the workers may have started.
+        self.started_phases: list[str] = []
+        #: True if an earlier attempt left its intermediate files.
+        self.has_earlier_files = False
 
-    def run(self) -> Answer:
-        """Run a map-reduce job and return its summary (see wc/mapreduce/job_summary.py).
+    def run(self) -> _ClusterSummary:
+        """Run the job from start to finish, and return its summary."""
+        started_at = time.monotonic()
+        output = self.request.tasks.output
+        if job_output.is_output_local(self.cluster.inventory, output):
+            job_output.require_available(Path(output))
 
-        Raises IncompleteJobError if any task fails permanently, or JobError if the job cannot be
-        started or its output cannot be written. A failed request to a host raises HostError, and
-        other local I/O failures raise OSError.
-        """
-        cluster, request, start = self.cluster, self.request, time.monotonic()
-        origins = cluster.inventory.origins
-        if is_local := job_output.is_output_local(cluster.inventory, request.tasks.output):
-            job_output.require_available(Path(request.tasks.output))
-        hosts, version = _platforms(cluster)
-        if existing := _latest_phase(cluster, request):
-            tasks, warnings = _tasks_to_resume(request, existing)
-        else:
-            tasks, warnings = old_jobs.tasks_for_hosts(request.tasks, version)
-            self.request = request = dataclasses.replace(request, tasks=tasks)
-        warnings = [*request.warnings, *warnings]
-        globs = request.input.split("\n")
-        opened = cluster.call_first(
-            origins, OpenTasks(tasks=tasks, publishes=not is_local, inputs=globs)
-        )
-        self.has_files = opened["known"]
+        platforms = app_deployment.read_platforms(self.cluster)
+        existing = _latest_phase(self.cluster, self.request)
+        tasks = self._adapt_tasks(existing, platforms)
+        globs = self._open_folder(tasks)
+
         with self._cleanup_on_error():
-            if existing and not self.has_files:
+            if existing and not self.has_earlier_files:
                 raise _files_gone(existing.name)
             if tasks.shipped and not existing:
-                _ship_app(cluster, request, hosts, self.listener)
-            app = _check_app(cluster, tasks, hosts)
-            tasks = replace(tasks, reader=app["reader"])
-            rows = self._inputs(opened["inputs"], tasks)
-            files = [
-                InputFile._make([*row[:WHOLE], row[WHOLE] or not app["splittable"], False])
-                for row in rows
-            ]
-            wanted_maps = request.options["maps"]
-            warnings += job_summary.maps_warning(wanted_maps, files)
-            warnings += self.findings.uncommitted_notes()
-            warnings += self.findings.lfs_warnings()
-            if tasks.version >= 3 and app["combines"]:
-                warnings += self._check_combiner(next(iter(hosts)), tasks, files)
+                app_deployment.install(self.cluster, self.request, platforms, self.listener)
 
-            total = sum(map(size_of, rows))
-            split = total // wanted_maps + 1 if wanted_maps else "auto"
-            if not app["splittable"]:
-                least = split if isinstance(split, int) else SMALLEST_SPLIT
-                for row in rows:  # smaller files are never split anyway, and can share a task
-                    row[WHOLE] |= size_of(row) > least
-            maps = self._run_phase(f"{request.name}-map", tasks, rows, split)
-            if maps.attached:
-                warnings += self._ignored_changes(maps.spec, rows, split)
-            sizes = _map_counters(cluster, maps.name)
-            parts = [f"part-{number:05}" for number in range(tasks.reduces)]
-            rows = [[f"{tasks.folder}/{name}", sizes[name], 0, "none", True] for name in parts]
-            tasks = replace(tasks, kind="reduce", maps=maps.name)
-            reduces = self._run_phase(request.name, tasks, rows, "auto")
-            if tasks.shipped:
-                _save_app(cluster, reduces.spec, tasks, self.listener)
-            summary = _collect(cluster, tasks, reduces.name, request.name, app["escapes"])
-            cluster.call_first(origins, ClearTasks(tasks=tasks))
+            app = app_deployment.load(self.cluster, tasks, platforms)
+            map_tasks = replace(tasks, reader=app["reader"])
+            rows = self._list_inputs(globs, map_tasks)
+            self._check_inputs(rows, map_tasks, app, platforms)
+            map_job = self._map(map_tasks, rows, app)
+
+            reduce_tasks = replace(map_tasks, kind="reduce", maps=map_job.name)
+            reduce_job = self._reduce(reduce_tasks)
+            statistics = self._finish(reduce_job, reduce_tasks, app)
+
+        # Repeating "maps" and "warnings" leaves these keys where they first appear.
         return {
-            "job": reduces.name,
-            "output": request.tasks.output,
-            "maps": summary.pop("maps"),
+            "job": reduce_job.name,
+            "output": output,
+            "maps": statistics["maps"],
             "reduces": tasks.reduces,
-            "seconds": round(time.monotonic() - start, 3),
-            **summary,
-            "warnings": [*summary["warnings"], *warnings],
+            "seconds": round(time.monotonic() - started_at, 3),
+            **statistics,
+            "warnings": statistics["warnings"] + self.warnings,
         }
 
-    def _run_phase(self, name: str, tasks: Tasks, rows: list[Row], split: Split) -> SubmittedJob:
-        """Run the map or the reduce tasks, summarize them and record the run."""
-        cluster, listener = self.cluster, self.listener
-        phase = self.request.phase(name, tasks, rows, split)
-        phase = dataclasses.replace(phase, utf16=self.findings.utf16, listed=self.findings.listed)
-        job = submit(cluster, phase, self.begun.append)
-        if job.attached and not self.has_files:
-            raise _files_gone(job.name)
-        listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
-        with listener.live(progress_bar) as report:
-            progress = follow(cluster, job.spec, report, is_new=not job.attached)
-        data = host_measurements.ask(cluster, job.name, job.spec.created)
-        table = worker_statistics.lines(worker_statistics.of_run(data), listener.out)
-        for line in table + summary_lines(job.spec, progress):
-            listener.say(line)
-        results = {"complete": progress.complete, **figures(job.spec, progress)}
-        try_to_record(cluster, job.spec, results, listener, recorded_data=data)
-        if not progress.complete:
-            raise IncompleteJobError(
-                f"Job {job.name} produced no output because some tasks failed. Run "
-                f"`fab logs --job {job.name}` to see what the app printed."
-            )
-        return job
+    def _adapt_tasks(self, existing: JobSpec | None, platforms: Platforms) -> Tasks:
+        """Return the options that continue the ``existing`` job, or that all hosts can run."""
+        if existing:
+            adapted = _tasks_to_resume(self.request, existing)
+        else:
+            version = app_deployment.common_version(platforms)
+            adapted = old_jobs.tasks_for_hosts(self.request.tasks, version)
+            self.request = dataclasses.replace(self.request, tasks=adapted.tasks)
+
+        self.warnings += adapted.warnings
+        return adapted.tasks
+
+    def _open_folder(self, tasks: Tasks) -> list[str]:
+        """Create the directory for intermediate files unless it exists, and return the input globs.
+
+        If an input is the output of an earlier job, it is replaced with a glob of its parts.
+        """
+        inventory = self.cluster.inventory
+        is_local = job_output.is_output_local(inventory, tasks.output)
+        request = OpenTasks(
+            tasks=tasks, publishes=not is_local, inputs=self.request.input.split("\n")
+        )
+
+        reply = self.cluster.call_first(inventory.origins, request)
+        self.has_earlier_files = reply["known"]
+        return reply["inputs"]
 
     @contextmanager
     def _cleanup_on_error(self) -> Iterator[None]:
@@ -207,107 +192,241 @@ class _Runner:
         try:
             yield
         except BaseException as error:
-            cluster, tasks = self.cluster, self.request.tasks
-            if not (self.has_files or self.begun) or isinstance(error, IncompleteJobError):
-                try:
-                    cluster.call_first(cluster.inventory.origins, ClearTasks(tasks=tasks))
-                except HostError as problem:
-                    error.add_note(f"Could not remove {tasks.folder}: {problem}")
+            may_have_started = self.has_earlier_files or self.started_phases
+            if may_have_started and not isinstance(error, IncompleteJobError):
+                raise
+
+            tasks = self.request.tasks
+            try:
+                self._remove_folder(tasks)
+            except HostError as cleanup_error:
+                error.add_note(f"Could not remove {tasks.folder}: {cleanup_error}")
             raise
 
-    def _inputs(self, globs: list[str], tasks: Tasks) -> list[Row]:
-        errors = "replace" if tasks.most_bad else tasks.errors  # The tasks can skip invalid lines.
-        reading, say = Reading(errors=errors, encoding=tasks.encoding), self.listener.say
-        listings = plan(self.cluster, "\n".join(globs), reading, True, self.findings, report=say)
-        return [row for listing in listings.values() for row in listing]
+    def _remove_folder(self, tasks: Tasks) -> None:
+        self.cluster.call_first(self.cluster.inventory.origins, ClearTasks(tasks=tasks))
 
-    def _check_combiner(self, host: str, tasks: Tasks, files: list[InputFile]) -> list[str]:
+    def _list_inputs(self, globs: list[str], tasks: Tasks) -> list[Row]:
+        # If the tasks can skip bad records, invalid bytes are no reason to refuse a file.
+        errors = "replace" if tasks.most_bad else tasks.errors
+        listings = list_files(
+            self.cluster,
+            "\n".join(globs),
+            Reading(errors=errors, encoding=tasks.encoding),
+            self.findings,
+            shared=True,
+            report=self.listener.say,
+        )
+        return list(all_rows(listings))
+
+    def _check_inputs(
+        self, rows: list[Row], tasks: Tasks, app: AppReply, platforms: Platforms
+    ) -> None:
+        """Collect the warnings about the input, and try the app's combine function on it."""
+        files = [_input_file(row, app) for row in rows]
+        self.warnings += job_summary.maps_warning(self.request.options["maps"], files)
+        self.warnings += self.findings.uncommitted_notes()
+        self.warnings += self.findings.lfs_warnings()
+
+        # Earlier versions handle `combine` differently (see old_jobs.py).
+        if app["combines"] and tasks.version >= 3:
+            reachable_host = next(iter(platforms))
+            self.warnings += self._check_combiner(reachable_host, tasks, files)
+
+    def _check_combiner(self, host_name: str, tasks: Tasks, files: list[InputFile]) -> list[str]:
         """Return any warning about `combine`. Raises IncompleteJobError if it is wrong."""
-        chosen = self.cluster.inventory.host(host)
+        host = self.cluster.inventory.host(host_name)
         try:
-            answer = self.cluster.call(chosen, CheckCombiner(tasks=tasks, files=evenly(files)))
+            reply = self.cluster.call(host, CheckCombiner(tasks=tasks, files=evenly(files)))
         except HostError as error:  # If the app hangs or crashes, its tasks will explain why.
             return [f"Cannot check the app's combine function. {error}"]
-        if "error" in answer:
-            raise IncompleteJobError(answer["error"])
-        return list(answer.get("warnings", ()))
 
-    def _ignored_changes(self, spec: JobSpec, rows: list[Row], split: Split) -> Iterator[str]:
-        """Describe the options and files that have changed since the map job ``spec`` started."""
-        cluster, name = self.cluster, self.request.name
-        remedy = "To start again, repeat the command with a new --name and --output."
-        if split not in ("auto", spec.split_bytes):
-            yield f"--maps was ignored, because job {name} has already started. {remedy}"
-        if self.request.options["no_speculation"] == spec.speculate:
-            started = "without" if spec.speculate else "with"
-            yield f"Job {name} was started {started} --no-speculation, which cannot be changed."
-        answers = cluster.call_each(cluster.origins(spec), ListFiles(job=spec.name)).values()
-        lists = [answer["files"] for answer in answers if not isinstance(answer, HostError)]
-        if len(lists) < len(spec.origins):
-            yield "Cannot check whether the input has changed, because a host is down."
-        elif changed := {(*row[:3],) for row in chain(*lists)} ^ {(*row[:3],) for row in rows}:
-            path = printable(min(changed)[0])
-            yield (
-                f"The output does not reflect the current input, because {path} was added, changed "
-                f"or removed after job {name} started. {remedy}"
+        if "error" in reply:
+            raise IncompleteJobError(reply["error"])
+        return reply.get("warnings", [])
+
+    def _map(self, tasks: Tasks, rows: list[Row], app: AppReply) -> SubmittedJob:
+        """Divide the input files into map tasks, and run them."""
+        split_size: SplitSize = "auto"
+        if map_count := self.request.options["maps"]:
+            input_bytes = sum(size_of(row) for row in rows)
+            split_size = input_bytes // map_count + 1
+        if not app["splittable"]:
+            _keep_files_whole(rows, split_size)
+
+        job = self._run_phase(self.request.map_job_name, tasks, rows, split_size)
+        if job.attached:
+            self.warnings += self._ignored_options(job.spec, split_size)
+            self.warnings += self._ignored_input_changes(job.spec, rows)
+        return job
+
+    def _reduce(self, tasks: Tasks) -> SubmittedJob:
+        """Run a reduce task for each partition of the map tasks' output."""
+        # The map tasks report each partition's size in a counter with the partition's name.
+        counters = _map_counters(self.cluster, tasks.maps)
+        rows = [
+            _partition_row(f"{tasks.folder}/{part}", size=counters[part])
+            for part in job_output.part_names(tasks.reduces)
+        ]
+        return self._run_phase(self.request.name, tasks, rows, split_size="auto")
+
+    def _finish(self, job: SubmittedJob, tasks: Tasks, app: AppReply) -> EndReply:
+        """Write the output, remove the intermediate files, and return the job's statistics."""
+        if tasks.shipped:
+            app_deployment.save(self.cluster, job.spec, tasks, self.listener)
+
+        statistics = job_output.deliver(
+            self.cluster, tasks, job.name, requested_name=self.request.name, escapes=app["escapes"]
+        )
+        self._remove_folder(tasks)
+        return statistics
+
+    def _run_phase(
+        self, name: str, tasks: Tasks, rows: list[Row], split_size: SplitSize
+    ) -> SubmittedJob:
+        """Run the map or the reduce tasks. Raises IncompleteJobError if any of them fails."""
+        request = dataclasses.replace(
+            self.request.phase(name, tasks, rows, split_size),
+            has_utf16=self.findings.utf16,
+            listed_at=self.findings.listed,
+        )
+        job = submit(self.cluster, request, on_start=self.started_phases.append)
+        if job.attached and not self.has_earlier_files:
+            raise _files_gone(job.name)
+
+        self.listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
+        with self.listener.live(progress_bar) as show_progress:
+            progress = follow(self.cluster, job.spec, show_progress, is_new=not job.attached)
+
+        self._summarize_and_record(job.spec, progress)
+        if not progress.complete:
+            raise IncompleteJobError(
+                f"Job {job.name} produced no output because some tasks failed. Run "
+                f"`fab logs --job {job.name}` to see what the app printed."
+            )
+        return job
+
+    def _summarize_and_record(self, spec: JobSpec, progress: Progress) -> None:
+        """Show the statistics of a finished phase, and record it as a run."""
+        measurements = host_measurements.ask(self.cluster, spec.name, spec.created)
+        workers = worker_statistics.of_run(measurements)
+        worker_table = worker_statistics.lines(workers, self.listener.out)
+        for line in worker_table + summary_lines(spec, progress):
+            self.listener.say(line)
+
+        statistics = {"complete": progress.complete, **figures(spec, progress)}
+        try_to_record(self.cluster, spec, statistics, self.listener, recorded_data=measurements)
+
+    def _ignored_options(self, map_spec: JobSpec, split_size: SplitSize) -> list[str]:
+        """Return a warning for each option that has changed since the map phase started."""
+        name = self.request.name
+        warnings = []
+        if split_size not in ("auto", map_spec.split_bytes):
+            warnings.append(
+                f"--maps was ignored, because job {name} has already started. {HOW_TO_START_AGAIN}"
             )
 
+        wants_speculation = not self.request.options["no_speculation"]
+        if wants_speculation != map_spec.speculate:
+            preposition = "without" if map_spec.speculate else "with"
+            warnings.append(
+                f"Job {name} was started {preposition} --no-speculation, which cannot be changed."
+            )
+        return warnings
 
-def _collect(cluster: JobHosts, tasks: Tasks, job: str, typed_name: str, escapes: bool) -> Answer:
-    """Write a finished job's output and return its statistics.
+    def _ignored_input_changes(self, map_spec: JobSpec, current_rows: list[Row]) -> list[str]:
+        """Return a warning if the input may have changed since the map phase started."""
+        origins = self.cluster.origins(map_spec)
+        replies, _ = split_results(self.cluster.call_each(origins, ListFiles(job=map_spec.name)))
+        if len(replies) < len(map_spec.origins):
+            return ["Cannot check whether the input has changed, because a host is down."]
 
-    Raises ConnectorError if a host cannot write it, or JobError if the controller cannot.
+        mapped_rows = [row for reply in replies.values() for row in reply["files"]]
+        changed_paths = _changed_paths(mapped_rows, current_rows)
+        if not changed_paths:
+            return []
+
+        example = printable(min(changed_paths))
+        return [
+            f"The output does not reflect the current input, because {example} was added, changed "
+            f"or removed after job {self.request.name} started. {HOW_TO_START_AGAIN}"
+        ]
+
+
+def _input_file(row: Row, app: AppReply) -> InputFile:
+    """Describe a file as the app will read it."""
+    return InputFile(
+        path=row[PATH],
+        size=row[SIZE],
+        mtime_ns=row[MTIME],
+        compression=row[COMPRESSION],
+        whole=row[WHOLE] or not app["splittable"],
+    )
+
+
+def _keep_files_whole(rows: list[Row], split_size: SplitSize) -> None:
+    """Mark the files that would be divided, for an app whose reader needs whole files.
+
+    Smaller files are never divided anyway. Leaving them unmarked lets them share a task.
     """
-    folder = Path(tasks.folder) / "output"
-    is_local = job_output.is_output_local(cluster.inventory, tasks.output)
-    try:
-        request = EndTasks(tasks=tasks, publishes=not is_local, job=job, escapes=escapes)
-        summary: Answer = {**cluster.call_first(cluster.inventory.origins, request)}
-        if is_local:
-            recorded_escapes = escapes if tasks.version >= 3 else None
-            job_output.fetch(folder, Path(tasks.output), tasks.reduces, recorded_escapes)
-    except (HostError, OSError) as error:
-        failure = ConnectorError if isinstance(error, HostError) else JobError
-        raise failure(
-            f"All tasks finished, but --output {tasks.output} could not be written: "
-            f"{sentence(error)} The output is kept in {folder}. Fix the problem, then run the same "
-            f"command with --name {typed_name} to collect it."
-        ) from error
-    return summary
+    largest_undivided = split_size if isinstance(split_size, int) else SMALLEST_SPLIT
+    for row in rows:
+        if size_of(row) > largest_undivided:
+            row[WHOLE] = True
+
+
+def _partition_row(path: str, size: int) -> Row:
+    """Describe a reduce task's input as a file, so that it can be the split of an ordinary job."""
+    mtime_ns = 0
+    compression = "none"
+    is_whole = True
+    return [path, size, mtime_ns, compression, is_whole]
+
+
+def _changed_paths(old_rows: Iterable[Row], new_rows: Iterable[Row]) -> set[str]:
+    """Return the paths of the files that were added or removed, or have another size or mtime."""
+    old_files = {(row[PATH], row[SIZE], row[MTIME]) for row in old_rows}
+    new_files = {(row[PATH], row[SIZE], row[MTIME]) for row in new_rows}
+    return {path for path, _, _ in old_files.symmetric_difference(new_files)}
 
 
 def _map_counters(cluster: JobHosts, job: str) -> Counter[str]:
     """Return a map job's counters. Raises IncompleteJobError if it skipped all of its input."""
-    answer = cluster.call_first(cluster.inventory.replicas, ReadTop(job=job, limit=0))
-    counted = Counter(dict(answer["words"]))
+    # The counters are stored in place of word counts.
+    reply = cluster.call_first(cluster.inventory.replicas, ReadTop(job=job, limit=0))
+    counters = Counter(dict(reply["words"]))
     try:
-        job_summary.require_usable_records(counted)
+        job_summary.require_usable_records(counters)
     except AppError as error:
         raise IncompleteJobError(str(error)) from None
-    return counted
+    return counters
 
 
 def _latest_phase(cluster: JobHosts, request: MapReduceRequest) -> JobSpec | None:
     """Return the latest phase of the job with the requested name, or None if there is none."""
     if request.is_new:
         return None
-    return job_lookup.find(cluster, request.name) or job_lookup.find(cluster, f"{request.name}-map")
+    return job_lookup.find(cluster, request.name) or job_lookup.find(cluster, request.map_job_name)
 
 
-def _tasks_to_resume(request: MapReduceRequest, existing: JobSpec) -> tuple[Tasks, list[str]]:
+def _tasks_to_resume(request: MapReduceRequest, existing: JobSpec) -> AdaptedTasks:
     """Return the options that continue ``existing`` in its working directory, and any warning.
 
     Raises JobError if the request describes a different job.
     """
-    tasks = compared = request.tasks
-    warnings: list[str] = []
+    adapted = AdaptedTasks(request.tasks, warnings=[])
+    comparable = request.tasks
     if stored := existing.tasks:
-        tasks = replace(tasks, workspace=stored.workspace)
-        tasks, warnings = old_jobs.tasks_for_resuming(request.name, tasks, stored)
+        tasks = replace(request.tasks, workspace=stored.workspace)
+        adapted = old_jobs.tasks_for_resuming(request.name, tasks, stored)
+
         # The app's default reader is not known yet. It is compared when each phase is submitted.
-        compared = replace(tasks, kind=stored.kind, reader=tasks.reader or stored.reader)
-    require_same(request.phase(existing.name, compared, [], "auto"), existing)
-    return tasks, warnings
+        reader = adapted.tasks.reader or stored.reader
+        comparable = replace(adapted.tasks, kind=stored.kind, reader=reader)
+
+    phase = request.phase(existing.name, comparable, files=[], split_size="auto")
+    require_same_job(phase, existing)
+    return adapted
 
 
 def _files_gone(job: str) -> JobError:
@@ -315,86 +434,3 @@ def _files_gone(job: str) -> JobError:
         f"Job {job} already exists, but its intermediate files are gone. Choose another --name, or "
         f"run `fab delete-job --job {job}` first."
     )
-
-
-def _platforms(cluster: JobHosts) -> tuple[Platforms, int]:
-    """Return the hosts' platforms, and the newest version of jobs that they can all run.
-
-    Hosts that are down are skipped. Raises HostError if no host responds, or if one is too old.
-    """
-    answers = cluster.call_each(cluster.inventory.hosts, ReadPlatform(tasks=True))
-    for answer in answers.values():
-        if isinstance(answer, OutdatedHost):
-            raise answer
-    hosts = split_results(answers)[0] or results_or_raise(answers)
-    return hosts, min(VERSION, *[answer["tasks"] for answer in hosts.values()])
-
-
-def _ship_app(
-    cluster: JobHosts, request: MapReduceRequest, hosts: Platforms, listener: Listener
-) -> None:
-    """Install the app in the job's shared directory, using one host for each platform.
-
-    Raises JobError if a package cannot be downloaded, or ConnectorError if a host fails.
-    """
-    # These imports are slow, and few apps need them.
-    from provision.software import pip_bundles  # noqa: PLC0415
-    from provision.software.wheels import Platform, WheelError  # noqa: PLC0415
-
-    shipment, wanted = Shipment(request.tasks.uploads), format_list(request.pip)
-    installers: dict[Path, Host] = {}
-    # Start with the oldest Python, because its packages also suit later patch releases.
-    for name in sorted(hosts, key=lambda name: hosts[name]["python"]):
-        installers.setdefault(
-            shipment.bundle(hosts[name]["python"], hosts[name]["machine"]),
-            cluster.inventory.host(name),
-        )
-    if request.archive:
-        _upload(cluster, next(iter(installers.values())), request.archive, shipment.archive)
-    for path, host in installers.items():
-        if request.pip:
-            listener.say(f"installing {wanted} for the hosts")
-            platform = Platform(tuple(hosts[host.name]["python"]), hosts[host.name]["machine"])
-            try:
-                bundle = pip_bundles.bundle(request.pip, platform)
-            except WheelError as error:
-                raise JobError(f"Cannot install {wanted} on {host.name}. {error}") from None
-            _upload(cluster, host, bundle.content, path)
-        cluster.call(host, InstallApp(tasks=request.tasks))
-
-
-def _upload(cluster: JobHosts, host: Host, content: bytes, path: Path) -> None:
-    user = cluster.inventory.worker_user
-    try:
-        cluster.connector(host).put(content, str(path), user=user, timeout=None)
-    except CommandFailed as error:
-        raise HostError(
-            host.name,
-            f"Cannot upload the app to {path.parent} ({error.result.stderr.strip()}). Use --folder "
-            "to choose a shared directory with enough free space.",
-        ) from None
-
-
-def _check_app(cluster: JobHosts, tasks: Tasks, hosts: Platforms) -> AppReply:
-    """Load the app on the hosts, and return its settings.
-
-    Raises HostError if a reachable host cannot run the app.
-    """
-    chosen = [*map(cluster.inventory.host, hosts)]
-    if capabilities(cluster.inventory).is_local:  # the hosts have the same user, files and Python
-        return cluster.call_first(chosen, CheckApp(tasks=tasks))
-    loaded, errors = split_results(cluster.call_each(chosen, CheckApp(tasks=tasks)))
-    for error in errors.values():
-        if not loaded or not isinstance(error.__cause__, ConnectionFailed):
-            raise error
-    return next(iter(loaded.values()))
-
-
-def _save_app(cluster: JobHosts, spec: JobSpec, tasks: Tasks, listener: Listener) -> None:
-    """Keep the uploads with a finished job, so that `fab verify` can run the same app later."""
-    answers = cluster.call_each(cluster.origins(spec), SaveApp(tasks=tasks, job=spec.name)).values()
-    if all(isinstance(answer, HostError) for answer in answers):
-        listener.warn(
-            "No host could keep a copy of the app's files, so `fab verify` cannot check this job. "
-            f"{next(iter(answers))}"
-        )

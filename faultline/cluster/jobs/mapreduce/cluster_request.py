@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from faultline.cluster.jobs import input_patterns, job_lookup
-from faultline.cluster.jobs.job_request import JobRequest, require_valid_name
+from faultline.cluster.jobs.job_request import JobRequest
 from faultline.cluster.jobs.mapreduce.job_output import is_output_local
-from faultline.cluster.jobs.option_values import parse_options
+from faultline.cluster.jobs.option_values import OptionValues, RawOptions, parse_options
 from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import UsageError
 from provision.connect.factory import capabilities
@@ -23,13 +22,21 @@ from wc.jobs.tasks import VERSION, Tasks
 from wc.mapreduce.apps.app_source import AppSource
 from wc.requests.input_requests import Row
 
+#: The map phase runs as a job whose name has this suffix. The reduce phase has the plain name.
+MAP_SUFFIX = "-map"
+#: The number of hexadecimal digits in the digest that identifies an app's files and packages.
+DIGEST_LENGTH = 16
+
+#: The size of a split in bytes, or "auto".
+SplitSize = int | str
+
 
 @dataclass(frozen=True)
 class MapReduceRequest:
     """The validated options for a map-reduce job.
 
     - ``is_new``: True if the name was generated, so no other job can be using it.
-    - ``options``: the value of each of the `MapReduceOptions`, whether given or default.
+    - ``options``: the value of each of the `MapReduceOptions`, whether specified or default.
     - ``archive``, ``pip``: the files and packages that the app declares, if any.
     - ``warnings``: the warnings about the options.
     """
@@ -37,17 +44,28 @@ class MapReduceRequest:
     name: str
     is_new: bool
     input: str
-    options: Mapping[str, Any]
+    options: OptionValues
     tasks: Tasks
     archive: bytes
     pip: tuple[str, ...]
     warnings: Sequence[str] = ()
 
-    def phase(self, name: str, tasks: Tasks, rows: Sequence[Row], split: int | str) -> JobRequest:
+    @property
+    def map_job_name(self) -> str:
+        return self.name + MAP_SUFFIX
+
+    def phase(
+        self, name: str, tasks: Tasks, files: Sequence[Row], split_size: SplitSize
+    ) -> JobRequest:
         """Return the request for the ordinary job that runs the map or the reduce tasks."""
-        given = {"encoding": tasks.encoding, "encoding_errors": tasks.errors, "publish": 0}
-        given |= {"split_size": split, "no_speculation": self.options["no_speculation"]}
-        return JobRequest(self.input, name, given, tasks=tasks, rows=rows, is_new=self.is_new)
+        options = {
+            "encoding": tasks.encoding,
+            "encoding_errors": tasks.errors,
+            "publish": 0,
+            "split_size": split_size,
+            "no_speculation": self.options["no_speculation"],
+        }
+        return JobRequest(self.input, name, options, tasks=tasks, files=files, is_new=self.is_new)
 
 
 def cluster_request(
@@ -56,7 +74,7 @@ def cluster_request(
     inputs: list[str],
     output: str,
     arg: list[str],
-    typed: Mapping[str, Any],
+    raw_options: RawOptions,
 ) -> MapReduceRequest:
     """Validate the options for `fab map-reduce --engine cluster`.
 
@@ -68,57 +86,96 @@ def cluster_request(
             "--engine cluster needs a shared file system to pass data from map tasks to reduce "
             "tasks, but these hosts do not have one. Use a different --engine."
         )
-    arguments = dict(argument.partition("=")[::2] for argument in arg)
+
+    arguments = _parse_arguments(arg)
     try:
         source = AppSource.read(app)
         archive = source.archive() if source.files else b""
         workspace = source.workspace(arguments)
     except (errors.AppError, errors.CannotRunJob) as error:
         raise UsageError(str(error)) from None
-    declared = archive or "\n".join(source.pip).encode()  # the archive includes the app's pip list
-    options = MAP_REDUCE_OPTIONS.defaults | parse_options(MAP_REDUCE_OPTIONS, typed)
-    name = options["name"]
-    job_name = name or job_lookup.automatic_name("map-reduce")
-    require_valid_name(job_name)
-    if not NAME.fullmatch(f"{job_name}-map"):
-        raise UsageError(
-            f"--name {name} is too long. Use at most 60 characters, to leave room for the "
-            "'-map' suffix."
-        )
-    if is_output_local(inventory, output):
-        output = absolute(output)
-    elif "://" not in output and not os.path.isabs(output):
-        raise UsageError(f"--output must be an absolute path shared by all hosts, got {output}.")
+
+    options = MAP_REDUCE_OPTIONS.defaults | parse_options(MAP_REDUCE_OPTIONS, raw_options)
+    name = _choose_name(options["name"])
+    output = _resolve_output(inventory, output)
+
     tasks = Tasks(
         kind="map",
         app=source.path,
         source=source.text,
         arguments=arguments,
-        folder=_folder(inventory, options["folder"], output, job_name),
+        folder=_choose_folder(inventory, options["folder"], output, name),
         output=output,
         version=VERSION,
         workspace=workspace,
-        shipped=hashlib.sha256(declared).hexdigest()[:16] if declared else "",
+        shipped=_shipment_digest(archive, source.pip),
         **MAP_REDUCE_OPTIONS.stored_fields(options),
     )
-    globs, warnings = input_patterns.joined(inputs), source.warnings(arguments)
     return MapReduceRequest(
-        job_name, not name, globs, options, tasks, archive, source.pip, warnings
+        name=name,
+        is_new=not options["name"],
+        input=input_patterns.joined(inputs),
+        options=options,
+        tasks=tasks,
+        archive=archive,
+        pip=source.pip,
+        warnings=source.warnings(arguments),
     )
 
 
-def _folder(inventory: Inventory, typed: str, output: str, name: str) -> str:
+def _parse_arguments(pairs: list[str]) -> dict[str, str]:
+    """Convert the KEY=VALUE pairs of --arg to a dictionary."""
+    arguments = {}
+    for pair in pairs:
+        key, _, value = pair.partition("=")
+        arguments[key] = value
+    return arguments
+
+
+def _choose_name(requested_name: str) -> str:
+    """Return the requested name if it suits both phases, or generate a name if it is empty."""
+    name = requested_name or job_lookup.automatic_name("map-reduce")
+    job_lookup.require_valid_name(name)
+    if not NAME.fullmatch(name + MAP_SUFFIX):
+        raise UsageError(
+            f"--name {name} is too long. Use at most 60 characters, to leave room for the "
+            f"'{MAP_SUFFIX}' suffix."
+        )
+    return name
+
+
+def _resolve_output(inventory: Inventory, output: str) -> str:
+    """Return --output as an absolute path or a URL. Raises UsageError if that is not possible."""
+    if is_output_local(inventory, output):
+        return absolute(output)
+    if "://" not in output and not os.path.isabs(output):
+        raise UsageError(f"--output must be an absolute path shared by all hosts, got {output}.")
+    return output
+
+
+def _choose_folder(inventory: Inventory, requested_folder: str, output: str, job: str) -> str:
     """Choose a directory for intermediate files that all workers can write to.
 
     Raises UsageError if --folder is needed but was not given.
     """
-    if typed:
-        return f"{absolute(typed)}/.{name}"
-    if capabilities(inventory).is_local:
-        return f"{inventory.folder(inventory.hosts[0])}/jobs/.{name}"
-    if "://" in output:
+    if requested_folder:
+        parent = absolute(requested_folder)
+    elif capabilities(inventory).is_local:
+        parent = f"{inventory.folder(inventory.hosts[0])}/jobs"
+    elif "://" not in output:
+        parent = os.path.dirname(output)
+    else:
         raise UsageError(
             "--folder is required when the output is a URL. Specify a directory for intermediate "
             "files that is shared by all hosts."
         )
-    return f"{os.path.dirname(output)}/.{name}"
+    return f"{parent}/.{job}"
+
+
+def _shipment_digest(archive: bytes, requirements: Sequence[str]) -> str:
+    """Identify the files and packages that an app declares. Returns "" if it declares none."""
+    # The archive includes the app's list of packages.
+    content = archive or "\n".join(requirements).encode()
+    if not content:
+        return ""
+    return hashlib.sha256(content).hexdigest()[:DIGEST_LENGTH]

@@ -14,19 +14,30 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import BinaryIO
 
 from faultline.cluster.jobs.job_lookup import JobError
 from faultline.cluster.wc_client.job_hosts import Answer, HostError, JobHosts
 from faultline.history.verdict import INVALID, UNKNOWN, VALID
 from faultline_common.files.atomic_file import sync
+from faultline_common.wording import sentence
+from provision.connect.contract import ConnectorError
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Host, Inventory
 from provision.user_files import acting_as_owner
 from wc.jobs.spec import JobSpec
+from wc.jobs.tasks import Tasks
 from wc.mapreduce.formats import contents
-from wc.requests.map_reduce_requests import DigestOutput, RerunTasks
+from wc.requests.map_reduce_requests import DigestOutput, EndReply, EndTasks, RerunTasks
 
+#: An empty file that marks an output directory as complete.
 SUCCESS = "_SUCCESS"
+COPY_BUFFER_BYTES = 1 << 20
+
+
+def part_names(reduces: int) -> list[str]:
+    """Return the names of a job's reduce tasks, which are also the names of its output files."""
+    return [f"part-{number:05}" for number in range(reduces)]
 
 
 def require_available(output: Path) -> None:
@@ -36,6 +47,7 @@ def require_available(output: Path) -> None:
     try:
         with acting_as_owner(output):
             output.parent.mkdir(parents=True, exist_ok=True)
+            # The only reliable test of the permissions is to create something.
             TemporaryDirectory(dir=output.parent.resolve()).cleanup()
     except OSError as error:
         raise JobError(
@@ -43,7 +55,35 @@ def require_available(output: Path) -> None:
         ) from None
 
 
-def fetch(folder: Path, output: Path, reduces: int, escapes: bool | None = None) -> None:
+def deliver(
+    cluster: JobHosts, tasks: Tasks, job: str, *, requested_name: str, escapes: bool
+) -> EndReply:
+    """Write a finished job's output and return its statistics.
+
+    ``job`` is the job that ran the reduce tasks, and ``escapes`` is the app's `escape` setting.
+    Raises ConnectorError if a host cannot write the output, or JobError if the controller cannot.
+    """
+    parts_folder = Path(tasks.folder) / "output"
+    is_local = is_output_local(cluster.inventory, tasks.output)
+    request = EndTasks(tasks=tasks, publishes=not is_local, job=job, escapes=escapes)
+
+    try:
+        statistics = cluster.call_first(cluster.inventory.origins, request)
+        if is_local:
+            # Before version 3, jobs did not record their output's contents.
+            recorded_escapes = escapes if tasks.version >= 3 else None
+            _copy_output(parts_folder, Path(tasks.output), tasks.reduces, recorded_escapes)
+    except (HostError, OSError) as error:
+        error_type = ConnectorError if isinstance(error, HostError) else JobError
+        raise error_type(
+            f"All tasks finished, but --output {tasks.output} could not be written: "
+            f"{sentence(error)} The output is kept in {parts_folder}. Fix the problem, then run "
+            f"the same command with --name {requested_name} to collect it."
+        ) from error
+    return statistics
+
+
+def _copy_output(parts_folder: Path, output: Path, reduces: int, escapes: bool | None) -> None:
     """Create the output directory atomically, with a copy of each reducer's part file.
 
     ``escapes`` is the app's `escape` setting, or None if the job does not record its contents.
@@ -52,15 +92,14 @@ def fetch(folder: Path, output: Path, reduces: int, escapes: bool | None = None)
     unfinished = output.with_name(f".{output.name}.{secrets.token_hex(4)}")
     with acting_as_owner(output):
         unfinished.mkdir(parents=True)
+
     try:
-        for number in range(reduces):
-            name = f"part-{number:05}"
-            with acting_as_owner(folder):
-                source = (folder / name).open("rb")
-            with acting_as_owner(output), source, (unfinished / name).open("wb") as target:
-                shutil.copyfileobj(source, target, 1 << 20)
-                target.flush()
-                os.fsync(target.fileno())
+        for name in part_names(reduces):
+            with acting_as_owner(parts_folder):
+                part = (parts_folder / name).open("rb")
+            with acting_as_owner(output), part:
+                _write_durably(part, unfinished / name)
+
         with acting_as_owner(output):
             if escapes is not None:
                 contents.record(unfinished, escapes=escapes)
@@ -74,40 +113,73 @@ def fetch(folder: Path, output: Path, reduces: int, escapes: bool | None = None)
         raise
 
 
+def _write_durably(source: BinaryIO, path: Path) -> None:
+    with path.open("wb") as target:
+        shutil.copyfileobj(source, target, COPY_BUFFER_BYTES)
+        target.flush()
+        os.fsync(target.fileno())
+
+
 def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> Answer:
     """Verify a map-reduce job by rerunning it in a single process and comparing the output.
 
     The result has the keys "verdict", "output", "parts", "differences" and "reason", as described
     in counts/verify.py. ``report`` is called with progress messages.
     """
-    from wc.mapreduce.formats.output_directory import digests  # noqa: PLC0415 - slow to import
-
     tasks = spec.tasks
     assert tasks  # noqa: S101 - narrows the type
-    answer = {"verdict": UNKNOWN, "output": tasks.output, "parts": 0, "differences": []}
     if tasks.kind == "map":
         reason = "This job only ran the map tasks. Verify the corresponding reduce job instead."
-        return {**answer, "reason": reason}
-
-    def show(done: int, total: int) -> None:
-        report(f"rerunning tasks in a single process: {done} of {total}")
-
-    def expect(host: Host) -> dict[str, str]:
-        return cluster.call_with_progress(host, RerunTasks(job=spec.name), show)["digests"]
+        return _unknown_verdict(tasks, reason)
 
     try:
-        if is_output_local(cluster.inventory, tasks.output):
-            with acting_as_owner(Path(tasks.output)):
-                actual = digests(tasks.output)
-        else:
-            actual = cluster.call_first(cluster.inventory.origins, DigestOutput(tasks=tasks))
-        expected = cluster.first(expect, cluster.inventory.origins)
+        actual = _output_digests(cluster, tasks)
+        expected = _rerun_digests(cluster, spec.name, report)
     except (HostError, OSError) as error:
-        return {**answer, "reason": str(error)}
-    names = sorted(expected.keys() | actual.keys())
-    differences = [name for name in names if expected.get(name) != actual.get(name)]
-    answer["verdict"] = INVALID if differences else VALID
-    return {**answer, "parts": len(expected), "differences": differences, "reason": ""}
+        return _unknown_verdict(tasks, str(error))
+
+    parts = sorted(expected.keys() | actual.keys())
+    differences = [part for part in parts if expected.get(part) != actual.get(part)]
+    return {
+        "verdict": INVALID if differences else VALID,
+        "output": tasks.output,
+        "parts": len(expected),
+        "differences": differences,
+        "reason": "",
+    }
+
+
+def _unknown_verdict(tasks: Tasks, reason: str) -> Answer:
+    return {
+        "verdict": UNKNOWN,
+        "output": tasks.output,
+        "parts": 0,
+        "differences": [],
+        "reason": reason,
+    }
+
+
+def _output_digests(cluster: JobHosts, tasks: Tasks) -> dict[str, str]:
+    """Return the digest of each part file in a job's output."""
+    from wc.mapreduce.formats.output_directory import digests  # noqa: PLC0415 - slow to import
+
+    if not is_output_local(cluster.inventory, tasks.output):
+        return cluster.call_first(cluster.inventory.origins, DigestOutput(tasks=tasks))
+    with acting_as_owner(Path(tasks.output)):
+        return digests(tasks.output)
+
+
+def _rerun_digests(cluster: JobHosts, job: str, report: Callable[[str], None]) -> dict[str, str]:
+    """Rerun a job on the first host that can, and return the digest of each part file."""
+
+    def show_progress(done: int, total: int) -> None:
+        report(f"rerunning tasks in a single process: {done} of {total}")
+
+    def rerun(host: Host) -> dict[str, str]:
+        reply = cluster.call_with_progress(host, RerunTasks(job=job), show_progress)
+        return reply["digests"]
+
+    return cluster.first(rerun, cluster.inventory.origins)
 
 
 def is_output_local(inventory: Inventory, output: str) -> bool:

@@ -15,9 +15,10 @@ import pytest
 
 from faultline.all_commands import COMMANDS
 from faultline.cluster.faults.network import topology
+from faultline.cluster.jobs.build_spec import build_spec
 from faultline.cluster.jobs.job_request import JobRequest
 from faultline.cluster.jobs.plan_files import files_by_origin
-from faultline.cluster.jobs.submit_job import Submission, activation, prepare, specify
+from faultline.cluster.jobs.submit_job import Submission, activation, prepare
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline.testing.chaos.word_count_jobs import Work
 from tests.cluster.faults.commands import run
@@ -66,7 +67,7 @@ def submit_job(cluster, folder, job):
     request = JobRequest(pattern, job, {"split_size": SPLIT_BYTES})
     with JobHosts(cluster.inventory) as hosts:
         shares = files_by_origin(hosts, request, print, Findings())
-        spec = replace(specify(cluster.inventory, request, shares), batch=1)
+        spec = replace(build_spec(cluster.inventory, request, shares), batch=1)
         prepare(hosts, Submission(spec, shares), HOSTS)
         hosts.call_each(hosts.origins(spec), activation(spec))
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.jobs import start_job
+from faultline.cluster.jobs import final_counts
 from faultline.cluster.jobs.progress.job_progress import Progress
 from faultline_common.reporting.result import Listener
 
@@ -20,11 +20,12 @@ def test_start_job_warns_once_and_retries_while_the_counts_are_stale(
 ) -> None:
     # The replica is empty at first, then half restored, then complete. Older hosts send no digest.
     answers = iter([{"digest": ""}, {"digest": "half"}, last | {"words": [("a", 2)]}])
-    monkeypatch.setattr(start_job, "read_top_words", lambda *_: {"host": "h1", **next(answers)})
-    monkeypatch.setattr(start_job, "RETRY_SECONDS", 0.0)
+    monkeypatch.setattr(final_counts, "read_top_words", lambda *_: {"host": "h1", **next(answers)})
+    monkeypatch.setattr(final_counts, "RETRY_SECONDS", 0.0)
     progress = Progress({"h1": {"phase": "done", "outcome": {"state": "end"}}})
     cluster: Any = None
-    _, words = start_job.final_words(cluster, "job", lambda: progress, 1, listener := Listener())
+    listener = Listener()
+    _, words = final_counts.wait_for_final_counts(cluster, "job", lambda: progress, 1, listener)
     assert words["words"] == [("a", 2)]
     (warning,) = listener.warnings
     assert "h1 to republish" in warning
@@ -36,4 +37,5 @@ def test_a_host_is_queried_last_if_it_was_unreachable_when_the_job_finished() ->
         first=lambda _, hosts: {"host": hosts[0].name, "words": [], "digest": "end"},
     )
     progress = Progress({"h1": {"phase": "unreachable"}, "h2": {"outcome": {"state": "end"}}})
-    assert start_job.final_words(cluster, "job", lambda: progress, 1, Listener())[1]["host"] == "h2"
+    _, words = final_counts.wait_for_final_counts(cluster, "job", lambda: progress, 1, Listener())
+    assert words["host"] == "h2"
