@@ -16,7 +16,7 @@ from wc.counts import delta
 from wc.crdt import bitmap, state_file
 from wc.crdt.dot_sets import DotSets, checksum_digest, mark_digest, xor
 from wc.crdt.state_file import Location, Record, Seal
-from wc.crdt.status import NO_DIGEST, JobStatus, OriginStatus
+from wc.crdt.status import NO_DIGEST, OriginStatus, ReplicaJobStatus
 from wc.crdt.store import StoredManifest, expanded
 from wc.protocol.replies import SplitError
 
@@ -148,9 +148,9 @@ class FileReplica:
         # The counts were intact when the file was opened, and a file cannot be repaired.
         raise state_file.corrupt("It changed while it was being read")
 
-    def status(self, origins: Sequence[str]) -> JobStatus:
+    def status(self, origins: Sequence[str]) -> ReplicaJobStatus:
         statuses = {origin: self._origins[origin].status for origin in sorted(origins)}
-        return JobStatus(statuses, stats={}, published="")
+        return ReplicaJobStatus(statuses, stats={}, published="")
 
     def manifest_copy(self, origin: str) -> StoredManifest | None:
         index = self._origins[origin]

@@ -20,7 +20,7 @@ from wc.counts.word_lookup import Lookup
 from wc.crdt import bitmap
 from wc.crdt.batching import batches
 from wc.crdt.dot_sets import DotSets
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.crdt.store import CounterStore
 from wc.errors import WordCountError
 
@@ -85,7 +85,7 @@ class RunningSum(Generic[T]):
             # Every try was interrupted by a reset.
             self.incomplete.update(self._origins)
 
-    def read(self, store: CounterStore) -> JobStatus:
+    def read(self, store: CounterStore) -> ReplicaJobStatus:
         """Update the sum, and return the replica's status for exactly the splits in that sum.
 
         Raises UnreadableCounts if the replica has lost some counts or keeps being compacted.

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
 from wc.crdt.replicated_counter import AnyCounter
-from wc.crdt.status import JobStatus, OriginStatus
+from wc.crdt.status import OriginStatus, ReplicaJobStatus
 from wc.crdt.store import CounterStore
 from wc.errors import Unavailable
 from wc.protocol.replies import SplitError
@@ -76,7 +76,7 @@ def _newest_and_stale(revisions: dict[str, int]) -> tuple[str, set[str]]:
 
 
 def _copy_attempt(
-    counter: AnyCounter, origin: str, statuses: Iterable[JobStatus], targets: set[str]
+    counter: AnyCounter, origin: str, statuses: Iterable[ReplicaJobStatus], targets: set[str]
 ) -> None:
     """Tell the targets about the latest retry, so that they clear the failures from before it."""
     latest_attempt = max(status.attempts.get(origin, 0) for status in statuses)

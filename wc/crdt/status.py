@@ -86,8 +86,8 @@ class OriginStatus:
 
 
 @dataclass(frozen=True)
-class JobStatus:
-    """The state of a job on one replica.
+class ReplicaJobStatus:
+    """The state of a job on one replica, which knows nothing about the other replicas.
 
     ``attempts`` records, for each host, how many times its failed splits have been retried.
     """
@@ -193,10 +193,10 @@ class _Reply(msgspec.Struct):
 _DECODER = msgspec.json.Decoder(_Reply, strict=False)
 
 
-def parse(text: str | bytes) -> JobStatus:
+def parse(text: str | bytes) -> ReplicaJobStatus:
     """Parse the reply from the wc_status Redis function."""
     reply = _DECODER.decode(text)
-    return JobStatus(
+    return ReplicaJobStatus(
         origins={origin: _origin_status(reply.origins[origin]) for origin in sorted(reply.origins)},
         stats={name: int(value) for name, value in reply.stats.items()},
         published=reply.published,

@@ -20,7 +20,7 @@ from wc.crdt import bitmap, status
 from wc.crdt.batching import slices
 from wc.crdt.counter_keys import CounterKeys
 from wc.crdt.dot_sets import DotSets
-from wc.crdt.status import NO_DIGEST, JobStatus
+from wc.crdt.status import NO_DIGEST, ReplicaJobStatus
 from wc.errors import Rejected, Unavailable
 from wc.protocol.replies import SplitError
 
@@ -86,7 +86,7 @@ class CounterStore:
 
     def snapshot(
         self, origins: Sequence[str], more: Callable[[Pipeline], None] | None = None
-    ) -> tuple[JobStatus, dict[str, DotSets], Iterator[Any]]:
+    ) -> tuple[ReplicaJobStatus, dict[str, DotSets], Iterator[Any]]:
         """Return the status and each origin's dots, as of the same moment.
 
         ``more`` can add commands to the transaction, whose replies are returned as the third item.
@@ -270,7 +270,7 @@ class CounterStore:
 
     # Metadata (lua/metadata.lua).
 
-    def status(self, origins: Sequence[str]) -> JobStatus:
+    def status(self, origins: Sequence[str]) -> ReplicaJobStatus:
         """Return a summary of this replica, including its digests and its numbers of dots."""
         return status.parse(self._redis.fcall_ro(*self.status_call(origins)))
 

@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from faultline_common.wording import plural
 from wc.crdt import bitmap
 from wc.crdt.read_repair import Repairer, Report
-from wc.crdt.status import JobStatus, OriginStatus
+from wc.crdt.status import OriginStatus, ReplicaJobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import PollInterval, StallTimer
 from wc.driver.queueing.outbox import Outbox
@@ -37,7 +37,7 @@ class Convergence:
         self._interval = interval
         self._stall = StallTimer(pacing.interval(STALE_SECONDS, len(job.replicas.all)))
 
-    def check(self, local: JobStatus, away: set[str], outbox: Outbox) -> bool:
+    def check(self, local: ReplicaJobStatus, away: set[str], outbox: Outbox) -> bool:
         """Return True if no splits are outstanding and the replicas agree.
 
         Each replica is compared with ``local``, the local replica's status. The replicas in
@@ -65,7 +65,7 @@ class Convergence:
         return all_settled and all_match and not silent_replicas
 
     def _repair_returning_replicas(
-        self, local: JobStatus, responses: dict[str, JobStatus], away: set[str]
+        self, local: ReplicaJobStatus, responses: dict[str, ReplicaJobStatus], away: set[str]
     ) -> None:
         """Run a repair if a replica in ``away`` has responded, and differs from the local one.
 
@@ -75,7 +75,7 @@ class Convergence:
         if any(digest != local.digest for digest in digests):
             self.repair(self._job.origins)
 
-    def _reconcile_own_splits(self, statuses: dict[str, JobStatus], outbox: Outbox) -> bool:
+    def _reconcile_own_splits(self, statuses: dict[str, ReplicaJobStatus], outbox: Outbox) -> bool:
         """Return True if every replica has all of this host's splits. Otherwise, repair them."""
         own_statuses = [status.origins[self._job.host] for status in statuses.values()]
         if any(status.copied_revision < outbox.manifest.revision for status in own_statuses):
@@ -106,7 +106,7 @@ class Convergence:
         if disputed := self.repair([self._job.host]).disputed:
             self._recount(disputed)
 
-    def _is_stale(self, local: JobStatus, statuses: dict[str, JobStatus]) -> bool:
+    def _is_stale(self, local: ReplicaJobStatus, statuses: dict[str, ReplicaJobStatus]) -> bool:
         """Return True if the local replica is out of sync and is not catching up.
 
         Both splits and metadata are compared. Other drivers stop repairing this replica once they
@@ -126,7 +126,7 @@ class Convergence:
         self._job.counter.ask_all(lambda store: store.unapply(self._job.host, seqs))
 
 
-def _is_settled(status: JobStatus, revision: int) -> bool:
+def _is_settled(status: ReplicaJobStatus, revision: int) -> bool:
     is_current = all(origin.revision >= revision for origin in status.origins.values())
     return status.settled and is_current
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt import bitmap
 from wc.crdt.delta_archive import Archive
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.host.config import Config
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests.manifest import Manifest
@@ -32,7 +32,7 @@ class JobContext:
         #: The origins that still have a replica, which a change of hosts or mode can take away.
         self.present = [origin for origin in spec.origins if origin in replicas.by_name]
 
-    def statuses(self) -> dict[str, JobStatus]:
+    def statuses(self) -> dict[str, ReplicaJobStatus]:
         """Return the job's status on each replica that responds."""
         return self.counter.ask_all(lambda store: store.status(self.origins))
 

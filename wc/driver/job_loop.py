@@ -33,7 +33,7 @@ from wc.backends.redis.replica import Replica
 from wc.counts.delta import DeltaError
 from wc.crdt.compaction import Disputed
 from wc.crdt.damaged_counts import remove_damaged
-from wc.crdt.status import JobStatus, OriginSummary
+from wc.crdt.status import OriginSummary, ReplicaJobStatus
 from wc.driver.convergence import STALE_SECONDS, Convergence, LostSplitCounter
 from wc.driver.job_context import JobContext
 from wc.driver.mid_job_compaction import MidJobCompaction
@@ -220,7 +220,9 @@ class JobRun:
         self._round_at = time.monotonic() + seconds
         return True
 
-    def _adjust_interval(self, status: JobStatus, sum_seconds: float, all_sent: bool) -> None:
+    def _adjust_interval(
+        self, status: ReplicaJobStatus, sum_seconds: float, all_sent: bool
+    ) -> None:
         self._interval.update(status, sum_seconds, time.monotonic())
         if self.is_batch and not all_sent:
             self._interval.shorten()  # refill the queue before the workers drain it
@@ -260,12 +262,12 @@ class JobRun:
     def _create_outbox(self, origin: str, manifest: Manifest) -> Outbox:
         return Outbox(self.job, origin, manifest)
 
-    def _status(self) -> JobStatus:
+    def _status(self) -> ReplicaJobStatus:
         status = self.job.store.status(self.job.origins)
         self.publisher.note_recounts(status)
         return status
 
-    def _status_after_restoring(self) -> JobStatus:
+    def _status_after_restoring(self) -> ReplicaJobStatus:
         """Return the local status, after restoring any lost counts from the saved result.
 
         This must happen before anything is recounted, because the input may be gone.
@@ -299,7 +301,7 @@ class JobRun:
     def _all_outboxes(self) -> list[Outbox]:
         return [self.outbox, *self._adoption.outboxes.values()]
 
-    def _send_all(self, status: JobStatus, away: set[str], is_round: bool) -> bool:
+    def _send_all(self, status: ReplicaJobStatus, away: set[str], is_round: bool) -> bool:
         """Enqueue this host's splits, and any that it adopts. Return True if none are left."""
         all_sent = self._send(self.outbox, status, is_round)
 
@@ -312,7 +314,7 @@ class JobRun:
                 all_sent = False
         return all_sent
 
-    def _send(self, outbox: Outbox, status: JobStatus, is_round: bool) -> bool:
+    def _send(self, outbox: Outbox, status: ReplicaJobStatus, is_round: bool) -> bool:
         """Enqueue as many splits as the queue has room for. Return True if none are left.
 
         After the last split is enqueued, the total number of splits is written to the replicas. The
@@ -327,7 +329,7 @@ class JobRun:
             outbox.seal()
         return True
 
-    def _settle(self, outbox: Outbox, status: JobStatus, is_stalled: bool) -> bool:
+    def _settle(self, outbox: Outbox, status: ReplicaJobStatus, is_stalled: bool) -> bool:
         """Requeue lost splits, and return True if all of the outbox's splits are finished.
 
         ``status`` comes from the local replica. ``is_stalled`` means that no split has finished
@@ -354,7 +356,7 @@ class JobRun:
             outbox.restore()
         return False
 
-    def _retract_for_others(self, status: JobStatus) -> None:
+    def _retract_for_others(self, status: ReplicaJobStatus) -> None:
         """Complete retractions that have stalled on other hosts.
 
         A host that has been replaced has lost its archive, but this host may still have the deltas.
@@ -375,7 +377,7 @@ class JobRun:
         with suppress(ManifestError):  # the copy is damaged; the origin has the original
             self._create_outbox(origin, manifest_file.unpack(copy.packed)).retract()
 
-    def _compact_and_sum(self, status: JobStatus) -> float:
+    def _compact_and_sum(self, status: ReplicaJobStatus) -> float:
         """Process the splits counted so far. Return how many seconds the summing took."""
         started = time.monotonic()
         self._compact(status)
@@ -386,14 +388,14 @@ class JobRun:
         self._work_seconds = ended - started
         return ended - compacted_at
 
-    def _compact(self, status: JobStatus) -> None:
+    def _compact(self, status: ReplicaJobStatus) -> None:
         try:
             self._compaction.run_if_due(status, self.publisher.leadership.is_growing)
         except Disputed:
             # Replicas disagree about a split. Settle that now, because a stream may never end.
             self._convergence.repair_own_splits()
 
-    def _update_sum(self, status: JobStatus) -> None:
+    def _update_sum(self, status: ReplicaJobStatus) -> None:
         """Let the leader add up the counts as they arrive, so that little is left at the end."""
         if self._compaction.has_bases_ahead:
             self.publisher.release()  # the next compaction would make the running sum useless
@@ -403,7 +405,7 @@ class JobRun:
 
     # Finishing the job.
 
-    def _is_work_done(self, status: JobStatus, away: set[str]) -> bool:
+    def _is_work_done(self, status: ReplicaJobStatus, away: set[str]) -> bool:
         """Requeue what is lost or out of date. Return True if this driver has nothing to send."""
         is_stalled = self._queue_stall.expired(status.digest, time.monotonic())
         # Every outbox needs its turn, so do not stop at the first one that is unfinished.
@@ -413,7 +415,7 @@ class JobRun:
             return False
         return not self._recount_replaced()
 
-    def _replicas_agree(self, status: JobStatus, away: set[str], is_round: bool) -> bool:
+    def _replicas_agree(self, status: ReplicaJobStatus, away: set[str], is_round: bool) -> bool:
         """Return True if all splits are counted, and the reachable replicas match ``status``.
 
         Asking every replica is expensive, so between rounds we rely on an earlier agreement for as
@@ -426,7 +428,7 @@ class JobRun:
             self._agreed = state if is_converged else None
         return state == self._agreed
 
-    def _finish(self, status: JobStatus, away: set[str]) -> bool:
+    def _finish(self, status: ReplicaJobStatus, away: set[str]) -> bool:
         """Publish the counts and record the outcome. Return False if that has to wait."""
         if not self.publisher.publish(status):
             return False
@@ -441,7 +443,7 @@ class JobRun:
         self._end(status, self._outcome(status, away, dead))
         return True
 
-    def _may_finish(self, status: JobStatus, away: set[str]) -> bool:  # noqa: ARG002
+    def _may_finish(self, status: ReplicaJobStatus, away: set[str]) -> bool:  # noqa: ARG002
         """Return False to keep the job running. Subclasses can do their own work here."""
         return True
 
@@ -453,7 +455,9 @@ class JobRun:
         self._losses.forget(seqs)
         return bool(seqs)
 
-    def _outcome(self, status: JobStatus, away: set[str], dead: dict[str, SplitError]) -> Outcome:
+    def _outcome(
+        self, status: ReplicaJobStatus, away: set[str], dead: dict[str, SplitError]
+    ) -> Outcome:
         """Describe the finished job. ``dead`` holds the errors of its failed splits."""
         job = self.job
         manifest = self.outbox.manifest
@@ -502,7 +506,7 @@ class JobRun:
             completion["began"] = self._manifest_mtime_ns / 1e9
         return completion
 
-    def _end(self, status: JobStatus, outcome: Outcome) -> None:
+    def _end(self, status: ReplicaJobStatus, outcome: Outcome) -> None:
         if self.job.config.saves_results:
             outcome["saved"] = self._save_if_small(status)
         self._report.recorder.record()  # take a final sample before the job appears finished
@@ -511,7 +515,7 @@ class JobRun:
             self.job.own.registry.close(self.job.name)
         log.info("%s: finished in %.1f s", self.job.name, outcome["seconds"])
 
-    def _save_if_small(self, status: JobStatus) -> bool:
+    def _save_if_small(self, status: ReplicaJobStatus) -> bool:
         """Save the result unless it is large. Return True if it has been saved, now or earlier."""
         job = self.job
         result_bytes = job.stored_delta_bytes() + job.stored_base_bytes()

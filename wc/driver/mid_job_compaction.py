@@ -16,7 +16,7 @@ from functools import cached_property
 from faultline_common.wording import plural
 from wc.crdt.compaction import BaseChanged, BaseTooLarge, Disputed
 from wc.crdt.shared_compaction import SharedCompaction
-from wc.crdt.status import JobStatus, OriginStatus
+from wc.crdt.status import OriginStatus, ReplicaJobStatus
 from wc.driver.job_context import JobContext
 from wc.errors import Rejected
 
@@ -72,7 +72,7 @@ class MidJobCompaction:
         #: True if another compaction is expected during the job, in which case summing should wait.
         self.has_bases_ahead = False
 
-    def run_if_due(self, status: JobStatus, is_growing: Callable[[], bool]) -> None:
+    def run_if_due(self, status: ReplicaJobStatus, is_growing: Callable[[], bool]) -> None:
         """Run the next compaction step if it is due.
 
         ``is_growing`` returns True if the job's vocabulary is growing too fast for compaction to
@@ -103,7 +103,7 @@ class MidJobCompaction:
         log.error("%s: compaction failed: %s", self._job.name, error)
         self.has_bases_ahead = False
 
-    def _step(self, status: JobStatus, is_growing: Callable[[], bool]) -> float:
+    def _step(self, status: ReplicaJobStatus, is_growing: Callable[[], bool]) -> float:
         """Compact the splits that are due, and return the seconds until the next step."""
         compacted = self._fold(status, self._limits(status, is_growing))
         if compacted is None:  # none were due
@@ -114,7 +114,7 @@ class MidJobCompaction:
         log.info("%s: compacted %s", self._job.name, plural(compacted, "split"))
         return STEP_SECONDS
 
-    def note_vocabulary(self, status: JobStatus, words: int) -> None:
+    def note_vocabulary(self, status: ReplicaJobStatus, words: int) -> None:
         """Tell the drivers whether a base of ``words`` words would be larger than its deltas.
 
         Raises Unavailable if the replica does not respond.
@@ -136,21 +136,21 @@ class MidJobCompaction:
         """The memory limit of the local replica, which may be infinite."""
         return self._job.own.server().maxmemory or math.inf
 
-    def _awaits_first_base(self, status: JobStatus) -> bool:
+    def _awaits_first_base(self, status: ReplicaJobStatus) -> bool:
         return not status.has_bases
 
-    def _largest_backlog(self, status: JobStatus) -> float:
+    def _largest_backlog(self, status: ReplicaJobStatus) -> float:
         """Estimate the most bytes of deltas that any one host has to compact."""
         return self._mean_delta_bytes * max(map(_uncompacted, status.origins.values()))
 
-    def _fits_uncompacted(self, status: JobStatus) -> bool:
+    def _fits_uncompacted(self, status: ReplicaJobStatus) -> bool:
         """Return True if Redis is expected to have room for all of the job's deltas."""
         splits = sum(
             _uncompacted(origin) + _remaining(origin) for origin in status.origins.values()
         )
         return self._mean_delta_bytes * splits < GROWING_SHARE * self._redis_bytes
 
-    def _fold(self, status: JobStatus, limits: dict[str, int]) -> int | None:  # noqa: ARG002
+    def _fold(self, status: ReplicaJobStatus, limits: dict[str, int]) -> int | None:  # noqa: ARG002
         """Do this host's part for the origins in ``limits``, which are due for compaction.
 
         Returns how many of this host's splits were compacted, or None if it is not among them.
@@ -163,7 +163,7 @@ class MidJobCompaction:
         self._shared.release()
         return None
 
-    def _limits(self, status: JobStatus, is_growing: Callable[[], bool]) -> dict[str, int]:
+    def _limits(self, status: ReplicaJobStatus, is_growing: Callable[[], bool]) -> dict[str, int]:
         """For each host, return how many splits may accumulate before they are compacted.
 
         Hosts with too few splits to reach their limit are omitted. So are hosts that would reach it
@@ -192,12 +192,12 @@ class MidJobCompaction:
         worth_rewriting_for = self.base_fraction * base_bytes
         return math.ceil(max(room, worth_rewriting_for) / self._mean_delta_bytes)
 
-    def _measure_deltas(self, status: JobStatus) -> None:
+    def _measure_deltas(self, status: ReplicaJobStatus) -> None:
         if deltas := sum(map(_uncompacted, status.origins.values())):
             sizes = self._job.store.delta_bytes(list(status.origins))
             self._mean_delta_bytes = sum(sizes.values()) / deltas
 
-    def _threshold(self, status: JobStatus, is_growing: Callable[[], bool]) -> float | None:
+    def _threshold(self, status: ReplicaJobStatus, is_growing: Callable[[], bool]) -> float | None:
         """Return the size in bytes at which an origin is compacted, or None if none should be."""
         memory_per_origin = self._redis_bytes / (MEMORY_PARTS * len(status.origins))
         if memory_per_origin <= self._max_bytes:  # Redis is short of memory
@@ -206,7 +206,9 @@ class MidJobCompaction:
             return self._first_threshold(status, is_growing)
         return self._max_bytes
 
-    def _first_threshold(self, status: JobStatus, is_growing: Callable[[], bool]) -> float | None:
+    def _first_threshold(
+        self, status: ReplicaJobStatus, is_growing: Callable[[], bool]
+    ) -> float | None:
         """Return the size in bytes that triggers a job's first compaction, or None to wait."""
         backlog_bytes = self._largest_backlog(status)
         if backlog_bytes < self._max_bytes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 
 #: The minimum and maximum poll interval, in seconds.
 SHORTEST = 0.02
@@ -35,7 +35,7 @@ class PollInterval:
         #: True if the latest poll was the first to find that no splits are outstanding.
         self.has_just_settled = False
 
-    def update(self, status: JobStatus, sum_seconds: float, now: float) -> None:
+    def update(self, status: ReplicaJobStatus, sum_seconds: float, now: float) -> None:
         """Adjust the interval based on the job's progress and the cost of summing counts.
 
         ``sum_seconds`` is how long the last update of the running sum took.
@@ -52,7 +52,7 @@ class PollInterval:
         if self.has_just_settled:
             self.seconds = SHORTEST  # the other replicas will have all splits in a moment
 
-    def _anticipate_end(self, status: JobStatus, sum_seconds: float, elapsed: float) -> None:
+    def _anticipate_end(self, status: ReplicaJobStatus, sum_seconds: float, elapsed: float) -> None:
         """Shorten the interval as the job's end approaches, and update ``is_near_end``."""
         remaining = _remaining_seconds(status, elapsed)
         if remaining is None:
@@ -76,7 +76,7 @@ class PollInterval:
         self.seconds = min(SHORT_POLL_SECONDS, self.seconds)
 
 
-def _remaining_seconds(status: JobStatus, elapsed: float) -> float | None:
+def _remaining_seconds(status: ReplicaJobStatus, elapsed: float) -> float | None:
     """Extrapolate how much longer the counting will take, or return None if we cannot tell."""
     total = sum(origin.total or 0 for origin in status.origins.values())
     if not 0 < status.applied < total:

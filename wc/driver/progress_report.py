@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from contextlib import suppress
 
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.queueing.outbox import Outbox
 from wc.driver.recorder import Recorder
@@ -67,7 +67,7 @@ class ProgressReport:
             troubles[f"{host}/driver"] = reason
         return troubles | self._unconfirmed
 
-    def note(self, status: JobStatus, away: set[str]) -> None:
+    def note(self, status: ReplicaJobStatus, away: set[str]) -> None:
         """Record how many splits have been enqueued and which hosts are blocking the job.
 
         The job cannot finish until every host has confirmed the current manifest revision. An

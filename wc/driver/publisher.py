@@ -23,7 +23,7 @@ from wc.backends.redis.replica import Replica
 from wc.counts.delta import DeltaError
 from wc.counts.tally import Tally, tally_of
 from wc.crdt.merged_view import View
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.poll_interval import SHORTEST, PollInterval, StallTimer
 from wc.driver.progress_report import ProgressReport
@@ -61,14 +61,14 @@ class Publisher:
         self._report = report
         self.leadership = SumLeadership(job)
         self.view = View(job.origins)
-        self._recounted = 0  # the last value that we saw of `JobStatus.recounted`
+        self._recounted = 0  # the last value that we saw of `ReplicaJobStatus.recounted`
         self.is_publishing = False
         #: When the totals became available, as a Unix timestamp.
         self.counted_at = time.time()
         #: The time spent waiting for the leader's sum. The job loop resets it in each iteration.
         self.waited_seconds = 0.0
 
-    def note_recounts(self, status: JobStatus) -> None:
+    def note_recounts(self, status: ReplicaJobStatus) -> None:
         """Discard the running sum if it may include splits that were removed to be recounted."""
         if status.recounted != self._recounted:
             self._recounted = status.recounted
@@ -90,7 +90,7 @@ class Publisher:
             self._job.store.recheck(origin)
         return not self.view.incomplete
 
-    def publish(self, status: JobStatus) -> bool:
+    def publish(self, status: ReplicaJobStatus) -> bool:
         """Publish the counts. Return False if the totals are not available yet."""
         if status.is_published:
             return True
@@ -122,7 +122,7 @@ class Publisher:
         seconds = time.monotonic() - begun
         log.info("%s: published %s in %.1f s", job.name, plural(extent.words, "word"), seconds)
 
-    def _sum(self, status: JobStatus) -> Sum | None:
+    def _sum(self, status: ReplicaJobStatus) -> Sum | None:
         """Return the job's total word counts. Words that will not be published may be omitted.
 
         Returns None if another driver is still computing the totals, or if this replica has lost
@@ -144,7 +144,7 @@ class Publisher:
         self._interval.shorten()
         return None
 
-    def _sum_locally(self, status: JobStatus) -> Sum | None:
+    def _sum_locally(self, status: ReplicaJobStatus) -> Sum | None:
         """Complete the running sum, and offer it to any drivers that may be waiting for it.
 
         Returns None if this replica has lost some counts.
@@ -159,7 +159,7 @@ class Publisher:
         with self.leadership.summing():
             return self.leadership.offer(status.digest, tally, self._job.spec.publish)
 
-    def _is_worth_offering(self, status: JobStatus) -> bool:
+    def _is_worth_offering(self, status: ReplicaJobStatus) -> bool:
         """Return True if the running sum matches ``status``, and others may be waiting for it."""
         current = self._job.store.status(self._job.origins)
         if current.digest != status.digest:  # more splits have arrived in the meantime

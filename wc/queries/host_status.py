@@ -13,7 +13,7 @@ from wc.backends.redis.server_info import ServerInfo
 from wc.counts import kernel
 from wc.crdt import dot_sets
 from wc.crdt.batching import slices
-from wc.crdt.status import JobStatus, OriginStatus
+from wc.crdt.status import OriginStatus, ReplicaJobStatus
 from wc.errors import Unavailable
 from wc.host import pacing
 from wc.host.config import Config
@@ -136,7 +136,7 @@ def _redis_facts(info: ServerInfo) -> RedisFacts:
 
 
 def _detailed_job_facts(
-    store: ResultStore, spec: JobSpec, config: Config, status: JobStatus
+    store: ResultStore, spec: JobSpec, config: Config, status: ReplicaJobStatus
 ) -> JobFacts:
     """Like `_job_facts`, but also say what the repairs on this host have copied."""
     facts = _job_facts(store, spec, config, status)
@@ -145,7 +145,9 @@ def _detailed_job_facts(
     return facts
 
 
-def _job_facts(store: ResultStore, spec: JobSpec, config: Config, status: JobStatus) -> JobFacts:
+def _job_facts(
+    store: ResultStore, spec: JobSpec, config: Config, status: ReplicaJobStatus
+) -> JobFacts:
     """Combine a job's ``status`` on the replica with what the driver has written to disk."""
     has_failed_splits = any(origin.dead for origin in status.origins.values())
     failed_splits = store.dead() if has_failed_splits else {}
@@ -185,7 +187,7 @@ def _current_troubles(config: Config, folder: JobFolder) -> dict[str, str]:
     return progress.get("troubles", {})
 
 
-def _valid_outcome(folder: JobFolder, status: JobStatus) -> Outcome | None:
+def _valid_outcome(folder: JobFolder, status: ReplicaJobStatus) -> Outcome | None:
     """Return a finished job's outcome, unless the replica has published different counts."""
     outcome = folder.outcome()
     is_published = status.published == status.digest
@@ -195,7 +197,7 @@ def _valid_outcome(folder: JobFolder, status: JobStatus) -> Outcome | None:
 
 
 def _extent(
-    store: ResultStore, status: JobStatus, outcome: Outcome | None
+    store: ResultStore, status: ReplicaJobStatus, outcome: Outcome | None
 ) -> dict[str, int] | None:
     """Return how many of a job's words are published, or None if that is unknown."""
     # A finished job's outcome has the answer, which saves a round trip to Redis.
@@ -220,7 +222,7 @@ def _failed_files(
     return skipped | replaced
 
 
-def _stream_facts(spec: JobSpec, folder: JobFolder, status: JobStatus) -> StreamFacts | None:
+def _stream_facts(spec: JobSpec, folder: JobFolder, status: ReplicaJobStatus) -> StreamFacts | None:
     if spec.stream is None:
         return None
     schedule = spec.stream.schedule
@@ -261,7 +263,7 @@ def list_jobs(config: Config, replica: Replica) -> list[ListedJob]:
 
 
 def _listed_job(
-    store: ResultStore, spec: JobSpec, config: Config, status: JobStatus, memory: int
+    store: ResultStore, spec: JobSpec, config: Config, status: ReplicaJobStatus, memory: int
 ) -> ListedJob:
     facts = _job_facts(store, spec, config, status)
     files, total_bytes = _input(JobFolder(config.jobs / spec.name), facts["outcome"])

@@ -8,7 +8,7 @@ from typing import Generic, NamedTuple, TypeVar
 from wc.backends.redis.result_store import ReplicaReading, ResultStore
 from wc.counts.tally import Tally
 from wc.crdt.merged_view import UnreadableCounts, View, WordsView
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.jobs.spec import JobSpec
 from wc.protocol.replies import TopWords, Words
 from wc.protocol.word_groups import Group, grouped, tsv_rows
@@ -107,7 +107,7 @@ def _read_at_once(store: ResultStore, spec: JobSpec, limit: int) -> LongList[Ite
     return LongList(_job_state(spec, reading.status), len(reading.published), groups)
 
 
-def _job_state(spec: JobSpec, status: JobStatus) -> TopWords:
+def _job_state(spec: JobSpec, status: ReplicaJobStatus) -> TopWords:
     return _top_words([], spec, status)
 
 
@@ -137,7 +137,7 @@ def count(store: ResultStore, spec: JobSpec, words: Sequence[str]) -> Words:
 
 def _look_up(
     store: ResultStore, spec: JobSpec, words: list[str]
-) -> tuple[dict[str, int], JobStatus]:
+) -> tuple[dict[str, int], ReplicaJobStatus]:
     """Return the counts of some words, and the status of the job at the time of those counts.
 
     Each count comes from the published totals if possible, or else from the per-split counts.
@@ -164,7 +164,7 @@ def _look_up(
     return published | added_up, status
 
 
-def _can_use_published_totals(status: JobStatus, spec: JobSpec) -> bool:
+def _can_use_published_totals(status: ReplicaJobStatus, spec: JobSpec) -> bool:
     """Return True if the published totals are up to date, or are the only counts that exist."""
     is_up_to_date = status.published == status.digest
     return is_up_to_date or not spec.has_deltas
@@ -177,11 +177,11 @@ def _view_of(words: list[str], spec: JobSpec) -> View | WordsView:
     return WordsView(spec.origins, words)
 
 
-def _top_words(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -> TopWords:
+def _top_words(words: list[tuple[str, int]], spec: JobSpec, status: ReplicaJobStatus) -> TopWords:
     return {**_with_state(words, spec, status), "digest": status.digest}
 
 
-def _with_state(words: list[tuple[str, int]], spec: JobSpec, status: JobStatus) -> Words:
+def _with_state(words: list[tuple[str, int]], spec: JobSpec, status: ReplicaJobStatus) -> Words:
     """Return a reply with these words, which also says how much of the job they cover."""
     origins = status.origins.values()
     has_failed_splits = any(origin.dead for origin in origins)

@@ -28,7 +28,7 @@ from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.batching import slices
 from wc.crdt.read_repair import Repairer, Report
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.host import host_program
 from wc.host.config import Config, ConfigError
 from wc.jobs import repair_logs
@@ -257,7 +257,7 @@ class AntiEntropy:
             log.info("%s: recovered", task)
 
 
-def _differing_origins(local: JobStatus, peers: list[JobStatus]) -> list[str]:
+def _differing_origins(local: ReplicaJobStatus, peers: list[ReplicaJobStatus]) -> list[str]:
     """Return the origins for which the local replica differs from a peer, or has lost counts."""
     peer_summaries = [set(peer.comparable) for peer in peers]
     origins = []

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from wc.crdt import bitmap
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.queueing.outbox import Outbox
 from wc.jobs.manifests.manifest import Manifest
@@ -169,7 +169,7 @@ class StreamOutbox(Outbox):
             self._arrivals.end()
 
 
-def _has_stopped(origin: str, statuses: dict[str, JobStatus]) -> bool:
+def _has_stopped(origin: str, statuses: dict[str, ReplicaJobStatus]) -> bool:
     """Return True if a host's replica says that its driver has stopped sending."""
     status = statuses.get(origin)
     if status is None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from wc.crdt.compaction import compact
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.driver.job_context import JobContext
 from wc.driver.job_loop import JobRun
 from wc.driver.mid_job_compaction import RETRY_SECONDS, MidJobCompaction
@@ -27,10 +27,10 @@ class StreamCompaction(MidJobCompaction):
     base_fraction = 1.0  # every host rebuilds every base, so rewriting one costs more
     idle_seconds = RETRY_SECONDS
 
-    def _awaits_first_base(self, _: JobStatus) -> bool:
+    def _awaits_first_base(self, _: ReplicaJobStatus) -> bool:
         return False
 
-    def _fold(self, status: JobStatus, limits: dict[str, int]) -> int | None:
+    def _fold(self, status: ReplicaJobStatus, limits: dict[str, int]) -> int | None:
         """Compact every origin as soon as one of them has reached its limit."""
         deltas = {name: origin.applied - origin.through for name, origin in status.origins.items()}
         if all(deltas[name] < limit for name, limit in limits.items()):
@@ -78,7 +78,7 @@ class StreamRun(JobRun):
         else:
             self.job.folder.replace_manifest(final_manifest)
 
-    def _may_finish(self, status: JobStatus, away: set[str]) -> bool:
+    def _may_finish(self, status: ReplicaJobStatus, away: set[str]) -> bool:
         """Close the time windows that have ended. The leader cannot finish until all are closed."""
         if self._windows and self.publisher.leadership.is_leader():
             are_all_closed = self._windows.close(status, away)
@@ -86,7 +86,9 @@ class StreamRun(JobRun):
                 return False
         return not self._waits_for_senders
 
-    def _outcome(self, status: JobStatus, away: set[str], dead: dict[str, SplitError]) -> Outcome:
+    def _outcome(
+        self, status: ReplicaJobStatus, away: set[str], dead: dict[str, SplitError]
+    ) -> Outcome:
         """Describe the finished stream, including the inputs that it skipped or dropped."""
         manifest = self.outbox.manifest
         if not isinstance(manifest, StreamManifest):  # it was revised after it ended (ended.py)

@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 
 from wc.counts.tally import new_tally
 from wc.crdt.batching import slices
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.driver.job_context import JobContext
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.schedule import TICK
@@ -80,7 +80,7 @@ class Windows:
         self._late: dict[int, int] = {}  # the number of late inputs in each open window
         self._totals: dict[str, int] = {}  # split counts for origins that have finished sending
 
-    def close(self, status: JobStatus, away: Set[str]) -> bool:
+    def close(self, status: ReplicaJobStatus, away: Set[str]) -> bool:
         """Close every time window that has ended and has no outstanding splits.
 
         Returns True once all windows are closed and their results are stored on every reachable
@@ -101,7 +101,7 @@ class Windows:
         self._closed = set()
         return False
 
-    def close_until(self, status: JobStatus, until: float) -> None:
+    def close_until(self, status: ReplicaJobStatus, until: float) -> None:
         """Close the time windows that ended before the Unix time ``until``.
 
         This is used while a stream is watching a directory. Every file that arrived before
@@ -127,7 +127,7 @@ class Windows:
             self._duration = _duration(self._manifests, totals={})
         return True
 
-    def _close_ended(self, status: JobStatus, elapsed: float) -> bool:
+    def _close_ended(self, status: ReplicaJobStatus, elapsed: float) -> bool:
         """Close the windows that are finished ``elapsed`` seconds into the stream.
 
         Returns True if all of the stream's windows are now closed.
@@ -152,7 +152,7 @@ class Windows:
             self._closed.remove(self._first_open)
             self._first_open += 1
 
-    def _note_totals(self, status: JobStatus) -> None:
+    def _note_totals(self, status: ReplicaJobStatus) -> None:
         """Remember the number of splits of each host that has finished sending."""
         for name, origin in status.origins.items():
             if origin.total is not None:

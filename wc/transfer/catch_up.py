@@ -15,7 +15,7 @@ from wc.backends.replica_set import ReplicaSet
 from wc.crdt.batching import slices
 from wc.crdt.damaged_counts import remove_damaged
 from wc.crdt.read_repair import Repairer
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.errors import Unavailable
 from wc.host.config import Config
 from wc.jobs import job_folder, repair_logs, tombstones
@@ -133,14 +133,14 @@ def _read_replica(config: Config, replica: Replica, held: Holdings) -> None:
                 held["unpublished"].append(spec.name)
 
 
-def _job_statuses(replica: Replica) -> Iterator[tuple[JobSpec, JobStatus]]:
+def _job_statuses(replica: Replica) -> Iterator[tuple[JobSpec, ReplicaJobStatus]]:
     for specs in slices(replica.registry.jobs(), BATCH_JOBS):
         statuses = replica.statuses(specs)
         for spec in specs:
             yield spec, statuses[spec.name]
 
 
-def _is_unpublished(config: Config, spec: JobSpec, status: JobStatus) -> bool:
+def _is_unpublished(config: Config, spec: JobSpec, status: ReplicaJobStatus) -> bool:
     """Return True if this host's driver has yet to publish a result or to record its outcome."""
     has_driver = config.host in config.origins
     if not has_driver:
@@ -206,7 +206,11 @@ def _copy_jobs(
 
 
 def _needs_copying(
-    spec: JobSpec, local_status: JobStatus, all_statuses: list[JobStatus], *, running: bool
+    spec: JobSpec,
+    local_status: ReplicaJobStatus,
+    all_statuses: list[ReplicaJobStatus],
+    *,
+    running: bool,
 ) -> bool:
     """Return True if another replica has a different state of the job.
 

@@ -30,7 +30,7 @@ from wc.backends.replica_set import ReplicaSet
 from wc.counts.delta import pack
 from wc.crdt import bitmap, state_file
 from wc.crdt.state_file import Extra, StateError
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.errors import Rejected, Unavailable
 from wc.jobs.spec import JobSpec
 from wc.protocol import holdings
@@ -68,7 +68,7 @@ class Summary(msgspec.Struct, frozen=True):
         return bool(json.loads(self.spec).get("commit", "delta") == "delta")
 
 
-def version_of(spec: JobSpec, status: JobStatus) -> Version | None:
+def version_of(spec: JobSpec, status: ReplicaJobStatus) -> Version | None:
     """Return the version of the result on a replica, or None if it only has part of one."""
     has_counts = spec.has_deltas or status.is_published
     if not status.is_final or not has_counts:
@@ -134,7 +134,7 @@ def _read_summary(path: Path, *_identity: int) -> Summary:
     return msgspec.json.decode(state_file.read_extra(path, "summary"), type=Summary)
 
 
-def is_saved(jobs: Path, spec: JobSpec, status: JobStatus) -> bool:
+def is_saved(jobs: Path, spec: JobSpec, status: ReplicaJobStatus) -> bool:
     """Return True if this host has saved exactly the result that ``status`` describes."""
     saved = summary_of(jobs, spec.name)
     if saved is None:
@@ -165,7 +165,7 @@ class SavedResult:
         self._retry_at = 0.0  # monotonic seconds
         self.error = ""
 
-    def restore(self, status: JobStatus) -> bool:
+    def restore(self, status: ReplicaJobStatus) -> bool:
         """Merge the saved result into the replica if any of it is missing there.
 
         ``status`` is the replica's status. Returns True if the replica may have changed.
@@ -197,7 +197,7 @@ class SavedResult:
         copied = reply["targets"][target]["copied"]
         log.warning("%s: restored %s from disk", job, plural(copied, "split"))
 
-    def save(self, status: JobStatus) -> None:
+    def save(self, status: ReplicaJobStatus) -> None:
         """Save the result that ``status`` describes, unless it is unfinished or already saved."""
         version = version_of(self._spec, status)
         if version is None or self._is_waiting_to_retry():
@@ -213,7 +213,7 @@ class SavedResult:
         with self._attempt("save"):
             self._replace_file(status, version)
 
-    def _replace_file(self, status: JobStatus, version: Version) -> None:
+    def _replace_file(self, status: ReplicaJobStatus, version: Version) -> None:
         """Save the result atomically, unless the replica changes while it is being written."""
         atomic_file.make_folder(self._path.parent)
         # Commands can save too, so the temporary name must be unique.
@@ -234,11 +234,11 @@ class SavedResult:
     def _is_waiting_to_retry(self) -> bool:
         return time.monotonic() < self._retry_at
 
-    def _is_current(self, saved: Summary, status: JobStatus) -> bool:
+    def _is_current(self, saved: Summary, status: ReplicaJobStatus) -> bool:
         """Return False if the result has changed since it was saved."""
         return is_saved(self._jobs, self._spec, status) and saved.windows >= self._window_count()
 
-    def _is_behind(self, saved: Summary, status: JobStatus) -> bool:
+    def _is_behind(self, saved: Summary, status: ReplicaJobStatus) -> bool:
         """Return True if the replica is missing anything that the file has."""
         if status.lost:
             return True
@@ -270,7 +270,7 @@ class SavedResult:
         stream = self._spec.stream
         return len(self._store.window_numbers()) if stream and stream.window else 0
 
-    def _write(self, path: Path, status: JobStatus, version: Version) -> int:
+    def _write(self, path: Path, status: ReplicaJobStatus, version: Version) -> int:
         """Write the result to ``path``, and return the number of splits that were written."""
         extras = self._extras(status, version)
         with closing(state_file.Writer(path, state_file.SAVED)) as writer:
@@ -280,7 +280,7 @@ class SavedResult:
             writer.finish()
         return splits
 
-    def _extras(self, status: JobStatus, version: Version) -> dict[str, bytes]:
+    def _extras(self, status: ReplicaJobStatus, version: Version) -> dict[str, bytes]:
         """Return the parts of the result other than its splits, by their names in the file."""
         dots = {origin: self._store.dot_sets(origin) for origin in self._spec.origins}
         windows = self._store.windows()

@@ -17,7 +17,7 @@ from contextlib import suppress
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.batching import slices
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.errors import Unavailable
 from wc.host import host_program
 from wc.host.config import Config
@@ -112,7 +112,7 @@ class Saver:
         # The pause before the next round depends only on the CPU time spent comparing.
         self._comparing_seconds = time.thread_time() - started - saving_seconds
 
-    def _restore_and_save(self, spec: JobSpec, status: JobStatus, *, save: bool) -> None:
+    def _restore_and_save(self, spec: JobSpec, status: ReplicaJobStatus, *, save: bool) -> None:
         if spec.name in self._running or self._stop.is_set():
             self._has_skipped_job = True
             return

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from wc.crdt.status import NO_DIGEST, JobStatus, OriginStatus
+from wc.crdt.status import NO_DIGEST, OriginStatus, ReplicaJobStatus
 
 COMPLETE = OriginStatus(
     total=10,
@@ -59,6 +59,6 @@ def test_a_result_is_final_only_if_all_origins_are_settled_at_one_revision(
     changes, is_settled, is_final
 ):
     origins = {"h1": COMPLETE, "h2": replace(COMPLETE, **changes)}
-    status = JobStatus(origins, stats={}, published="")
+    status = ReplicaJobStatus(origins, stats={}, published="")
     assert status.settled == is_settled
     assert status.is_final == is_final

@@ -1,12 +1,12 @@
 """The driver's adaptive poll interval and its stall timer."""
 
-from wc.crdt.status import NO_DIGEST, JobStatus, OriginStatus
+from wc.crdt.status import NO_DIGEST, OriginStatus, ReplicaJobStatus
 from wc.driver.poll_interval import LONGEST, SHORTEST, SLOW_SUM_SECONDS, PollInterval, StallTimer
 
 
-def status(applied: int, total: int | None) -> JobStatus:
+def status(applied: int, total: int | None) -> ReplicaJobStatus:
     origin = OriginStatus(total, 0, 0, applied, 0, applied, 0, 0, 0, 0, NO_DIGEST)
-    return JobStatus({"h1": origin}, {}, "")
+    return ReplicaJobStatus({"h1": origin}, {}, "")
 
 
 def test_the_interval_grows_while_there_is_no_progress() -> None:

@@ -21,7 +21,7 @@ from tests.wc.support.twin import NAMES, Memory, Twin, counts, dots
 from wc.backends.replica_set import ReplicaSet
 from wc.crdt.pn_counter import Dot, PNCounter
 from wc.crdt.read_repair import Repairer
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.host.config import Config
 from wc.jobs.job_folder import JobFolder
 
@@ -46,7 +46,7 @@ class Server(Twin):
     def __init__(self, simulation: Simulation, name: str) -> None:
         super().__init__(simulation.cluster, name, JOB, NAMES)
         self._simulation, self._node = simulation, simulation.cluster.node(name)
-        self.status: JobStatus | None = None
+        self.status: ReplicaJobStatus | None = None
 
     def checkpoint(self) -> None:
         self.redis.save()

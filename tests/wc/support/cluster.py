@@ -38,7 +38,7 @@ from wc.backends.redis.keys import JobKeys
 from wc.backends.redis.result_store import ResultStore
 from wc.backends.replica_set import ReplicaSet
 from wc.cli import fork_client, redis_admin
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.host import config
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.spec import JobSpec
@@ -481,7 +481,7 @@ class Cluster:
             logs = "\n".join(f"--- {node.name}\n{node.log()[-3000:]}" for node in self.nodes)
             raise AssertionError(f"{error}\n{logs}") from None
 
-    def statuses(self, job: str) -> list[JobStatus]:
+    def statuses(self, job: str) -> list[ReplicaJobStatus]:
         """Return a job's status on each replica."""
         origins = [node.name for node in self.origins]
         return [ResultStore(self.client(node.name), job).status(origins) for node in self.nodes]

@@ -20,7 +20,7 @@ from wc.crdt import bitmap
 from wc.crdt.dot_sets import NO_DIGEST
 from wc.crdt.merged_view import View
 from wc.crdt.pn_counter import Dot, PNCounter
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 
 NAMES = ("h1", "h2", "h3")
 ORIGINS = ("h1", "h2")
@@ -103,7 +103,7 @@ class Reading(NamedTuple):
     """A replica's state at one moment. ``bases`` has the digest of each origin's base."""
 
     memory: Memory
-    status: JobStatus
+    status: ReplicaJobStatus
     bases: dict[str, str]
 
 

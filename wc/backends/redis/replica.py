@@ -44,7 +44,7 @@ from wc.backends.redis.tls_connection import Connection
 from wc.backends.redis.work_queue import WorkQueue
 from wc.crdt import status
 from wc.crdt.guarded_client import NO_ANSWER, GuardedRedis
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.errors import Rejected, Unavailable
 from wc.host.config import ReplicaAddress, TLSFiles
 from wc.jobs.spec import JobSpec
@@ -225,7 +225,7 @@ class Replica:
         """Return the job's results on this replica."""
         return ResultStore(self.client, name)
 
-    def statuses(self, jobs: Sequence[JobSpec]) -> dict[str, JobStatus]:
+    def statuses(self, jobs: Sequence[JobSpec]) -> dict[str, ReplicaJobStatus]:
         """Fetch the status of several jobs in one round trip, keyed by job name."""
         pipe: Pipeline = self.client.pipeline(transaction=False)
         for spec in jobs:

@@ -18,7 +18,7 @@ from wc.backends.redis.publication import Publication
 from wc.counts.tally import new_tally, tally_of
 from wc.crdt import bitmap
 from wc.crdt.dot_sets import DotSets
-from wc.crdt.status import JobStatus
+from wc.crdt.status import ReplicaJobStatus
 from wc.protocol.replies import Window
 
 #: Deltas of this size or more are stored with HSETNX, to avoid copying them into Lua.
@@ -41,7 +41,7 @@ class ReplicaReading:
     - ``published``: the published counts that were asked for. Unpublished words are left out.
     """
 
-    status: JobStatus
+    status: ReplicaJobStatus
     dots: dict[str, DotSets]
     extent: Extent | None
     published: dict[str, int]
