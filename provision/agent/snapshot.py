@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, cast
 
 from provision.agent import accounts, history
-from provision.agent.faults.engine import CheckFaults, ListFaults
+from provision.agent.faults.engine import ActiveFault, CheckFaults, ListFaults
 from provision.agent.old_modules import import_installed
 from provision.agent.probe import Probe
 from provision.agent.programs import crash_loops, process_tree, supervisord
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from wc.backends.redis.replica import Replica
     from wc.host.config import Config
     from wc.host.work_log import Work
-    from wc.protocol.replies import HostState, JobFacts, Snapshot
+    from wc.protocol.replies import HostState, JobFacts
     from wc.replication.word_count import WordCount
 
 #: The minimum time between two readings of a running job.
@@ -71,6 +71,22 @@ class ProgramReport(supervisord.ProgramInfo):
     usage: Usage
 
 
+class RawSnapshot(TypedDict):
+    """What the agent sends. The controller decodes it into a Snapshot (wc/protocol/replies.py)."""
+
+    at: float
+    processes: list[ProgramReport]
+    starts: list[str]
+    not_ready: dict[str, str]
+    faults: list[ActiveFault]
+    past_faults: list[history.FaultEntry]
+    reaches: dict[str, str]
+    state: HostState
+    work: dict[str, list[Work]] | None
+    row: dict[str, Any]
+    log: list[str]
+
+
 class CpuReading(NamedTuple):
     at: float
     cpu_seconds: float
@@ -98,7 +114,7 @@ class TakeSnapshots(Request[Any]):
     def is_series(self) -> bool:
         return bool(self.every)
 
-    def run(self, folder: str) -> Iterator[Snapshot]:
+    def run(self, folder: str) -> Iterator[RawSnapshot]:
         os.environ["FAULTLINE_FORMAT"] = str(self.format)  # the word count checks its version
         if not self.is_series:
             # No later snapshot will correct this one, so first detect any vanished faults and
@@ -130,10 +146,10 @@ class Observer:
         self._logs = LogFollower(Path(folder, "log"))
         self._cpu_readings: dict[int, CpuReading] = {}
 
-    def snapshot(self) -> Snapshot:
+    def snapshot(self) -> RawSnapshot:
         return self._next_in_series() if self._request.is_series else self._single_snapshot()
 
-    def _next_in_series(self) -> Snapshot:
+    def _next_in_series(self) -> RawSnapshot:
         """Take a snapshot that includes two readings of the replica if a job is running."""
         state = self._replica.read()
         second_reading_at = time.time() + BETWEEN_SECONDS
@@ -145,7 +161,7 @@ class Observer:
 
         return self._build_snapshot(state, self._programs(), reaches)
 
-    def _single_snapshot(self) -> Snapshot:
+    def _single_snapshot(self) -> RawSnapshot:
         """Take a snapshot with one reading of the replica.
 
         If a job is running, the controller may ask for a second reading after we return. We wait
@@ -166,7 +182,7 @@ class Observer:
 
     def _build_snapshot(
         self, state: HostState, programs: list[ProgramReport], reaches: dict[str, str]
-    ) -> Snapshot:
+    ) -> RawSnapshot:
         """Add the host's logs, faults and latest measurement to the given readings."""
         log_lines = self._logs.new_lines()
         not_ready = self._diagnose(programs)
@@ -176,11 +192,11 @@ class Observer:
 
         return {
             "at": time.time(),
-            "processes": [dict(program) for program in programs],
+            "processes": programs,
             "starts": list(self._logs.starts),
             "not_ready": not_ready,
-            "faults": [dict(fault) for fault in ListFaults().run(self._folder)],
-            "past_faults": [dict(fault) for fault in _recent_faults(self._folder)],
+            "faults": ListFaults().run(self._folder),
+            "past_faults": _recent_faults(self._folder),
             "reaches": reaches,
             "state": state,
             "work": work,

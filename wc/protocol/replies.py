@@ -6,6 +6,7 @@ fills in the keys that older hosts leave out. The job specification is defined i
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
 from typing import Any, Literal, NotRequired, Required, TypedDict
 
 #: The phases of a job on one host, in order. A job goes from "enqueueing" to "publishing". It is
@@ -25,22 +26,28 @@ COUNTING_PHASES: tuple[Phase, ...] = ("enqueueing", "counting")
 
 
 class SplitError(TypedDict, total=False):
-    """Why a split failed. Only ``error`` is always present.
+    """Why a split failed. Only `error` is always present."""
 
-    ``path``, ``offset`` and ``length`` locate the input. ``worker`` reported the error at the Unix
-    time ``at``. If no worker reported one, Redis gives the split's ``origin``, ``seq`` and ``task``
-    instead. ``attempt`` is the number of times that the failed splits had been retried, if any.
-    """
-
+    #: The error message.
     error: Required[str]
+    #: The file that the split is part of.
     path: str
+    #: Where the split starts in that file, in bytes.
     offset: int
+    #: The size of the split in bytes.
     length: int
+    #: The worker that reported the error.
     worker: str
+    #: When the worker reported it, as a Unix time.
     at: float
+    #: The host that queued the split. If no worker reported an error, Redis gives this, `seq` and
+    #: `task` instead.
     origin: str
+    #: The number of the split among those from that host.
     seq: int
+    #: The split's entry in the queue.
     task: str
+    #: The number of times that the failed splits had been retried, if any.
     attempt: int
 
 
@@ -59,10 +66,15 @@ class RepairTotal(TypedDict):
 class RecentCopy(TypedDict):
     """How many splits a process copied from one replica to another, in a host's latest repair."""
 
+    #: The process that copied the splits.
     process: str
+    #: The replica that had the splits, or an empty string for a host's archive of compacted splits.
     source: str
+    #: The replica that received them.
     replica: str
+    #: The number of splits.
     splits: int
+    #: The number of seconds since they were copied.
     seconds_ago: float
 
 
@@ -345,58 +357,77 @@ class ListedJob(JobFacts):
 
 
 class CheckpointFacts(TypedDict):
-    """A checkpoint and its age. See Checkpoint in wc/replication/checkpoints.py."""
+    """A checkpoint that a host has taken or attempted."""
 
+    #: When it started, as a Unix time.
     at: float
+    #: How long it took.
     milliseconds: float
+    #: How long Redis was blocked.
     fork_milliseconds: float
+    #: The size of the checkpoint.
     bytes: int
+    #: Why it failed, or an empty string.
     error: str
+    #: The age of the checkpoint.
     seconds_ago: float
 
 
 class RepairFigures(TypedDict):
-    """The work of background repair. See Report in wc/crdt/read_repair.py."""
+    """The work that background repair has done."""
 
+    #: The number of splits that were compared.
     compared: int
+    #: The number of splits that were found missing.
     missing: int
+    #: The number of splits that were copied.
     copied: int
+    #: The number of splits that the rate limit postponed.
     dropped: int
+    #: The number of bytes that were fetched from the replicas.
     bytes: int
+    #: How long the comparing and copying took.
     seconds: float
 
 
 class RepairStats(RepairFigures):
-    """The totals of a host's background repair since it started.
+    """The totals of a host's background repair since it started."""
 
-    ``last`` describes the round after which they were saved, and ``at`` is its Unix time.
-    """
-
+    #: When the totals were saved, as a Unix time.
     at: float
+    #: The number of rounds so far.
     rounds: int
+    #: The round after which the totals were saved.
     last: RepairFigures
 
 
 class RaftFacts(TypedDict):
-    """A Raft cluster, as its leader sees it. ``nodes`` has the state of each host's node."""
+    """A Raft cluster, as its leader sees it."""
 
+    #: The host of the leader.
     leader: str
+    #: The current term.
     term: int
+    #: The state of each host's node.
     nodes: dict[str, str]
 
 
 class RedisFacts(TypedDict):
     """The Redis server behind a replica. With Sentinel or Raft, this is the primary or leader."""
 
+    #: The version of Redis.
     version: str
     #: The number of seconds since the server started.
     uptime: int
     #: The memory in use, in bytes.
     memory: int
+    #: The number of connected clients.
     clients: int
     #: The Unix time of the latest checkpoint.
     last_save: int
+    #: The server's role, such as `master`.
     role: str
+    #: The Raft cluster, or None without Raft.
     raft: RaftFacts | None
 
 
@@ -407,7 +438,9 @@ ServerRole = Literal["primary", "replica", "away", "unknown"]
 class ServerFacts(TypedDict):
     """One of the servers that Sentinel manages."""
 
+    #: The host that the server runs on.
     host: str
+    #: The server's role. It is `away` if it is unreachable, and `unknown` if no primary responds.
     role: ServerRole
     #: How many bytes a replica is behind the primary. None for the other roles.
     lag: int | None
@@ -418,8 +451,11 @@ class ServerFacts(TypedDict):
 class ErrorFacts(TypedDict):
     """How often one kind of error has occurred, and the message and age of the latest one."""
 
+    #: The number of errors.
     count: int
+    #: The message of the latest error.
     text: str
+    #: The age of the latest error.
     seconds_ago: float
 
 
@@ -479,8 +515,75 @@ def blank_state() -> HostState:
     }
 
 
+class ProcessFacts(TypedDict):
+    """A process that supervisord manages."""
+
+    #: The name of the program, such as `worker-0`.
+    name: str
+    #: Its state in supervisord, such as `RUNNING` or `STOPPED`.
+    state: str
+    #: The process ID, or None if it is not running.
+    pid: int | None
+    #: How long it has been running, such as `0:00:12`, or an empty string.
+    uptime: str
+    #: How many times it has been restarted.
+    restarts: int
+    #: What supervisord says about a process that is not running, or an empty string.
+    detail: str
+    #: The CPU usage in percent of one core, or None if it was not measured.
+    cpu: float | None
+    #: The CPU time so far, or None if it was not measured.
+    cpu_seconds: float | None
+    #: The resident memory in bytes, or None if it was not measured.
+    memory: int | None
+
+
+class FaultFacts(TypedDict):
+    """A fault that is active on a host."""
+
+    #: The ID of the fault. A partition has the same ID on all of its hosts.
+    id: str
+    #: The type of fault, such as `partition`.
+    fault: str
+    #: What the fault is aimed at, such as `worker-0`.
+    target: str
+    #: A description of the fault.
+    text: str
+    #: The time until it heals automatically.
+    seconds_left: float
+    #: True if it is past its deadline or its timer has died.
+    stale: bool
+    #: The host that it is on.
+    host: str
+
+
+class VanishedFacts(TypedDict):
+    """Why a fault disappeared, and the Unix time until which it was meant to be active."""
+
+    reason: str
+    until: float
+
+
+class PastFaultFacts(TypedDict):
+    """A recent entry in a host's log of faults. See FaultEntry in provision/agent/history.py."""
+
+    id: str
+    fault: str
+    target: str
+    text: str
+    began: float
+    ended: float | None
+    vanished: NotRequired[VanishedFacts]
+
+
+#: An entry in a worker's activity log, with the fields of Work in wc/host/work_log.py.
+WorkRow = tuple[str, float, float, float, int, int]
+
+
 class Snapshot(TypedDict):
-    """The host data shown by `fab status` and the dashboard (see provision/agent/snapshot.py).
+    """The host data shown by `fab status` and the dashboard.
+
+    The controller decodes it from the agent's RawSnapshot (provision/agent/snapshot.py).
 
     - ``starts``: the supervisord log lines about restarts.
     - ``not_ready``: programs that are not ready, as {program: reason}.
@@ -491,14 +594,14 @@ class Snapshot(TypedDict):
     """
 
     at: float
-    processes: list[dict[str, Any]]
+    processes: list[ProcessFacts]
     starts: list[str]
     not_ready: dict[str, str]
-    faults: list[dict[str, Any]]
-    past_faults: list[dict[str, Any]]
+    faults: list[FaultFacts]
+    past_faults: Sequence[PastFaultFacts]
     reaches: dict[str, str]
     state: HostState
-    work: dict[str, Any] | None
+    work: Mapping[str, Sequence[WorkRow]] | None
     row: dict[str, Any]
     log: list[str]
 

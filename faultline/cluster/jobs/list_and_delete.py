@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import TypedDict
+from typing import NamedTuple, TypedDict
 
 from faultline.cluster.jobs.job_lookup import JobError, require
 from faultline.cluster.jobs.progress.job_state import (
@@ -26,7 +26,7 @@ from wc.protocol.replies import HostState, ListedJob, blank_state
 from wc.requests.job_requests import DeleteJobs, JobsReply, ListJobs
 
 
-class JobRow(TypedDict):
+class JobListEntry(TypedDict):
     """One entry in the job list."""
 
     #: The name of the job.
@@ -57,7 +57,7 @@ class JobRow(TypedDict):
 class Listing:
     """A cluster's jobs, newest first. ``unreachable`` maps host names to errors."""
 
-    jobs: list[JobRow]
+    jobs: list[JobListEntry]
     unreachable: dict[str, str]
     origins: dict[str, list[str]]
     """The origins of each job."""
@@ -67,7 +67,7 @@ class Jobs(TypedDict):
     """The cluster's jobs."""
 
     #: The jobs, newest first.
-    jobs: list[JobRow]
+    jobs: list[JobListEntry]
     #: The error for each host that did not respond.
     unreachable: dict[str, str]
 
@@ -86,75 +86,103 @@ class DeletedJobs(TypedDict):
 Deleted = DeletedJobs  # the name in earlier releases
 
 
+class _InputSize(NamedTuple):
+    """How much of a job's input belongs to one host."""
+
+    files: int
+    bytes: int
+
+
 def jobs(inventory: Inventory) -> Result[Jobs]:
+    """Return the cluster's jobs. The command fails if any host does not respond."""
     with ReplicaReader(inventory) as cluster:
         listing = list_jobs(cluster)
     answer = Jobs(jobs=listing.jobs, unreachable=listing.unreachable)
-    return Result(answer, _text(listing), failed=reasons(listing.unreachable))
+    return Result(answer, _format_listing(listing), failed=reasons(listing.unreachable))
 
 
 def list_jobs(cluster: JobHosts) -> Listing:
     """List all jobs. Raises HostError if no host responds."""
     results = cluster.call_reachable(cluster.inventory.replicas, ListJobs())
-    reached, _ = split_results(results)
-    by_job: dict[str, dict[str, ListedJob]] = {}
-    for host, answer in reached.items():
-        for job in answer["jobs"]:
-            by_job.setdefault(job["name"], {})[host] = job
-    deleted = {name for answer in reached.values() for name in answer["deleted"]}
-    errors = {host: a.reason for host, a in results.items() if isinstance(a, HostError)}
-    listing, now = Listing([], errors, {}), time.time()
-    for name, by_host in by_job.items():
-        answers = {host: _answer(a, by_host.get(host)) for host, a in results.items()}
-        if name not in deleted and (state := job_state(name, answers)):
-            listing.jobs.append(_job(state, by_host, now))
-            listing.origins[name] = list(state.origins)
-    listing.jobs.sort(key=lambda job: -job["created"])
-    return listing
+    replies, _ = split_results(results)
+    now = time.time()
+
+    entries = []
+    origins = {}
+    for name, reports in _reports_by_job(replies).items():
+        answers = {host: _host_state(result, reports.get(host)) for host, result in results.items()}
+        if job := job_state(name, answers):
+            entries.append(_list_entry(job, reports, now))
+            origins[name] = list(job.origins)
+
+    entries.sort(key=lambda entry: entry["created"], reverse=True)
+    errors = {host: error.reason for host, error in results.items() if isinstance(error, HostError)}
+    return Listing(jobs=entries, unreachable=errors, origins=origins)
 
 
-def _answer(answer: JobsReply | HostError, job: ListedJob | None) -> HostState:
-    """Convert a host's response for one job to the format that `job_state` expects."""
-    if isinstance(answer, HostError):
-        return unanswered(answer)
-    return {**blank_state(), "host": answer["host"], "reachable": True, "job": job}
+def _reports_by_job(replies: Mapping[str, JobsReply]) -> dict[str, dict[str, ListedJob]]:
+    """Regroup the hosts' lists as {job: {host: report}}, without jobs that any host has deleted."""
+    deleted = {name for reply in replies.values() for name in reply["deleted"]}
+    reports: dict[str, dict[str, ListedJob]] = {}
+    for host, reply in replies.items():
+        for report in reply["jobs"]:
+            if report["name"] not in deleted:
+                reports.setdefault(report["name"], {})[host] = report
+    return reports
 
 
-def _job(state: JobState, by_host: dict[str, ListedJob], now: float) -> JobRow:
-    created = next(iter(by_host.values()))["created"]
-    words = [job["extent"]["distinct"] for job in by_host.values() if job["extent"]]
-    inputs = {
-        host: size for job in by_host.values() for host, size in job.get("former", {}).items()
-    }
-    for host, job in by_host.items():
-        if host in state.origins and host not in state.cut_off:
-            inputs[host] = job["files"], job["bytes"]
+def _host_state(reply: JobsReply | HostError, report: ListedJob | None) -> HostState:
+    """Convert what a host said about one job to the format that `job_state` expects."""
+    if isinstance(reply, HostError):
+        return unanswered(reply)
+    return {**blank_state(), "host": reply["host"], "reachable": True, "job": report}
+
+
+def _list_entry(job: JobState, reports: Mapping[str, ListedJob], now: float) -> JobListEntry:
+    """Return a job's state as `fab jobs` reports it, with the sizes from the hosts' lists."""
+    inputs = _input_sizes(job, reports)
+    unknown_inputs = [host for host in job.origins if host not in inputs]
     return {
-        "name": state.name,
-        "state": state.state,
-        "saved": state.saved,
-        "created": created,
-        "age": now - created,
-        "files": sum(files for files, _ in inputs.values()),
-        "bytes": sum(size for _, size in inputs.values()),
-        "words": max(words, default=None),
-        "memory": {host: job["memory"] for host, job in by_host.items()},
-        "without": [host for host in state.origins if host not in inputs],
+        "name": job.name,
+        "state": job.state,
+        "saved": job.saved,
+        "created": job.created,
+        "age": now - job.created,
+        "files": sum(size.files for size in inputs.values()),
+        "bytes": sum(size.bytes for size in inputs.values()),
+        "words": job.distinct_words,
+        "memory": {host: report["memory"] for host, report in reports.items()},
+        "without": unknown_inputs,
     }
 
 
-def _text(listing: Listing) -> Iterator[object]:
+def _input_sizes(job: JobState, reports: Mapping[str, ListedJob]) -> dict[str, _InputSize]:
+    """Return the size of each origin's input, leaving out the origins for which it is unknown."""
+    sizes = {}
+    # If an origin has been removed from the cluster, the other hosts report its input.
+    for report in reports.values():
+        for former_origin, size in report.get("former", {}).items():
+            sizes[former_origin] = _InputSize(*size)
+
+    for host, report in reports.items():
+        if host in job.origins and host not in job.cut_off:
+            sizes[host] = _InputSize(report["files"], report["bytes"])
+    return sizes
+
+
+def _format_listing(listing: Listing) -> Iterator[object]:
     if listing.jobs:
-        yield _table(listing)
+        yield _job_table(listing)
     elif listing.unreachable:
         yield "There are no jobs on the reachable hosts."
     else:
         yield "No jobs yet. Start one with `fab start-job --input '/path/*.txt'`."
+
     for host, reason in listing.unreachable.items():
         yield f"{host} is unreachable, so its files are left out of these totals: {reason}"
 
 
-def _table(listing: Listing) -> object:
+def _job_table(listing: Listing) -> object:
     # rich is slow to import, and only text output needs it.
     from rich import box  # noqa: PLC0415
     from rich.table import Table  # noqa: PLC0415
@@ -164,12 +192,14 @@ def _table(listing: Listing) -> object:
     table.add_column("state", no_wrap=True)
     for column in ("files", "bytes", "words", "age", "memory"):
         table.add_column(column, justify="right", no_wrap=True)
+
     for job in listing.jobs:
+        unknown_part = " + ?" if job["without"] else ""
         table.add_row(
             job["name"],
             state_label(job["state"], job["saved"]),
-            f"{job['files']:,}{' + ?' if job['without'] else ''}",
-            f"{format_size(job['bytes'])}{' + ?' if job['without'] else ''}",
+            f"{job['files']:,}{unknown_part}",
+            f"{format_size(job['bytes'])}{unknown_part}",
             "-" if job["words"] is None else f"{job['words']:,}",
             format_age(job["age"]),
             format_size(max(job["memory"].values())),
@@ -185,13 +215,16 @@ def delete_job(
     Raises JobError if the job does not exist or is in the wrong state.
     """
     with JobHosts(inventory) as cluster:
-        name = (spec := require(cluster, job)).name
+        spec = require(cluster, job)
         listing = list_jobs(cluster)
-        # a job that is still starting is not listed yet
-        listing.origins.setdefault(name, list(spec.origins))
-        require_state(listing, name, running=running)
-        done = "canceled and deleted" if running else "deleted"
-        return _delete_and_report(cluster, listing, [name], "" if dry_run else done)
+        # A job that is still starting is not listed yet.
+        listing.origins.setdefault(spec.name, list(spec.origins))
+        require_state(listing, spec.name, running=running)
+
+        if dry_run:
+            return _report_dry_run([spec.name])
+        verb = "canceled and deleted" if running else "deleted"
+        return _delete_and_report(cluster, listing, [spec.name], verb)
 
 
 def delete_old(
@@ -200,14 +233,21 @@ def delete_old(
     """Delete finished jobs more than ``older_than`` seconds old, except the newest ``all_but``."""
     with JobHosts(inventory) as cluster:
         listing = list_jobs(cluster)
-        finished = [job for job in listing.jobs[all_but:] if job["state"] in ENDED]
-        names = [job["name"] for job in finished if older_than is None or job["age"] > older_than]
-        return _delete_and_report(cluster, listing, names, "" if dry_run else "deleted")
+        old_jobs = [job for job in listing.jobs[all_but:] if job["state"] in ENDED]
+        if older_than is not None:
+            old_jobs = [job for job in old_jobs if job["age"] > older_than]
+
+        names = [job["name"] for job in old_jobs]
+        if dry_run:
+            return _report_dry_run(names)
+        return _delete_and_report(cluster, listing, names, "deleted")
 
 
 def require_state(listing: Listing, name: str, *, running: bool) -> None:
     """Raise JobError on an attempt to delete a running job or cancel a finished job."""
-    state = next((job["state"] for job in listing.jobs if job["name"] == name), "starting")
+    states = {job["name"]: job["state"] for job in listing.jobs}
+    state = states.get(name, "starting")
+
     if not running and state not in ENDED:
         raise JobError(
             f"Job {name} is still {state}. Run `fab cancel-job --job {name}` to stop and delete it."
@@ -219,19 +259,27 @@ def require_state(listing: Listing, name: str, *, running: bool) -> None:
         )
 
 
-def _delete_and_report(
-    cluster: JobHosts, listing: Listing, names: list[str], done: str
-) -> Result[DeletedJobs]:
-    """Delete the named jobs.
+def _report_dry_run(names: list[str]) -> Result[DeletedJobs]:
+    answer = DeletedJobs(deleted=[], jobs=names, later={})
+    return Result(answer, [f"would delete {_format_job_names(names)}"])
 
-    ``done`` is the verb to use in the output, such as "deleted". If it is empty, this is a dry run.
-    """
-    later = delete(cluster, listing, names) if done and names else {}
-    jobs = plural(len(names), "job") + (f": {', '.join(names)}" if names else "")
-    lines = [f"{done or 'would delete'} {jobs}"]
-    for host, why in later.items():
-        lines.append(f"The deletion on {host} is postponed until the host recovers: {why}")
-    return Result(DeletedJobs(deleted=names if done else [], jobs=names, later=later), lines)
+
+def _delete_and_report(
+    cluster: JobHosts, listing: Listing, names: list[str], verb: str
+) -> Result[DeletedJobs]:
+    """Delete the named jobs. ``verb`` says in the output what was done, such as "deleted"."""
+    postponed = delete(cluster, listing, names) if names else {}
+
+    lines = [f"{verb} {_format_job_names(names)}"]
+    for host, reason in postponed.items():
+        lines.append(f"The deletion on {host} is postponed until the host recovers: {reason}")
+    return Result(DeletedJobs(deleted=names, jobs=names, later=postponed), lines)
+
+
+def _format_job_names(names: list[str]) -> str:
+    """Return a phrase like `2 jobs: books, tweets`."""
+    count = plural(len(names), "job")
+    return f"{count}: {', '.join(names)}" if names else count
 
 
 def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, str]:
@@ -242,5 +290,10 @@ def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, s
     request = DeleteJobs(origins={name: listing.origins[name] for name in names})
     # A host without a replica of its own can still have a saved result.
     results = cluster.call_reachable(cluster.inventory.hosts, request)
-    later = {n: a.reason if isinstance(a, HostError) else a["replica"] for n, a in results.items()}
-    return {name: reason for name, reason in later.items() if reason}
+
+    postponed = {}
+    for host, result in results.items():
+        reason = result.reason if isinstance(result, HostError) else result["replica"]
+        if reason:
+            postponed[host] = reason
+    return postponed

@@ -6,31 +6,23 @@ Each host's agent sends a snapshot (see provision/agent/snapshot.py), and `compo
 
 from __future__ import annotations
 
-import time
 from collections import defaultdict
-from collections.abc import Container, Generator, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Generator, Iterable, Mapping
 from dataclasses import asdict
-from typing import Any, NotRequired, TypedDict, cast
+from typing import NotRequired, TypedDict, cast
 
 from faultline.cluster.faults.network import reachability
 from faultline.cluster.jobs.progress import worker_statistics
-from faultline.cluster.jobs.progress.job_state import (
-    StateFigures,
-    facts_of,
-    job_state,
-    latest,
-    losses,
-    recheck,
-    unanswered,
-)
+from faultline.cluster.jobs.progress.job_state import job_state, latest, recheck, unanswered
+from faultline.cluster.observe.job_details import JobDetails, job_details
 from faultline.cluster.wc_client import old_hosts, replica_drift
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.cluster.wc_client.replica_reader import best_reader
-from faultline.cluster.wc_client.split_rows import Rows, SplitRows, holes
+from faultline.cluster.wc_client.split_rows import SplitRows
 from faultline_common.reporting.formats import short_digest
 from provision.agent.faults.engine import ActiveFault
 from provision.agent.programs.ready import AwaitReady
-from provision.agent.snapshot import TakeSnapshots
+from provision.agent.snapshot import RawSnapshot, TakeSnapshots
 from provision.agent.solution import AskDriver
 from provision.connect import agent
 from provision.connect.contract import Connector
@@ -38,7 +30,18 @@ from provision.connect.hosts import split_results
 from provision.host.layout import program_names, readiness_checks
 from provision.host.supervised_processes import parse_processes
 from provision.inventory.schema import Host, Inventory
-from wc.protocol.replies import COUNTING_PHASES, HostState, ServerFacts, Snapshot, StreamFacts
+from wc.protocol.replies import (
+    COUNTING_PHASES,
+    CheckpointFacts,
+    ErrorFacts,
+    FaultFacts,
+    HostState,
+    ProcessFacts,
+    RedisFacts,
+    RepairStats,
+    ServerFacts,
+    Snapshot,
+)
 from wc.protocol.versions import FORMAT
 
 #: The connection timeout when streaming snapshots. Slower links are reported as blocked.
@@ -48,8 +51,8 @@ PROBE_SECONDS = 0.4
 QUICK_PROBE_SECONDS = 0.25
 #: How long a solution may take to read its counts for the dashboard, which reads them every second.
 SOLUTION_SECONDS = 3.0
-#: The details of a fault that the status includes.
-FAULT_KEYS = ("id", "fault", "target", "text", "seconds_left", "stale", "host")
+#: How long a solution may take to read its counts for a single snapshot.
+PATIENT_SOLUTION_SECONDS = 3 * SOLUTION_SECONDS
 
 
 class HostStatus(TypedDict):
@@ -57,11 +60,8 @@ class HostStatus(TypedDict):
 
     #: The address of the host.
     address: str
-    #: The host's processes. Each has `name`, `state` (supervisord's, such as `RUNNING` or
-    #: `STOPPED`) and the number of `restarts`. A running process has a `pid` and an `uptime` such
-    #: as `0:00:12`, and `detail` describes any other. `cpu` (percent of one core), `cpu_seconds`
-    #: and `memory` (resident bytes) are None if they were not measured.
-    processes: list[dict[str, Any]]
+    #: The host's processes.
+    processes: list[ProcessFacts]
     #: The reason for each of your programs that is not ready, and for any program that keeps
     #: exiting.
     not_ready: dict[str, str]
@@ -76,7 +76,9 @@ class HostStatus(TypedDict):
 
 def is_down(host: HostStatus) -> bool:
     """Return True if a host is unreachable, or if it should run processes but has none."""
-    return bool(host["error"]) or not (host["processes"] or host["idle"])
+    if host["error"]:
+        return True
+    return not host["processes"] and not host["idle"]
 
 
 class ReplicaStatus(TypedDict):
@@ -96,10 +98,8 @@ class ReplicaStatus(TypedDict):
     #: The size of the sorted set: it has `words` of the job's `distinct` words, and at most `limit`
     #: (0 means no limit). None until the results are published.
     extent: dict[str, int] | None
-    #: The server's `version`, `uptime` (seconds), `memory` (bytes), number of `clients`,
-    #: `last_save` (Unix time) and `role`, or None if it is unreachable. With Raft, `raft` has the
-    #: `leader`, the `term` and the state of the `nodes`, and is otherwise None.
-    redis: dict[str, Any] | None
+    #: The Redis server, or None if it is unreachable.
+    redis: RedisFacts | None
     #: Why the replica could not be read, or an empty string.
     error: str
     #: Why the replica rejects writes, or an empty string if it accepts them.
@@ -112,49 +112,20 @@ class ReplicaStatus(TypedDict):
     twice: int | None
 
 
-class JobStatus(StateFigures):
-    """A job's state, with totals from all hosts."""
+JobStatus = JobDetails  # the name that the dashboard uses
 
-    #: The name of the job.
-    name: str
-    #: The number of splits in the job, or None until every host has queued all of its splits.
-    total: int | None
-    #: The number of splits that have been counted.
-    applied: int
-    #: The failed splits, as `{"HOST/NUMBER": {"error": message}}`.
-    dead: dict[str, Any]
-    #: For each host that queues splits, how many it has in `total` (None until that is known), how
-    #: many are counted (`applied`) and how many have failed (`dead`).
-    origins: dict[str, dict[str, Any]]
-    #: The numbers of `takeovers` (splits taken over from another worker), `speculations` (extra
-    #: copies of slow splits), `duplicates` (results that were discarded) and `failures` (failed
-    #: attempts), and the milliseconds of wasted work in `wasted_ms`.
-    stats: dict[str, int]
-    #: How many splits were `recounted`, and how many were `copied`, after Redis lost data.
-    losses: dict[str, int]
-    #: The progress of a stream, or None if the job is not a stream.
-    stream: StreamFacts | None
-    #: How many splits each reachable replica is missing, by host.
-    missing: dict[str, int]
-    #: How many files a solution has acknowledged although no replica has their counts.
-    lost: int
-    #: The replicas of a solution whose counts are not the sum of the files that they have.
-    miscounted: list[str]
-    #: How the job's replicas are repaired: `auto` or `manual`.
-    repair: str
-    #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
-    #: `copied` a number of `splits` to `replica`, or `adopted` the splits of the host named in
-    #: `replica`.
-    repairs: list[dict[str, Any]]
-    #: Which splits each replica has.
-    rows: Rows
-    #: True if replicas with the same splits have different counts.
-    disputed: bool
-    #: The replicas whose Redis has restarted since the job began, and so may have lost splits.
-    restarted: list[str]
-    #: What the latest repair copied. Each entry has the `process`, the `source`, the receiving
-    #: `replica`, the number of `splits` and `seconds_ago`.
-    copies: list[dict[str, Any]]
+
+class VanishedFault(TypedDict):
+    """A fault that should still be active on a host, but has disappeared."""
+
+    #: The ID of the fault.
+    id: str
+    #: The host that it was on.
+    host: str
+    #: A description of the fault.
+    text: str
+    #: Why it disappeared.
+    reason: str
 
 
 class Status(TypedDict):
@@ -171,25 +142,19 @@ class Status(TypedDict):
     #: The status of each host, by name.
     hosts: dict[str, HostStatus]
     #: The requested job or the latest one, or None if no reachable replica has a job.
-    job: JobStatus | None
+    job: JobDetails | None
     #: Each worker's statistics for that job.
     workers: list[worker_statistics.Worker]
     #: The status of each replica, by host.
     replicas: dict[str, ReplicaStatus]
     #: The Redis servers of a cluster that uses Sentinel, as seen by the host that reaches the most
-    #: Sentinels, and otherwise empty. Each has `host`, `role`, `lag` (in bytes, or None) and
-    #: `sentinel` (whether its Sentinel responds). The role is `primary`, `replica` or `away`, or
-    #: `unknown` if no primary responds.
-    servers: list[dict[str, Any]]
-    #: The totals of each host's background repair since it started: `rounds`, `bytes`, `seconds`,
-    #: and the splits `compared`, `missing`, `copied` and `dropped` (postponed by the rate limit).
-    #: They are only saved when a round finds something missing. `last` describes that round, and
-    #: `at` is its Unix time.
-    repair: dict[str, dict[str, Any]]
-    #: Each host's recent checkpoints, oldest first. Each has `at` (its start as a Unix time),
-    #: `seconds_ago`, `milliseconds` (its duration), `fork_milliseconds` (how long Redis was
-    #: blocked), `bytes` and `error` (empty unless it failed).
-    checkpoints: dict[str, list[dict[str, Any]]]
+    #: Sentinels, and otherwise empty.
+    servers: list[ServerFacts]
+    #: The totals of each host's background repair since it started. They are only saved when a
+    #: round finds something missing.
+    repair: dict[str, RepairStats]
+    #: Each host's recent checkpoints, oldest first.
+    checkpoints: dict[str, list[CheckpointFacts]]
     #: True if the job is still counting, no replica is missing a split, and replicas with the same
     #: splits have the same counts.
     in_step: bool
@@ -200,19 +165,23 @@ class Status(TypedDict):
     #: The number of files scanned so far for a job that is being planned, or None.
     planning: int | None
     #: The errors that the hosts got from each replica, as `{replica: {kind: details}}`. The kind is
-    #: a Redis error code, `protocol` or `no answer`. The details are the `count`, and the `text`
-    #: and `seconds_ago` of the latest error.
-    errors: dict[str, Any]
-    #: The active faults, one for each host that they are on. Each has `id`, `fault` (its type),
-    #: `host`, `target`, `text`, `seconds_left` and `stale` (True if it is past its deadline or its
-    #: timer has died).
-    faults: list[dict[str, Any]]
-    #: The faults that should be active but have disappeared. Each has `id`, `host`, `text` and
-    #: `reason`.
-    vanished: list[dict[str, str]]
+    #: a Redis error code, `protocol` or `no answer`.
+    errors: dict[str, dict[str, ErrorFacts]]
+    #: The active faults, one for each host that they are on.
+    faults: list[FaultFacts]
+    #: The faults that should be active but have disappeared.
+    vanished: list[VanishedFault]
     #: Whether each reachable host can connect to each host, as `{source: {destination: bool}}`. It
     #: is measured as the user that the workers run as.
     reachability: dict[str, dict[str, bool]]
+
+
+def unreachable_replicas(status: Status) -> list[str]:
+    """Return the replicas whose Redis did not respond."""
+    return [name for name, replica in status["replicas"].items() if not replica["reachable"]]
+
+
+# Fetching the hosts' snapshots.
 
 
 def gather(cluster: JobHosts, job: str = "") -> Status:
@@ -222,9 +191,12 @@ def gather(cluster: JobHosts, job: str = "") -> Status:
     snapshots, _ = split_results(answers)
     _retry_silent_links(cluster, snapshots)
     status = compose(inventory, answers)
-    if status["job"] and any(status["job"]["missing"].values()) and inventory.replicas:
+
+    # A replica may only seem to be missing splits because it was read before the others.
+    seems_behind = status["job"] and any(status["job"]["missing"].values())
+    if seems_behind and inventory.replicas:
         _reread_replicas(cluster, snapshots, status["replicas"])
-        return compose(inventory, answers)
+        status = compose(inventory, answers)
     return status
 
 
@@ -260,13 +232,28 @@ def take_snapshot(connector: Connector, inventory: Inventory, job: str) -> Snaps
     """
     host = connector.host
     with agent.ignore_unprovisioned():
-        raw = agent.call(connector, inventory.folder(host), _request(inventory, host, job, 0))
-        return _parse(inventory, host, raw)
-    state = unanswered(HostError(host.name, agent.NOT_PROVISIONED))
+        request = _snapshot_request(inventory, host, job=job, every=0)
+        raw = agent.call(connector, inventory.folder(host), request)
+        return _decode_snapshot(inventory, host, raw)
+
+    return _unprovisioned_snapshot(host)
+
+
+def _unprovisioned_snapshot(host: Host) -> Snapshot:
+    """Return the snapshot of a host that has no agent to ask, and so runs nothing."""
     return Snapshot(
-        at=0.0, processes=[], starts=[], not_ready={}, faults=[], past_faults=[], reaches={},
-        state=state, work=None, row={}, log=[],
-    )  # fmt: skip
+        at=0.0,
+        processes=[],
+        starts=[],
+        not_ready={},
+        faults=[],
+        past_faults=[],
+        reaches={},
+        state=unanswered(HostError(host.name, agent.NOT_PROVISIONED)),
+        work=None,
+        row={},
+        log=[],
+    )
 
 
 def follow_snapshots(
@@ -279,45 +266,56 @@ def follow_snapshots(
 
     Raises ConnectorError if the host is unreachable or the request fails.
     """
-    host, request = connector.host, _request(inventory, connector.host, "", seconds)
+    host = connector.host
+    request = _snapshot_request(inventory, host, job="", every=seconds)
     request.word = word
     for raw in agent.follow(connector, inventory.folder(host), request):
-        yield _parse(inventory, host, raw)
+        yield _decode_snapshot(inventory, host, raw)
 
 
-def _request(inventory: Inventory, host: Host, job: str, every: float) -> TakeSnapshots:
-    seconds = PROBE_SECONDS if every else QUICK_PROBE_SECONDS
+def _snapshot_request(inventory: Inventory, host: Host, *, job: str, every: float) -> TakeSnapshots:
+    """Build the request for a snapshot every ``every`` seconds, or for just one if that is 0."""
+    if every:
+        probe_seconds = PROBE_SECONDS
+        solution_seconds = SOLUTION_SECONDS
+        checks = {}  # checking readiness every second would flood the programs' logs
+    else:
+        probe_seconds = QUICK_PROBE_SECONDS
+        solution_seconds = PATIENT_SOLUTION_SECONDS
+        checks = readiness_checks(inventory, host)
+
     request = TakeSnapshots(
         counting=inventory.cluster.counting,
         format=FORMAT,
         job=job,
-        probe=reachability.probe(inventory, host, seconds),
-        # Checking readiness every second would flood the programs' logs.
-        ready=AwaitReady(checks={} if every else readiness_checks(inventory, host)),
+        probe=reachability.probe(inventory, host, probe_seconds),
+        ready=AwaitReady(checks=checks),
         every=every,
     )
     if host in inventory.solution_replicas:
-        patience = SOLUTION_SECONDS if every else 3 * SOLUTION_SECONDS
         user = inventory.worker_user
-        request.state = AskDriver(user=user, call="state", values={}, seconds=patience)
+        request.state = AskDriver(user=user, call="state", values={}, seconds=solution_seconds)
     return request
 
 
-def _parse(inventory: Inventory, host: Host, raw: Snapshot) -> Snapshot:
+def _decode_snapshot(inventory: Inventory, host: Host, raw: RawSnapshot) -> Snapshot:
+    """Convert what a host's agent has sent to the form that the controller works with."""
+    processes = parse_processes(raw["processes"], raw["starts"])
     return {
         **raw,
-        "processes": [
-            asdict(process) for process in parse_processes(raw["processes"], raw["starts"])
-        ],
-        "faults": [fault | {"host": host.name} for fault in raw["faults"]],
-        "reaches": reachability.of_probe(inventory, raw["reaches"], faults=_active_faults(raw)),
+        "processes": [cast(ProcessFacts, asdict(process)) for process in processes],
+        "faults": [cast(FaultFacts, {**fault, "host": host.name}) for fault in raw["faults"]],
+        "reaches": reachability.of_probe(inventory, raw["reaches"], faults=raw["faults"]),
         "state": old_hosts.upgrade("state", dict(raw["state"])),
     }
 
 
 def _active_faults(snapshot: Snapshot) -> list[ActiveFault]:
-    """Return a snapshot's faults with their type, which wc/protocol/ cannot import."""
+    """Return a snapshot's faults with the agent's type, which wc/protocol/ cannot import."""
     return cast("list[ActiveFault]", snapshot["faults"])
+
+
+# Combining the snapshots.
 
 
 def compose(
@@ -332,196 +330,257 @@ def compose(
     has the hosts whose snapshots may be out of date.
     """
     snapshots, _ = split_results(answers)
-    states = {
-        name: unanswered(answer) if isinstance(answer, HostError) else answer["state"]
-        for name, answer in answers.items()
-    }
-    readers = _readers(inventory, states, late)
-    with_redis = {replica: states[reader] for replica, reader in readers.items()}
-    newest = latest((with_redis if inventory.has_shared_replica else states).values())
-    reached = reachability.reached_by_host(
-        {name: one["reaches"] for name, one in snapshots.items() if one["reaches"]}
-    )
-    cuts = [(source, to) for source, row in reached.items() for to in row if not row[to]]
-    job = _job(newest, with_redis, split_rows, cuts)
-    missing = job["missing"] if job else {}
-    replicas = {n: _replica(state, newest, missing.get(n)) for n, state in with_redis.items()}
-    for name, reader in readers.items():
-        if reader != name:
-            replicas[name]["read_by"] = reader
-    has_ended = not job or job["ended"]
-    digests = {replica["digest"] for replica in replicas.values()}
+    host_states = {name: _host_state(answer) for name, answer in answers.items()}
+    links = _probed_links(snapshots)
+
+    readers = _replica_readers(inventory, host_states, late)
+    replica_states = {replica: host_states[reader] for replica, reader in readers.items()}
+
+    # Other hosts may have an outdated view of a shared replica, so only its reader names the job.
+    trusted_states = replica_states if inventory.has_shared_replica else host_states
+    job_name = latest(trusted_states.values())
+    state = job_state(job_name, replica_states)
+    job = job_details(state, split_rows or SplitRows(), links) if state else None
+    replicas = _replica_statuses(replica_states, readers, job_name, job)
+
     return {
         "cluster": inventory.cluster.name,
         "solution": inventory.solution.lab,
         "unit": "file" if inventory.solution.lab else "split",
-        "problems": problems(states.values()),
-        "hosts": {
-            host.name: _host(inventory, host, answers[host.name]) for host in inventory.hosts
-        },
+        "problems": problems(host_states.values()),
+        "hosts": _host_statuses(inventory, answers),
         "job": job,
-        "workers": [
-            worker
-            for name, snapshot in snapshots.items()
-            if inventory.replicas
-            for worker in worker_statistics.of_snapshot(name, snapshot, newest, has_ended=has_ended)
-        ],
+        "workers": _workers(snapshots, job_name, job) if inventory.replicas else [],
         "replicas": replicas,
-        "servers": _servers(states.values()),
-        "repair": {
-            h.name: dict(done) for h in inventory.repairing if (done := states[h.name]["repair"])
-        },
-        "checkpoints": {
-            h.name: [dict(checkpoint) for checkpoint in kept]
-            for h in inventory.redis_hosts
-            if (kept := states[h.name]["checkpoints"])
-        },
-        # Digests cannot be compared while a job is counting, because commits arrive between reading
-        # one host and the next.
-        "in_step": bool(job and job["state"] in COUNTING_PHASES and not job["disputed"])
-        and all(replica["missing"] == 0 for replica in replicas.values()),
-        "converged": len(digests) <= 1
-        and all(r["reachable"] and not (job and r["error"]) for r in replicas.values()),
-        "unreadable": {j: w for s in states.values() for j, w in s["unreadable"].items()},
-        "planning": max(state["planning"] or 0 for state in states.values()) or None,
-        "errors": _errors(states.values()),
-        "faults": [
-            {key: fault[key] for key in FAULT_KEYS}
-            for snapshot in snapshots.values()
-            for fault in snapshot["faults"]
-        ],
-        "vanished": [
-            {"id": one["id"], "host": name, "text": one["text"], "reason": gone["reason"]}
-            for name, snapshot in snapshots.items()
-            for one in snapshot["past_faults"]
-            if (gone := one.get("vanished")) and gone["until"] > snapshot["at"]
-        ],
-        "reachability": reached,
+        "servers": _sentinel_servers(host_states.values()),
+        "repair": _background_repairs(inventory, host_states),
+        "checkpoints": _checkpoints(inventory, host_states),
+        "in_step": _are_in_step(replicas.values(), job),
+        "converged": _have_converged(replicas.values(), job),
+        "unreadable": _unreadable_jobs(host_states.values()),
+        "planning": _planning_progress(host_states.values()),
+        "errors": _total_errors(host_states.values()),
+        "faults": _current_faults(snapshots.values()),
+        "vanished": _vanished_faults(snapshots),
+        "reachability": links,
     }
 
 
-def _readers(
+def _host_state(answer: Snapshot | HostError) -> HostState:
+    return unanswered(answer) if isinstance(answer, HostError) else answer["state"]
+
+
+def _probed_links(snapshots: Mapping[str, Snapshot]) -> dict[str, dict[str, bool]]:
+    """Return which hosts each host can connect to, for the hosts that have probed their links."""
+    rows = {
+        name: snapshot["reaches"] for name, snapshot in snapshots.items() if snapshot["reaches"]
+    }
+    return reachability.reached_by_host(rows)
+
+
+def _replica_readers(
     inventory: Inventory, states: Mapping[str, HostState], late: Container[str]
 ) -> dict[str, str]:
     """Return the host whose state describes each replica."""
     if inventory.has_shared_replica:
-        in_order = {host.name: states[host.name] for host in inventory.redis_hosts}
-        return {inventory.replicas[0].name: best_reader(in_order, late)}
-    return {host.name: host.name for host in inventory.replicas or inventory.solution_replicas}
+        candidates = {host.name: states[host.name] for host in inventory.redis_hosts}
+        return {inventory.replicas[0].name: best_reader(candidates, late)}
+
+    replica_hosts = inventory.replicas or inventory.solution_replicas
+    return {host.name: host.name for host in replica_hosts}
+
+
+def _replica_statuses(
+    states: Mapping[str, HostState],
+    readers: Mapping[str, str],
+    job_name: str,
+    job: JobDetails | None,
+) -> dict[str, ReplicaStatus]:
+    """Return each replica's status, noting which host read it if that was not its own."""
+    missing = job["missing"] if job else {}
+    replicas = {}
+    for name, state in states.items():
+        replicas[name] = replica_status(state, job_name, missing.get(name))
+        if readers[name] != name:
+            replicas[name]["read_by"] = readers[name]
+    return replicas
+
+
+def replica_status(state: HostState, job_name: str, missing: int | None) -> ReplicaStatus:
+    """Return the status of a replica, and of the named job if the replica has it."""
+    status: ReplicaStatus = {
+        "reachable": state["reachable"],
+        "applied": 0,
+        "digest": "",
+        "published": False,
+        "extent": None,
+        "redis": state["redis"] or None,
+        "error": state.get("error", ""),
+        "refuses": state["refuses"],
+        "short_digest": short_digest(""),
+        "missing": missing,
+        "twice": None,
+    }
+    report = state["job"]
+    if not report or report["name"] != job_name:
+        return status
+
+    status["applied"] = sum(origin["applied"] for origin in report["origins"].values())
+    status["digest"] = report["digest"]
+    status["short_digest"] = short_digest(report["digest"])
+    status["published"] = bool(report["published"])
+    status["extent"] = report["extent"]
+    if "dots" in report:
+        status["twice"] = replica_drift.count_duplicates(report)
+    return status
+
+
+def _are_in_step(replicas: Iterable[ReplicaStatus], job: JobDetails | None) -> bool:
+    """Return True if a job is still counting, and every replica is keeping up with it.
+
+    Digests cannot be compared at this stage, because commits arrive between reading one host and
+    the next.
+    """
+    if not job or job["state"] not in COUNTING_PHASES or job["disputed"]:
+        return False
+    return all(replica["missing"] == 0 for replica in replicas)
+
+
+def _have_converged(replicas: Collection[ReplicaStatus], job: JobDetails | None) -> bool:
+    """Return True if every replica could be read, and all of them have the same counts."""
+    if not all(replica["reachable"] for replica in replicas):
+        return False
+    if job and any(replica["error"] for replica in replicas):
+        return False
+
+    digests = {replica["digest"] for replica in replicas}
+    return len(digests) <= 1
 
 
 def problems(states: Iterable[HostState]) -> list[str]:
     """List what has gone wrong in a solution, naming each problem once."""
-    processes = defaultdict(list)
+    processes_by_problem = defaultdict(list)
     for state in states:
-        for process, text in state.get("problems", {}).items():
-            processes[text].append(process)
+        for process, problem in state.get("problems", {}).items():
+            processes_by_problem[problem].append(process)
+
+    lines = []
+    for problem, (first_process, *others) in processes_by_problem.items():
+        affected = f"{first_process} and {len(others)} more" if others else first_process
+        lines.append(f"{affected}: {problem}")
+    return lines
+
+
+def _host_statuses(
+    inventory: Inventory, answers: Mapping[str, Snapshot | HostError]
+) -> dict[str, HostStatus]:
+    """Return the status of every host in the inventory, whether or not it has answered."""
+    statuses = {}
+    for host in inventory.hosts:
+        is_idle = not program_names(inventory, host)
+        status = HostStatus(
+            address=host.address, processes=[], not_ready={}, idle=is_idle, error=""
+        )
+
+        answer = answers[host.name]
+        if isinstance(answer, HostError):
+            status["error"] = answer.reason
+        else:
+            status["processes"] = answer["processes"]
+            status["not_ready"] = answer["not_ready"]
+            status["kernel"] = answer["state"]["kernel"]
+        statuses[host.name] = status
+    return statuses
+
+
+def _workers(
+    snapshots: Mapping[str, Snapshot], job_name: str, job: JobDetails | None
+) -> list[worker_statistics.Worker]:
+    has_ended = not job or job["ended"]
+    workers = []
+    for host, snapshot in snapshots.items():
+        workers += worker_statistics.of_snapshot(host, snapshot, job_name, has_ended=has_ended)
+    return workers
+
+
+def _sentinel_servers(states: Iterable[HostState]) -> list[ServerFacts]:
+    """Describe the servers, according to the host that reached the most Sentinels."""
+
+    def sentinels_reached(state: HostState) -> int:
+        return sum(server["sentinel"] for server in state["servers"])
+
+    return max(states, key=sentinels_reached)["servers"]
+
+
+def _background_repairs(
+    inventory: Inventory, states: Mapping[str, HostState]
+) -> dict[str, RepairStats]:
+    return {
+        host.name: totals for host in inventory.repairing if (totals := states[host.name]["repair"])
+    }
+
+
+def _checkpoints(
+    inventory: Inventory, states: Mapping[str, HostState]
+) -> dict[str, list[CheckpointFacts]]:
+    histories = {host.name: states[host.name]["checkpoints"] for host in inventory.redis_hosts}
+    return {name: history for name, history in histories.items() if history}
+
+
+def _unreadable_jobs(states: Iterable[HostState]) -> dict[str, str]:
+    return {job: reason for state in states for job, reason in state["unreadable"].items()}
+
+
+def _planning_progress(states: Iterable[HostState]) -> int | None:
+    return max((state["planning"] for state in states if state["planning"]), default=None)
+
+
+def _total_errors(states: Iterable[HostState]) -> dict[str, dict[str, ErrorFacts]]:
+    """Add up the errors that the hosts got, by replica and by kind of error."""
+    totals: dict[str, dict[str, ErrorFacts]] = {}
+    for state in states:
+        for replica, errors_by_kind in state["errors"].items():
+            for kind, errors in errors_by_kind.items():
+                replica_totals = totals.setdefault(replica, {})
+                replica_totals[kind] = _add_errors(replica_totals.get(kind), errors)
+    return totals
+
+
+def _add_errors(total: ErrorFacts | None, errors: ErrorFacts) -> ErrorFacts:
+    """Add two counts of the same kind of error, keeping the details of the more recent one."""
+    if total is None:
+        return errors
+
+    most_recent = total if total["seconds_ago"] < errors["seconds_ago"] else errors
+    return {**most_recent, "count": total["count"] + errors["count"]}
+
+
+def _current_faults(snapshots: Iterable[Snapshot]) -> list[FaultFacts]:
+    """List the hosts' active faults, without the details that only the agent needs."""
     return [
-        f"{first}{f' and {len(more)} more' if more else ''}: {text}"
-        for text, (first, *more) in processes.items()
+        FaultFacts(
+            id=fault["id"],
+            fault=fault["fault"],
+            target=fault["target"],
+            text=fault["text"],
+            seconds_left=fault["seconds_left"],
+            stale=fault["stale"],
+            host=fault["host"],
+        )
+        for snapshot in snapshots
+        for fault in snapshot["faults"]
     ]
 
 
-def _host(inventory: Inventory, host: Host, answer: Snapshot | HostError) -> HostStatus:
-    idle = not program_names(inventory, host)
-    status = HostStatus(address=host.address, processes=[], not_ready={}, idle=idle, error="")
-    if isinstance(answer, HostError):
-        status["error"] = answer.reason
-    else:
-        status["processes"] = answer["processes"]
-        status["not_ready"] = answer["not_ready"]
-        status["kernel"] = answer["state"]["kernel"]
-    return status
-
-
-def _servers(states: Iterable[HostState]) -> list[dict[str, Any]]:
-    """Describe the servers, according to the host that reached the most Sentinels."""
-    servers = max((state["servers"] for state in states), key=_sentinels)
-    return [dict(server) for server in servers]
-
-
-def _sentinels(servers: list[ServerFacts]) -> int:
-    return sum(server["sentinel"] for server in servers)
-
-
-def _errors(states: Iterable[HostState]) -> dict[str, dict[str, dict[str, Any]]]:
-    """Sum the hosts' error counts, keeping the details of the latest error (see `Status`)."""
-    total: dict[str, dict[str, dict[str, Any]]] = {}
-    for state in states:
-        for replica, kinds in state["errors"].items():
-            for kind, error in kinds.items():
-                sum_so_far = total.setdefault(replica, {}).get(kind, {**error, "count": 0})
-                last = min(error, sum_so_far, key=lambda entry: float(entry["seconds_ago"]))
-                total[replica][kind] = {**last, "count": sum_so_far["count"] + error["count"]}
-    return total
-
-
-def _replica(state: HostState, job: str, missing: int | None) -> ReplicaStatus:
-    of_job = state["job"] if state["job"] and state["job"]["name"] == job else None
-    digest = of_job["digest"] if of_job else ""
-    return {
-        "reachable": state["reachable"],
-        "applied": sum(o["applied"] for o in of_job["origins"].values()) if of_job else 0,
-        "digest": digest,
-        "published": bool(of_job and of_job["published"]),
-        "extent": of_job["extent"] if of_job else None,
-        "redis": dict(state["redis"]) if state["redis"] else None,
-        "error": state.get("error", ""),
-        "refuses": state["refuses"],
-        "short_digest": short_digest(digest),
-        "missing": missing,
-        "twice": replica_drift.counted_twice(of_job) if of_job and "dots" in of_job else None,
-    }
-
-
-def _job(
-    name: str,
-    states: dict[str, HostState],
-    split_rows: SplitRows | None = None,
-    cuts: Sequence[tuple[str, str]] = (),
-) -> JobStatus | None:
-    """Return the job's status across all replicas. ``cuts`` are the blocked links."""
-    job_status = job_state(name, states)
-    if job_status is None:
-        return None
-    by_host = facts_of(name, states)
-    jobs = list(by_host.values())
-    totals = {o: max(job["origins"][o]["total"] or 0 for job in jobs) for o in job_status.origins}
-    # A replica that does not know the job, for example after a wipe, has none of its splits.
-    dots: dict[str, replica_drift.Dots] = {
-        host: {
-            **by_host.get(host, {"dots": {}}),
-            "cut_off_from": [source for source, to in cuts if to == host],
-        }
-        for host, state in states.items()
-        if state["reachable"] and not state.get("error")
-    }
-    reported = {host: one for host, one in dots.items() if "dots" in one}
-    facts = {host: job["solution"] for host, job in by_host.items() if "solution" in job}
-    rows = (split_rows or SplitRows()).of(name, totals, reported)
-    return {
-        "name": name,
-        **job_status.figures(),
-        "total": job_status.total,
-        "applied": job_status.applied,
-        "dead": job_status.dead,
-        "origins": job_status.origins,
-        # Each replica only keeps statistics for its own host's queue.
-        "stats": {key: sum(job["stats"].get(key, 0) for job in jobs) for key in jobs[0]["stats"]},
-        "losses": losses(jobs),
-        "stream": job_status.stream,
-        "missing": {host: holes(row) for host, row in rows["replicas"].items()},
-        "lost": replica_drift.lost(by_host) if facts and len(reported) == len(states) else 0,
-        "miscounted": [host for host, one in facts.items() if one["is_wrong"]],
-        "repair": "manual" if job_status.manual_repair else "auto",
-        "repairs": replica_drift.repairs(by_host),
-        "rows": rows,
-        "disputed": replica_drift.is_disputed(by_host),
-        "restarted": [
-            host
-            for host, state in states.items()
-            # Redis rounds its uptime down, and the hosts were read a moment ago.
-            if state["redis"] and state["redis"]["uptime"] + 3 < time.time() - jobs[0]["created"]
-        ],
-        "copies": replica_drift.latest_copies(by_host),
-    }
+def _vanished_faults(snapshots: Mapping[str, Snapshot]) -> list[VanishedFault]:
+    """List the faults that have disappeared, for as long as they were meant to be active."""
+    faults: list[VanishedFault] = []
+    for host, snapshot in snapshots.items():
+        for fault in snapshot["past_faults"]:
+            vanished = fault.get("vanished")
+            if vanished and vanished["until"] > snapshot["at"]:
+                reason = vanished["reason"]
+                faults.append(
+                    VanishedFault(id=fault["id"], host=host, text=fault["text"], reason=reason)
+                )
+    return faults

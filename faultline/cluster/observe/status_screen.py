@@ -1,447 +1,522 @@
-"""Format the cluster's status: a summary that can fit on one screen, and the details for `--all`.
+"""Format the cluster's status as a summary that can fit on one screen.
 
 The answer comes first: the job, faults, replicas and workers. Processes are only listed if they are
 down or have restarted. If the output is too tall, the longest sections are truncated.
+status_details.py has the tables that `--all` adds.
 """
 
 from __future__ import annotations
 
 import shutil
 import sys
-from typing import Any
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from rich.console import Group, RenderableType
 from rich.text import Text
 
 from faultline.cluster.jobs.progress import worker_statistics
-from faultline.cluster.jobs.progress.job_state import (
-    STREAM_END,
-    events,
-    format_wait,
-    is_wait_for_replica,
-)
+from faultline.cluster.jobs.progress.incidents import format_incidents
+from faultline.cluster.jobs.progress.job_state import format_wait
+from faultline.cluster.jobs.progress.pending_steps import STREAM_END, is_wait_for_replica
 from faultline.cluster.observe.cluster_status import (
     HostStatus,
-    JobStatus,
     ReplicaStatus,
     Status,
     is_down,
+    unreachable_replicas,
 )
 from faultline.cluster.observe.drift_explanation import explain
+from faultline.cluster.observe.job_details import JobDetails
 from faultline.cluster.wc_client import split_rows
 from faultline.cluster.wc_client.replica_drift import latest_repair_text, repair_texts
-from faultline_common.reporting.formats import (
-    columns,
-    format_age,
-    format_checkpoint,
-    format_list,
-    format_not_ready,
-    format_size,
-    format_times,
-)
+from faultline_common.reporting.formats import columns, format_list, format_not_ready, format_times
 from faultline_common.reporting.output import folded, with_program_name
 from faultline_common.wording import plural
+from wc.protocol.replies import FaultFacts, RaftFacts, ServerFacts
 
-#: The maximum number of pending steps and of failed splits to show on one screen.
-SHOWN_REASONS, SHOWN_FAILURES = 3, 2
+#: The maximum number of pending steps to show on one screen.
+SHOWN_STEPS = 3
+#: The maximum number of failed splits to show on one screen.
+SHOWN_FAILURES = 2
 #: The number of lines reserved for the command and the next prompt.
 PROMPT_LINES = 2
-#: Errors older than this only appear in the JSON output.
-ERROR_SECONDS = 60.0
+#: The fewest lines that a section is shortened to: its first line, and a note that there are more.
+MIN_SECTION_LINES = 2
+#: The other sections are shortened to this many lines before the replicas lose any.
+SHORT_SECTION_LINES = 3
 NO_SUPERVISORD = "supervisord is not running. Run `fab provision`."
+
+
+class Link(NamedTuple):
+    """A network connection from one host to another."""
+
+    source: str
+    destination: str
 
 
 def render(status: Status, height: int = 24) -> RenderableType:
     """Fit the summary on a screen of ``height`` lines."""
-    parts = _sections(status, is_short=True)
-    room, sizes = height - PROMPT_LINES, {name: len(lines) for name, lines in parts.items()}
-    while sum(sizes.values()) > room and (long := [name for name in sizes if sizes[name] > 2]):
-        # The replicas matter most, so first shorten the other sections to three lines.
-        others = [name for name in long if name != "replicas" and sizes[name] > 3]
-        sizes[max(others or long, key=sizes.__getitem__)] -= 1
-    has_gaps, screen = sum(sizes.values()) + len(parts) - 1 <= room, list[Text]()
-    for name, lines in parts.items():
-        if screen and has_gaps:
+    sections = _sections(status, is_short=True)
+    room = height - PROMPT_LINES
+    heights = _section_heights(sections, room)
+    gap_count = len(sections) - 1
+    has_room_for_gaps = sum(heights.values()) + gap_count <= room
+
+    screen: list[Text] = []
+    for name, lines in sections.items():
+        if screen and has_room_for_gaps:
             screen.append(Text())
-        screen += _first(lines, sizes[name])
-    for text in screen:
-        text.no_wrap, text.overflow = True, "ellipsis"
+        screen += _truncate(lines, heights[name])
+
+    for line in screen:
+        line.no_wrap = True
+        line.overflow = "ellipsis"
     return Group(*screen)
+
+
+def _section_heights(sections: Mapping[str, list[Text]], room: int) -> dict[str, int]:
+    """Decide how many lines each section gets, by shortening the tallest until all of them fit."""
+    heights = {name: len(lines) for name, lines in sections.items()}
+    while sum(heights.values()) > room:
+        # The replicas matter most, so shorten the other sections first.
+        others = [name for name in heights if name != "replicas"]
+        candidates = [name for name in others if heights[name] > SHORT_SECTION_LINES]
+        if not candidates:
+            candidates = [name for name in heights if heights[name] > MIN_SECTION_LINES]
+        if not candidates:
+            break
+
+        tallest = max(candidates, key=lambda name: heights[name])
+        heights[tallest] -= 1
+    return heights
 
 
 def summary(status: Status) -> list[Text]:
     """Return the lines of the summary, without truncating anything."""
-    parts = _sections(status, is_short=False).values()
-    return [text for lines in parts for text in (Text(), *lines)][1:]
-
-
-def details(status: Status) -> list[Text]:
-    """Return the lines that `--all` adds, with a blank line before each section."""
-    sections = (_origins, _reachability, _redis, _servers, _upkeep, _process_table)
-    return [text for section in sections if (lines := section(status)) for text in (Text(), *lines)]
-
-
-def _line(text: str, style: str = "") -> Text:
-    """Return one line of the status."""
-    return Text(with_program_name(text).replace("\n", " "), style)
-
-
-# The summary.
+    lines: list[Text] = []
+    for section in _sections(status, is_short=False).values():
+        if lines:
+            lines.append(Text())
+        lines += section
+    return lines
 
 
 def _sections(status: Status, *, is_short: bool) -> dict[str, list[Text]]:
+    """Return the lines of each section that has anything to say."""
     sections = {
-        "job": _job(status, is_short),
-        "solution": [_line(part, "red") for text in status["problems"] for part in _wrapped(text)],
-        "faults": _faults(status),
+        "job": _job_section(status, is_short=is_short),
+        "solution": _solution_section(status),
+        "faults": _fault_section(status),
         "replicas": replica_table(status),
-        "explanation": _explanation(status),
-        "workers": _workers(status, is_short),
-        "processes": _problems(status) + _processes(status),
+        "explanation": _explanation_section(status),
+        "workers": _worker_table(status, is_short=is_short),
+        "processes": _host_warnings(status) + _process_summary(status),
     }
     return {name: lines for name, lines in sections.items() if lines}
 
 
-def _first(lines: list[Text], size: int) -> list[Text]:
-    if len(lines) <= size:
+def screen_line(text: str, style: str = "") -> Text:
+    """Return one line of the status."""
+    return Text(with_program_name(text).replace("\n", " "), style)
+
+
+def _paragraph(text: str, style: str = "") -> list[Text]:
+    """Wrap text to the width of the terminal."""
+    wrapped = folded(with_program_name(text), shutil.get_terminal_size().columns)
+    return [screen_line(line, style) for line in wrapped.splitlines()]
+
+
+def _truncate(lines: list[Text], height: int) -> list[Text]:
+    """Shorten a list to ``height`` lines, the last of which says how many were left out."""
+    if len(lines) <= height:
         return lines
-    more = f"  and {len(lines) - size + 1} more (see `fab status --all`)"
-    return [*lines[: size - 1], _line(more, "dim")]
+
+    kept = lines[: height - 1]
+    note = f"  and {len(lines) - len(kept)} more (see `fab status --all`)"
+    return [*kept, screen_line(note, "dim")]
 
 
-def _job(status: Status, is_short: bool) -> list[Text]:
+# The job.
+
+
+def _job_section(status: Status, *, is_short: bool) -> list[Text]:
+    """Show the job's state, what it is waiting for, and what has gone wrong so far."""
     lines = [_headline(status)]
     if status["planning"]:
-        lines.append(_line(f"planning a job: {status['planning']:,} files so far"))
-    if job := status["job"]:
-        steps = [_line(f"  {format_wait(step)}") for step in _unexplained_steps(status, job)]
-        dead = [
-            _line(f"  split {s} failed: {why['error']}", "red") for s, why in job["dead"].items()
-        ]
-        lines += _first(steps, SHOWN_REASONS) if is_short else steps
-        lines += _first(dead, SHOWN_FAILURES) if is_short else dead
-        adoptions = repair_texts([row for row in job["repairs"] if row["action"] == "adopted"])
-        past = ("; ".join(adoptions), events(job["stats"], job["losses"]))
-        lines += [_line(f"  {text}") for text in past if text]
+        lines.append(screen_line(f"planning a job: {status['planning']:,} files so far"))
+
+    job = status["job"]
+    if not job:
+        return lines
+
+    steps = [screen_line(f"  {format_wait(step)}") for step in _unexplained_steps(status, job)]
+    failures = [
+        screen_line(f"  split {split} failed: {failure['error']}", "red")
+        for split, failure in job["dead"].items()
+    ]
+    if is_short:
+        steps = _truncate(steps, SHOWN_STEPS)
+        failures = _truncate(failures, SHOWN_FAILURES)
+    return lines + steps + failures + _incident_lines(job)
+
+
+def _incident_lines(job: JobDetails) -> list[Text]:
+    """Report any adopted splits, takeovers, duplicates and losses."""
+    lines = []
+    adoptions = [repair for repair in job["repairs"] if repair["action"] == "adopted"]
+    if adoptions:
+        lines.append(screen_line(f"  {'; '.join(repair_texts(adoptions))}"))
+    if incidents := format_incidents(job["stats"], job["losses"]):
+        lines.append(screen_line(f"  {incidents}"))
     return lines
 
 
-def _unexplained_steps(status: Status, job: JobStatus) -> list[str]:
+def _unexplained_steps(status: Status, job: JobDetails) -> list[str]:
     """Return the job's pending steps, except for those that the rest of the screen explains."""
     steps = job["waits_for"]
     if job["needs_repair"] and any(job["missing"].values()):
         steps = steps[1:]  # the explanation says which splits need a read repair
+
     if STREAM_END in steps and job["stream"] and job["stream"]["seconds"]:
         steps = [step for step in steps if step != STREAM_END]  # the headline says when it ends
-    for _, destination in _blocked_links(status):
-        steps = [step for step in steps if not is_wait_for_replica(step, destination)]
+
+    for link in blocked_links(status):
+        steps = [step for step in steps if not is_wait_for_replica(step, link.destination)]
     return steps
-
-
-def _blocked_links(status: Status) -> list[tuple[str, str]]:
-    """Return the source and destination of each connection that failed."""
-    return [
-        (source, destination)
-        for source, row in status["reachability"].items()
-        for destination, is_reached in row.items()
-        if not is_reached
-    ]
 
 
 def _headline(status: Status) -> Text:
     """Return a one-line summary of either the job and its replicas or the user's programs."""
     if not status["replicas"]:
-        return _readiness(status["hosts"])
+        return _readiness_headline(status["hosts"])
+
     job = status["job"]
-    silent = [name for name, replica in status["replicas"].items() if not replica["reachable"]]
-    if job is None and len(silent) == len(status["replicas"]):
-        return _line("No replica is reachable, so the job status is unknown.", style="red")
     if job is None:
-        unsure = f"No jobs on the reachable hosts. {format_list(silent)} did not respond."
-        return _line(unsure if silent else "No jobs yet. Start one with `fab start-job`.")
-    splits = plural(job["applied"], status["unit"])
-    if job["total"] is not None:
+        return _headline_without_job(status)
+
+    if job["total"] is None:
+        splits = plural(job["applied"], status["unit"])
+    else:
         splits = f"{job['applied']:,} of {plural(job['total'], status['unit'])}"
-    text = _line(f"{job['name']}: {job['headline']}, {splits} applied, ")
-    has_twice = any(replica["twice"] for replica in status["replicas"].values())
-    if has_twice or job["lost"] or job["miscounted"]:
-        return text.append("some counted twice" if has_twice else "wrong counts", style="red")
-    if status["converged"] or status["in_step"]:
-        running = "in sync" if status["converged"] else "keeping up"
-        word = running if status["in_step"] else "converged"
-        return text.append(f"replicas {word}", style="green")
-    differ = f"{format_list(silent)} unreachable" if silent else "replicas differ"
-    unread = [name for name, replica in status["replicas"].items() if replica["error"]]
-    if unread and not silent:
-        differ = f"{format_list(unread)} unreadable"
-    return text.append(differ, style="yellow")
+
+    headline = screen_line(f"{job['name']}: {job['headline']}, {splits} applied, ")
+    return headline.append(_replica_health(status, job))
 
 
-def _readiness(hosts: dict[str, HostStatus]) -> Text:
+def _headline_without_job(status: Status) -> Text:
+    unreachable = unreachable_replicas(status)
+    if not unreachable:
+        return screen_line("No jobs yet. Start one with `fab start-job`.")
+    if len(unreachable) == len(status["replicas"]):
+        return screen_line("No replica is reachable, so the job status is unknown.", "red")
+
+    hosts = format_list(unreachable)
+    return screen_line(f"No jobs on the reachable hosts. {hosts} did not respond.")
+
+
+def _replica_health(status: Status, job: JobDetails) -> Text:
+    """Say in a few colored words how the replicas compare, putting wrong counts first."""
+    if any(replica["twice"] for replica in status["replicas"].values()):
+        return Text("some counted twice", "red")
+    if job["lost"] or job["miscounted"]:
+        return Text("wrong counts", "red")
+
+    if status["in_step"]:
+        return Text("replicas in sync" if status["converged"] else "replicas keeping up", "green")
+    if status["converged"]:
+        return Text("replicas converged", "green")
+    return Text(_why_not_converged(status), "yellow")
+
+
+def _why_not_converged(status: Status) -> str:
+    if unreachable := unreachable_replicas(status):
+        return f"{format_list(unreachable)} unreachable"
+    if unreadable := [name for name, replica in status["replicas"].items() if replica["error"]]:
+        return f"{format_list(unreadable)} unreadable"
+    return "replicas differ"
+
+
+def _readiness_headline(hosts: Mapping[str, HostStatus]) -> Text:
     """Summarize readiness for a cluster that only runs user programs."""
-    silent = [name for name, host in hosts.items() if is_down(host)]
-    not_ready = [
-        f"{name} {program}" for name, host in hosts.items() for program in host["not_ready"]
+    not_ready = []
+    for name, host in hosts.items():
+        not_ready += [f"{name} {program}" for program in host["not_ready"]]
+    not_ready += [f"all programs on {name}" for name, host in hosts.items() if is_down(host)]
+
+    if not_ready:
+        return screen_line(f"not ready: {', '.join(not_ready)}", "red")
+    return screen_line("all programs are ready", "green")
+
+
+def _solution_section(status: Status) -> list[Text]:
+    """Show the exceptions and hangs in a solution's code."""
+    return [line for problem in status["problems"] for line in _paragraph(problem, "red")]
+
+
+# The faults.
+
+
+def _fault_section(status: Status) -> list[Text]:
+    """List the faults that ended early, the blocked links, and the active faults."""
+    lines = [
+        screen_line(f"{fault['host']}: {fault['id']} ended early: {fault['reason']}", "red")
+        for fault in status["vanished"]
     ]
-    if problems := [*not_ready, *(f"all programs on {name}" for name in silent)]:
-        return _line(f"not ready: {', '.join(problems)}", style="red")
-    return _line("all programs are ready", style="green")
+    if links := blocked_links(status):
+        listed = ", ".join(f"{link.source} to {link.destination}" for link in links)
+        lines.append(screen_line(f"blocked or very slow links: {listed}", "red"))
+
+    # A partition has an entry for each of its hosts, but only gets one line.
+    entries_by_fault = defaultdict(list)
+    for entry in status["faults"]:
+        entries_by_fault[entry["id"]].append(entry)
+    return lines + [_fault_line(entries) for entries in entries_by_fault.values()]
+
+
+def _fault_line(entries: Sequence[FaultFacts]) -> Text:
+    """Describe an active fault, given its entry from each host that it is on."""
+    fault = entries[0]
+    if fault["stale"]:
+        remaining = "stale, run `fab provision`"
+    else:
+        remaining = f"{fault['seconds_left']:.0f} s left"
+
+    if fault["target"] == fault["id"]:  # it is not aimed at a particular process
+        subject = fault["id"]
+        effects = [f"{entry['host']}: {entry['text']}" for entry in entries]
+    else:
+        subject = f"{fault['host']} {fault['target']}"
+        effects = [entry["text"] for entry in entries]
+
+    return screen_line(f"{subject} ({remaining}): {'; '.join(effects)}", "yellow")
+
+
+def blocked_links(status: Status) -> list[Link]:
+    """Return the links on which a connection failed."""
+    return [
+        Link(source, destination)
+        for source, reached in status["reachability"].items()
+        for destination, is_reached in reached.items()
+        if not is_reached
+    ]
+
+
+# The replicas.
 
 
 def replica_table(status: Status) -> list[Text]:
     """Format a table with each replica's figures and its row of splits."""
     if not status["replicas"]:
         return []
-    rows = status["job"]["rows"] if status["job"] else None
-    drawn = rows["replicas"] if rows else {}
-    twice = ["twice"] if status["solution"] else []
-    figures = [f"{status['unit']}s", "missing", *twice, "digest"]
-    table = [["replica", *figures, split_rows.heading(rows) if rows else ""]]
+
+    lines = _aligned_replica_lines(status)
+    if job := status["job"]:
+        rows = job["rows"]
+        if key := split_rows.key(rows["replicas"].values(), rows["per_box"], status["unit"]):
+            lines.append(screen_line(key, "dim"))
+    return lines + _server_lines(status)
+
+
+def _aligned_replica_lines(status: Status) -> list[Text]:
+    """Return the heading of the replica table, and a line for each replica."""
+    job = status["job"]
+    count_headings = [f"{status['unit']}s", "missing"]
+    if status["solution"]:
+        count_headings.append("twice")
+    origin_names = split_rows.heading(job["rows"]) if job else ""
+
+    table = [["replica", *count_headings, "digest", origin_names]]
     styles = ["bold"]
     for name, replica in status["replicas"].items():
-        row, problem = drawn.get(name), replica["refuses"] or replica["error"]
-        texts = [] if row is None else [split_rows.text(row)]
-        if problem:
-            texts.append(f"{'error' if replica['reachable'] else 'unreachable'}: {problem}")
-        *counts, digest = _figures(replica, row)
-        counts += ["-" if replica["twice"] is None else f"{replica['twice']:,}"] if twice else []
-        table.append([name, *counts, digest, "  ".join(texts)])
-        styles.append(
-            "red" if problem or replica["twice"] else "yellow" if replica["missing"] else ""
-        )
-    lines = list(map(_line, columns(table, f"<{'>' * (len(figures) - 1)}<<"), styles))
-    if rows and (key := split_rows.key(drawn.values(), rows["per_box"], status["unit"])):
-        lines.append(_line(key, "dim"))
-    if servers := [f"{server['host']} {_role_label(server)}" for server in status["servers"]]:
-        lines.append(_line(f"servers: {', '.join(servers)}"))
-    redis = (replica["redis"] or {} for replica in status["replicas"].values())
-    return lines + [_raft_line(server["raft"]) for server in redis if server.get("raft")]
+        table.append(_replica_cells(status, name))
+        styles.append(_replica_style(replica))
+
+    alignment = "<" + ">" * len(count_headings) + "<<"
+    lines = columns(table, alignment)
+    return [screen_line(line, style) for line, style in zip(lines, styles, strict=True)]
 
 
-def _role_label(server: dict[str, Any]) -> str:
-    """Return a Redis server's role for display."""
-    return "unreachable" if server["role"] == "away" else str(server["role"])
+def _replica_cells(status: Status, name: str) -> list[str]:
+    """Return a replica's name, its numbers of splits, its digest, and its boxes or its error."""
+    replica = status["replicas"][name]
+    row = status["job"]["rows"]["replicas"].get(name) if status["job"] else None
+    is_unreadable = replica["error"] and not replica["digest"]
 
-
-def _figures(replica: ReplicaStatus, row: split_rows.Row | None) -> list[str]:
-    """Format a replica's splits, missing splits and digest."""
     digest = replica["short_digest"]
     if row is not None:
-        return [f"{split_rows.present(row):,}", f"{replica['missing']:,}", digest]
-    if not replica["reachable"] or (replica["error"] and not replica["digest"]):
-        return ["?"] * 3
-    return [f"{replica['applied']:,}", "-", digest]
+        counts = [f"{split_rows.count_present(row):,}", f"{replica['missing']:,}"]
+    elif not replica["reachable"] or is_unreadable:
+        counts = ["?", "?"]
+        digest = "?"
+    else:
+        counts = [f"{replica['applied']:,}", "-"]
+
+    if status["solution"]:
+        counts.append("-" if replica["twice"] is None else f"{replica['twice']:,}")
+    return [name, *counts, digest, _boxes_and_error(replica, row)]
 
 
-def _raft_line(raft: dict[str, Any]) -> Text:
-    away = {n: s for n, s in raft["nodes"].items() if s not in ("leads", "connected")}
-    text = _line(f"raft: leader {raft['leader']}, term {raft['term']}, ")
-    if not away:
-        return text.append(f"all {len(raft['nodes'])} nodes connected")
-    listed = ", ".join(f"{name} ({state})" for name, state in away.items())
-    return text.append(f"{len(away)} of {len(raft['nodes'])} nodes unavailable: {listed}", "red")
+def _boxes_and_error(replica: ReplicaStatus, row: split_rows.Row | None) -> str:
+    parts = []
+    if row is not None:
+        parts.append(split_rows.text(row))
+    if problem := replica["refuses"] or replica["error"]:
+        label = "error" if replica["reachable"] else "unreachable"
+        parts.append(f"{label}: {problem}")
+    return "  ".join(parts)
 
 
-def _explanation(status: Status) -> list[Text]:
-    if not (job := status["job"]):
-        return []
-    return [*map(_line, _wrapped(f"{explain(status)} {latest_repair_text(job['copies'])}"))]
+def _replica_style(replica: ReplicaStatus) -> str:
+    if replica["refuses"] or replica["error"] or replica["twice"]:
+        return "red"
+    return "yellow" if replica["missing"] else ""
 
 
-def _wrapped(text: str) -> list[str]:
-    return folded(with_program_name(text), shutil.get_terminal_size().columns).splitlines()
+def _server_lines(status: Status) -> list[Text]:
+    """Describe the servers behind a replica that uses Sentinel or Raft."""
+    lines = []
+    if servers := status["servers"]:
+        roles = ", ".join(f"{server['host']} {role_label(server)}" for server in servers)
+        lines.append(screen_line(f"servers: {roles}"))
 
-
-def _workers(status: Status, is_short: bool) -> list[Text]:
-    found = sorted(status["workers"], key=lambda worker: not worker["faults"])
-    texts = worker_statistics.lines(found, None if is_short else sys.stdout)
-    slowed = tuple(f"{one['host']} {one['name']} " for one in found if one["faults"])
-    return [
-        _line(text, "yellow" if text.startswith((*slowed, " ")) else "" if number else "bold")
-        for number, text in enumerate(texts)
-    ]
-
-
-def _faults(status: Status) -> list[Text]:
-    """Format one line per fault. A partition gets a single line that covers all its hosts."""
-    rows: dict[str, tuple[str, list[str]]] = {}
-    for fault in status["faults"]:
-        left = f"{fault['seconds_left']:.0f} s left"
-        if fault["stale"]:
-            left = "stale, run `fab provision`"
-        target, text = f"{fault['host']} {fault['target']}", fault["text"]
-        if fault["target"] == fault["id"]:
-            target, text = fault["id"], f"{fault['host']}: {text}"
-        rows.setdefault(fault["id"], (f"{target} ({left})", []))[1].append(text)
-    active = [_line(f"{what}: {'; '.join(texts)}", "yellow") for what, texts in rows.values()]
-    ended = [
-        _line(f"{one['host']}: {one['id']} ended early: {one['reason']}", "red")
-        for one in status["vanished"]
-    ]
-    cuts = [f"{source} to {destination}" for source, destination in _blocked_links(status)]
-    links = [_line(f"blocked or very slow links: {', '.join(cuts)}", "red")] if cuts else []
-    return ended + links + active
-
-
-def _problems(status: Status) -> list[Text]:
-    hosts, texts = status["hosts"].items(), []
-    if silent := format_list(name for name, host in hosts if host["error"]):
-        texts.append(f"No response from {silent}. Some faults and blocked links may not be shown.")
-    errors = {host: kept[-1]["error"] for host, kept in status["checkpoints"].items()}
-    texts += [f"checkpoint failed on {host}: {error}" for host, error in errors.items() if error]
-    texts += status["unreadable"].values()
-    lines = [_line(text, "red") for text in texts]
-    if slow := format_list(name for name, host in hosts if host.get("kernel") == "python"):
-        text = f"The workers on {slow} are using the slower pure-Python word counter."
-        lines += [_line(text), _line("Run `fab doctor` to see why.")]
+    for replica in status["replicas"].values():
+        redis = replica["redis"]
+        if redis and (raft := redis.get("raft")):
+            lines.append(_raft_line(raft))
     return lines
 
 
-def _processes(status: Status) -> list[Text]:
-    """List the hosts whose processes need attention, or say on one line that all are running."""
-    lines, restarts = [], list[str]()
-    for name, host in status["hosts"].items():
-        processes = host["processes"]
-        running = [p for p in processes if p["state"] == "RUNNING"]
-        texts = [f"{p['name']} {p['state']}" for p in processes if p not in running]
-        texts += [f"{p} not ready: {format_not_ready(why)}" for p, why in host["not_ready"].items()]
-        restarted = [
-            f"{p['name']} restarted {format_times(p['restarts'])}"
-            for p in processes
-            if p["restarts"]
-        ]
-        restarts += (f"{name} {text}" for text in restarted)
-        if is_down(host):
-            lines.append(_line(f"{name}: {host['error'] or NO_SUPERVISORD}", "red"))
-        elif not status["replicas"]:
-            texts += restarted + [f"{p['name']} running (uptime {p['uptime']})" for p in running]
-            lines.append(_line(f"{name} {host['address']}: {', '.join(texts) or 'no programs'}"))
-        elif texts:
-            lines.append(_line(f"{name}: {len(running)} running, {', '.join(texts + restarted)}"))
-    total = sum(len(host["processes"]) for host in status["hosts"].values())
-    if len(restarts) > 1:
-        restarts = [f"{len(restarts)} have restarted"]
-    healthy = "; ".join([f"All {total} processes are running", *restarts])
-    return lines or [_line(f"{healthy} (see `fab status --all`).", "dim")]
+def role_label(server: ServerFacts) -> str:
+    """Return a Redis server's role for display."""
+    return "unreachable" if server["role"] == "away" else server["role"]
 
 
-# The details.
-
-
-def _table(heading: list[str], rows: list[list[str]], sides: str) -> list[Text]:
-    first, *rest = columns([heading, *rows], sides)
-    return [_line(first, "bold"), *map(_line, rest)] if rows else []
-
-
-def _origins(status: Status) -> list[Text]:
-    if not (job := status["job"]):
-        return []
-    rows = []
-    for name, origin in job["origins"].items():
-        total = "enqueueing" if origin["total"] is None else f"{origin['total']:,}"
-        rows.append([name, total, f"{origin['applied']:,}", f"{origin['dead']:,}"])
-    table = _table(["queued by", f"{status['unit']}s", "applied", "failed"], rows, "<>>>")
-    return table + [_line(text) for text in repair_texts(job["repairs"])]
-
-
-def _reachability(status: Status) -> list[Text]:
-    matrix = status["reachability"]
-    if all(reached for row in matrix.values() for reached in row.values()):
-        return []
-    names = list(dict.fromkeys(name for row in matrix.values() for name in row))
-    rows = [[a, *("yes" if row.get(b) else "no" for b in names)] for a, row in matrix.items()]
-    source = "from workers on" if status["replicas"] else "from"
-    table = _table([source, *(f"to {name}" for name in names)], rows, "<" * (1 + len(names)))
-    return [*table, _line("A link that is very slow is also shown as `no`.", "dim")]
-
-
-def _redis(status: Status) -> list[Text]:
-    rows = []
-    for name, replica in status["replicas"].items():
-        if replica["reachable"] and (redis := replica["redis"]):
-            role = "" if redis["role"] == "master" else redis["role"]  # all independent replicas
-            version = f"{redis['version']} {role}".strip()
-            rows.append([name, version, format_size(redis["memory"]), published(replica)])
-    return _table(["replica", "redis", "memory", "published"], rows, "<<><")
-
-
-def _servers(status: Status) -> list[Text]:
-    rows = []
-    for server in status["servers"]:
-        lag = "-" if server["lag"] is None else format_size(server["lag"])
-        sentinel = "up" if server["sentinel"] else "unreachable"
-        rows.append([server["host"], _role_label(server), lag, sentinel])
-    return _table(["server", "role", "lag", "sentinel"], rows, "<<><")
-
-
-def _upkeep(status: Status) -> list[Text]:
-    """Report on background repair, checkpoints and recent errors."""
-    texts = [checkpoint_line(host, kept) for host, kept in status["checkpoints"].items()]
-    repair = [_repair(status["repair"])] if status["repair"] else []
-    return repair + [_line(text) for text in texts + error_lines(status)]
-
-
-def _process_table(status: Status) -> list[Text]:
-    rows = []
-    for name, host in status["hosts"].items():
-        for p in host["processes"]:
-            state = f"{p['state']} {p['detail']}"
-            rows.append([name, host["address"], p["name"], p["uptime"], str(p["restarts"]), state])
-    heading = [f"cluster {status['cluster']}", "address", "process", "uptime", "restarts", "state"]
-    return _table(heading, rows, "<<<>><")
-
-
-def published(replica: ReplicaStatus) -> str:
-    extent = replica["extent"]
-    if replica["published"] and extent and extent["words"] < extent["distinct"]:
-        return f"{extent['words']:,} of {extent['distinct']:,}"
-    return "yes" if replica["published"] else "no"
-
-
-def _repair(repairs: dict[str, dict[str, Any]]) -> Text:
-    """Describe how much data each host's background repair process has copied so far."""
-    parts = []
-    for name, figures in repairs.items():
-        if figures["missing"]:
-            part = f"{name} copied {format_size(figures['bytes'])}"
-            if figures["copied"]:  # zero if only compacted totals were copied
-                part += f" ({plural(figures['copied'], 'split')})"
-            if figures["dropped"]:
-                part += f", deferred {figures['dropped']:,} to later rounds"
-            parts.append(part)
-    return _line(f"background repair: {'; '.join(parts) or 'nothing copied so far'}")
-
-
-def checkpoint_line(host: str, history: list[dict[str, Any]]) -> str:
-    """Describe a host's latest checkpoint and any recent checkpoint failures."""
-    taken = [checkpoint for checkpoint in history if not checkpoint["error"]]
-    failed = [checkpoint for checkpoint in history if checkpoint["error"]]
-    text = "no checkpoint"
-    if taken:
-        age = format_age(taken[-1]["seconds_ago"])
-        text = f"checkpoint {age} ago, {format_checkpoint(taken[-1])}"
-    if failed:
-        age, error = format_age(failed[-1]["seconds_ago"]), failed[-1]["error"]
-        text += f"; {len(failed)} of {len(history)} failed, most recently {age} ago: {error}"
-    return f"{host}: {text}"
-
-
-def error_lines(status: Status) -> list[str]:
-    """Format recent errors, with one line per replica and kind of error.
-
-    A replica is marked as recovered if it accepts writes and every host can reach it.
-    """
-    works = {
-        name: replica["reachable"]
-        and not replica["refuses"]
-        and all(row.get(name, True) for row in status["reachability"].values())
-        for name, replica in status["replicas"].items()
-    }
-    return [
-        f"replica {replica}{' (recovered)' if works.get(replica) else ''}:"
-        f" {plural(error['count'], 'call')} failed with {kind}. Last error,"
-        f" {error['seconds_ago']:.0f} s ago: {error['text']}"
-        for replica, kinds in sorted(status["errors"].items())
-        for kind, error in sorted(kinds.items())
-        if error["seconds_ago"] < ERROR_SECONDS
+def _raft_line(raft: RaftFacts) -> Text:
+    """Name a Raft cluster's leader, and any nodes that it cannot reach."""
+    nodes = raft["nodes"]
+    unavailable = [
+        f"{name} ({state})" for name, state in nodes.items() if state not in ("leads", "connected")
     ]
+
+    line = screen_line(f"raft: leader {raft['leader']}, term {raft['term']}, ")
+    if not unavailable:
+        return line.append(f"all {len(nodes)} nodes connected")
+
+    warning = f"{len(unavailable)} of {len(nodes)} nodes unavailable: {', '.join(unavailable)}"
+    return line.append(warning, "red")
+
+
+def _explanation_section(status: Status) -> list[Text]:
+    """Explain how the replicas compare, and what the latest repair copied."""
+    job = status["job"]
+    if not job:
+        return []
+    return _paragraph(f"{explain(status)} {latest_repair_text(job['copies'])}")
+
+
+# The workers and other processes.
+
+
+def _worker_table(status: Status, *, is_short: bool) -> list[Text]:
+    """Format the workers' statistics. Workers with a fault come first, and are highlighted."""
+    faulty = [worker for worker in status["workers"] if worker["faults"]]
+    healthy = [worker for worker in status["workers"] if not worker["faults"]]
+    table = worker_statistics.lines(faulty + healthy, None if is_short else sys.stdout)
+    if not table:
+        return []
+
+    heading, *rows = table
+    faulty_names = tuple(f"{worker['host']} {worker['name']} " for worker in faulty)
+    lines = [screen_line(heading, "bold")]
+    for row in rows:
+        is_wrapped_fault = row.startswith(" ")
+        is_highlighted = is_wrapped_fault or row.startswith(faulty_names)
+        lines.append(screen_line(row, "yellow" if is_highlighted else ""))
+    return lines
+
+
+def _host_warnings(status: Status) -> list[Text]:
+    """Warn of silent hosts, failed checkpoints, unreadable jobs and slow word counters."""
+    hosts = status["hosts"]
+    errors = []
+    if silent := format_list(name for name, host in hosts.items() if host["error"]):
+        errors.append(f"No response from {silent}. Some faults and blocked links may not be shown.")
+
+    for name, checkpoints in status["checkpoints"].items():
+        if error := checkpoints[-1]["error"]:
+            errors.append(f"checkpoint failed on {name}: {error}")
+
+    errors += status["unreadable"].values()
+    return [screen_line(error, "red") for error in errors] + _slow_counter_warning(hosts)
+
+
+def _slow_counter_warning(hosts: Mapping[str, HostStatus]) -> list[Text]:
+    names = format_list(name for name, host in hosts.items() if host.get("kernel") == "python")
+    if not names:
+        return []
+    return [
+        screen_line(f"The workers on {names} are using the slower pure-Python word counter."),
+        screen_line("Run `fab doctor` to see why."),
+    ]
+
+
+def _process_summary(status: Status) -> list[Text]:
+    """List the hosts whose processes need attention, or say on one line that all are running."""
+    only_runs_programs = not status["replicas"]
+    lines = []
+    for name, host in status["hosts"].items():
+        if is_down(host):
+            lines.append(screen_line(f"{name}: {host['error'] or NO_SUPERVISORD}", "red"))
+        elif only_runs_programs:
+            lines.append(_program_list(name, host))
+        elif problems := _process_problems(host):
+            running = sum(process["state"] == "RUNNING" for process in host["processes"])
+            notes = ", ".join(problems + _restart_notes(host))
+            lines.append(screen_line(f"{name}: {running} running, {notes}"))
+    return lines or [_all_running_line(status["hosts"])]
+
+
+def _program_list(name: str, host: HostStatus) -> Text:
+    """List all of a host's programs on one line, starting with those that have problems."""
+    running = [
+        f"{process['name']} running (uptime {process['uptime']})"
+        for process in host["processes"]
+        if process["state"] == "RUNNING"
+    ]
+    notes = _process_problems(host) + _restart_notes(host) + running
+    return screen_line(f"{name} {host['address']}: {', '.join(notes) or 'no programs'}")
+
+
+def _process_problems(host: HostStatus) -> list[str]:
+    """Describe each of a host's processes that is not running or not ready."""
+    problems = []
+    for process in host["processes"]:
+        if process["state"] != "RUNNING":
+            problems.append(f"{process['name']} {process['state']}")
+
+    for program, reason in host["not_ready"].items():
+        problems.append(f"{program} not ready: {format_not_ready(reason)}")
+    return problems
+
+
+def _restart_notes(host: HostStatus) -> list[str]:
+    return [
+        f"{process['name']} restarted {format_times(process['restarts'])}"
+        for process in host["processes"]
+        if process["restarts"]
+    ]
+
+
+def _all_running_line(hosts: Mapping[str, HostStatus]) -> Text:
+    """Say that all processes are running, and mention any that have restarted."""
+    process_count = sum(len(host["processes"]) for host in hosts.values())
+    restarts = [f"{name} {note}" for name, host in hosts.items() for note in _restart_notes(host)]
+
+    text = f"All {process_count} processes are running"
+    if len(restarts) == 1:
+        text += f"; {restarts[0]}"
+    elif restarts:
+        text += f"; {len(restarts)} have restarted"
+    return screen_line(f"{text} (see `fab status --all`).", "dim")

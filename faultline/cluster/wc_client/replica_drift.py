@@ -5,21 +5,21 @@ from __future__ import annotations
 import base64
 import zlib
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple, TypedDict
 
 from faultline.cluster.wc_client.job_hosts import Answer
 from faultline_common.reporting.formats import format_age, format_list
 from faultline_common.wording import plural
 from wc.crdt import bitmap
 from wc.jobs.repair_logs import GAP_SECONDS
-from wc.protocol.replies import CopiedSplits, JobFacts
+from wc.protocol.replies import CopiedSplits, JobFacts, Outcome, RecentCopy
 
 #: A replica's splits: the "dots" and any "earlier_dots" of its JobFacts (wc/protocol/replies.py).
 #: "cut_off_from" lists the hosts whose workers cannot reach the replica.
 Dots = Mapping[str, Any]
-#: A bitmap of the splits in each state.
-States = dict[str, bytes]
+#: A bitmap of the splits in each state. `compare` lists the states.
+SplitsByState = dict[str, bytes]
 #: What each process that repairs replicas is called in messages.
 REPAIRERS = {
     "read-repair": "read repair",
@@ -30,11 +30,42 @@ REPAIRERS = {
 }
 
 
-def compare(origin: str, replicas: Mapping[str, Dots]) -> tuple[dict[str, States], States]:
+class Comparison(NamedTuple):
+    """The states of one origin's splits on each replica, and in the union of all replicas."""
+
+    replicas: dict[str, SplitsByState]
+    union: SplitsByState
+
+
+class _Splits(NamedTuple):
+    """Bitmaps of one origin's splits. A split is known if it has been applied or retracted."""
+
+    known: bytes
+    retracted: bytes
+
+    @classmethod
+    def decode(cls, dots: Mapping[str, str], origin: str) -> _Splits:
+        known = _decode_bitmap(dots.get(origin))
+        retracted = _decode_bitmap(dots.get(f"{origin}/retracted"))
+        return cls(known, retracted)
+
+    @classmethod
+    def union(cls, readings: Collection[_Splits]) -> _Splits:
+        known = bitmap.union([reading.known for reading in readings])
+        retracted = bitmap.union([reading.retracted for reading in readings])
+        return cls(known, retracted)
+
+
+def _decode_bitmap(encoded: str | None) -> bytes:
+    if not encoded:
+        return b""
+    return zlib.decompress(base64.b64decode(encoded)).rstrip(b"\0")
+
+
+def compare(origin: str, replicas: Mapping[str, Dots]) -> Comparison:
     """Compare the replicas' splits from one origin.
 
-    Returns the states of the splits on each replica, and in the union of all replicas. On each
-    replica, every known split is in exactly one of these states:
+    On each replica, every known split is in exactly one of these states:
 
     - "held": the replica includes the split in its counts.
     - "retracted": the replica knows that the split has been retracted (it is in N).
@@ -44,137 +75,216 @@ def compare(origin: str, replicas: Mapping[str, Dots]) -> tuple[dict[str, States
     - "arriving": only other replicas have the split, but it is so new that it may be on its way.
       Nothing is on its way to a replica that is cut off from the origin.
     """
-    keys = origin, f"{origin}/retracted"
-    now = {name: [_bits(one["dots"].get(key)) for key in keys] for name, one in replicas.items()}
-    known, retracted = (bitmap.union([bits[side] for bits in now.values()]) for side in (0, 1))
-    # Compare with the earlier reading, so that in-flight commits do not count as missing.
-    earlier = [one.get("earlier_dots") or one["dots"] for one in replicas.values()]
-    due, due_retracted = (bitmap.union([_bits(dots.get(key)) for dots in earlier]) for key in keys)
-    states = {}
-    for name, (has, has_retracted) in now.items():
-        live = bitmap.difference(has, has_retracted)
-        is_cut_off = origin in replicas[name].get("cut_off_from", ())
-        expected = bitmap.union([due, known]) if is_cut_off else due
-        twice = _bits(replicas[name]["dots"].get(f"{origin}/twice"))
-        states[name] = {
-            "held": bitmap.difference(live, bitmap.union([due_retracted, twice])),
-            "twice": twice,
-            "retracted": has_retracted,
-            "missing": bitmap.difference(expected, has),
-            "missing_retraction": bitmap.intersection([live, due_retracted]),
-            "arriving": bitmap.difference(known, bitmap.union([expected, has])),
-        }
-    held = bitmap.difference(bitmap.union([known, due]), retracted)
-    return states, {"held": held, "retracted": retracted}
+    current_readings = []
+    earlier_readings = []
+    for replica in replicas.values():
+        earlier_dots = replica.get("earlier_dots") or replica["dots"]
+        current_readings.append(_Splits.decode(replica["dots"], origin))
+        earlier_readings.append(_Splits.decode(earlier_dots, origin))
+
+    current = _Splits.union(current_readings)
+    earlier = _Splits.union(earlier_readings)
+    states = {
+        name: _classify_splits(origin, replica, current, earlier)
+        for name, replica in replicas.items()
+    }
+
+    all_known = bitmap.union([current.known, earlier.known])
+    all_held = bitmap.difference(all_known, current.retracted)
+    return Comparison(states, union={"held": all_held, "retracted": current.retracted})
 
 
-def missing(jobs: Mapping[str, JobFacts]) -> dict[str, int]:
+def _classify_splits(
+    origin: str, replica: Dots, current: _Splits, earlier: _Splits
+) -> SplitsByState:
+    """Sort an origin's splits by their state on one replica.
+
+    ``current`` has the splits that are on any replica now, and ``earlier`` has those that were on
+    any replica a moment ago.
+    """
+    local = _Splits.decode(replica["dots"], origin)
+    counted = bitmap.difference(local.known, local.retracted)
+    duplicates = _decode_bitmap(replica["dots"].get(f"{origin}/twice"))
+
+    # Only expect the earlier splits, so that commits in flight do not count as missing.
+    expected = earlier.known
+    if origin in replica.get("cut_off_from", ()):
+        expected = bitmap.union([earlier.known, current.known])
+
+    return {
+        "held": bitmap.difference(counted, bitmap.union([earlier.retracted, duplicates])),
+        "twice": duplicates,
+        "retracted": local.retracted,
+        "missing": bitmap.difference(expected, local.known),
+        "missing_retraction": bitmap.intersection([counted, earlier.retracted]),
+        "arriving": bitmap.difference(current.known, bitmap.union([expected, local.known])),
+    }
+
+
+def with_splits(reports: Mapping[str, JobFacts]) -> dict[str, JobFacts]:
+    """Return the reports of the replicas that said which splits they have."""
+    return {host: report for host, report in reports.items() if "dots" in report}
+
+
+def _origins(reports: Mapping[str, JobFacts]) -> set[str]:
+    return {origin for report in reports.values() for origin in report["origins"]}
+
+
+def count_missing(reports: Mapping[str, JobFacts]) -> dict[str, int]:
     """Return how many splits each replica is missing compared with the other replicas.
 
     A split also counts as missing if only its retraction is. Replicas that did not report
     which splits they have are left out.
     """
-    jobs = {host: job for host, job in jobs.items() if "dots" in job}
-    splits = dict.fromkeys(jobs, 0)
-    for origin in {origin for job in jobs.values() for origin in job["origins"]}:
-        for host, states in compare(origin, jobs)[0].items():
-            splits[host] += bitmap.count(states["missing"] + states["missing_retraction"])
-    return splits
+    reports = with_splits(reports)
+    missing = dict.fromkeys(reports, 0)
+    for origin in _origins(reports):
+        for host, splits in compare(origin, reports).replicas.items():
+            missing[host] += bitmap.count(splits["missing"])
+            missing[host] += bitmap.count(splits["missing_retraction"])
+    return missing
 
 
-def lost(jobs: Mapping[str, JobFacts]) -> int:
+def count_lost(reports: Mapping[str, JobFacts]) -> int:
     """Return how many splits are missing from every one of the replicas."""
-    total = 0
-    for origin in {origin for job in jobs.values() for origin in job["origins"]}:
-        holes = [states["missing"] for states in compare(origin, jobs)[0].values()]
-        total += bitmap.count(bitmap.intersection(holes))
-    return total
+    lost = 0
+    for origin in _origins(reports):
+        replicas = compare(origin, reports).replicas
+        missing_everywhere = bitmap.intersection(
+            [splits["missing"] for splits in replicas.values()]
+        )
+        lost += bitmap.count(missing_everywhere)
+    return lost
 
 
-def counted_twice(job: JobFacts) -> int:
-    return sum(bitmap.count(_bits(v)) for k, v in job["dots"].items() if k.endswith("/twice"))
+def count_duplicates(report: JobFacts) -> int:
+    """Return how many files a solution has counted more than once on a replica."""
+    bitmaps = [encoded for key, encoded in report["dots"].items() if key.endswith("/twice")]
+    return sum(bitmap.count(_decode_bitmap(encoded)) for encoded in bitmaps)
 
 
-def is_disputed(jobs: Mapping[str, JobFacts]) -> bool:
+def is_disputed(reports: Mapping[str, JobFacts]) -> bool:
     """Return True if two replicas have the same splits from a host, but different digests."""
-    digests = defaultdict(set)
-    for job in jobs.values():
-        for name, origin in job["origins"].items() if "dots" in job else ():
-            splits = (_bits(job["dots"].get(key)) for key in (name, f"{name}/retracted"))
-            digests[name, *splits].add(origin["digest"])
-    return any(len(found) > 1 for found in digests.values())
-
-
-def _bits(packed: str | None) -> bytes:
-    return zlib.decompress(base64.b64decode(packed)).rstrip(b"\0") if packed else b""
+    digests_by_splits = defaultdict(set)
+    for report in with_splits(reports).values():
+        for origin, facts in report["origins"].items():
+            splits = _Splits.decode(report["dots"], origin)
+            digests_by_splits[origin, splits].add(facts["digest"])
+    return any(len(digests) > 1 for digests in digests_by_splits.values())
 
 
 def missing_text(splits: Mapping[str, int], unit: str = "split") -> str:
     """Return a summary like `h1 is missing 3 splits, h2 is missing 1`, or "" if all are in sync."""
-    behind = [(host, number) for host, number in splits.items() if number]
-    first = [f"{host} is missing {plural(number, unit)}" for host, number in behind[:1]]
-    return ", ".join(first + [f"{host} is missing {number:,}" for host, number in behind[1:]])
+    clauses: list[str] = []
+    for host, count in splits.items():
+        if count:
+            amount = f"{count:,}" if clauses else plural(count, unit)  # name the unit only once
+            clauses.append(f"{host} is missing {amount}")
+    return ", ".join(clauses)
 
 
-def repairs(jobs: Mapping[str, JobFacts | Answer]) -> list[Answer]:
-    """Collect a job's repair records from all hosts.
+class HostRepair(TypedDict):
+    """The splits that one process has copied to a replica, or adopted from another host."""
 
-    Each record has the keys "host", "process", "action", "replica" and "splits" (see
-    wc/jobs/repair_logs.py).
-    """
-    return [{"host": host, **row} for host, job in jobs.items() for row in job.get("repairs", ())]
+    #: The host that the process runs on.
+    host: str
+    #: The process that acted, such as `read-repair` or `driver`.
+    process: str
+    #: What the process did with the splits: `copied` or `adopted`.
+    action: str
+    #: The replica that received the copies, or the host whose splits were adopted.
+    replica: str
+    #: The number of splits.
+    splits: int
 
 
-def repair_texts(rows: Sequence[Answer]) -> list[str]:
+def host_repairs(reports: Mapping[str, JobFacts | Outcome]) -> list[HostRepair]:
+    """Collect a job's repair records (see wc/jobs/repair_logs.py) from all hosts."""
+    return [
+        {"host": host, **repair}
+        for host, report in reports.items()
+        for repair in report.get("repairs", ())
+    ]
+
+
+def repairs(reports: Mapping[str, JobFacts | Outcome]) -> list[Answer]:
+    """Like `host_repairs`, for results that declare the records as plain dictionaries."""
+    return [dict(repair) for repair in host_repairs(reports)]
+
+
+def repair_texts(records: Iterable[HostRepair | Answer]) -> list[str]:
     """Summarize the splits that were taken over from other hosts or copied to replicas.
 
     There is one line for each combination of process and action.
     """
-    done: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
-    for row in rows:
-        who = REPAIRERS.get(row["process"], f"{row['host']} {row['process']}")
-        done[row["action"], who][row["replica"]] += row["splits"]
-    texts = []
-    for (action, who), splits in sorted(done.items()):
+    totals: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+    for record in records:
+        repairer = REPAIRERS.get(record["process"], f"{record['host']} {record['process']}")
+        splits_by_host = totals[record["action"], repairer]
+        splits_by_host[record["replica"]] += record["splits"]
+
+    lines = []
+    for (action, repairer), splits_by_host in sorted(totals.items()):
         if action == "adopted":
-            texts.append(f"{who} adopted splits from {', '.join(sorted(splits))}")
+            lines.append(f"{repairer} adopted splits from {', '.join(sorted(splits_by_host))}")
         else:
-            (host, number), *others = sorted(splits.items())
-            more = "".join(f", {number:,} to {host}" for host, number in others)
-            texts.append(f"{who} copied {plural(number, 'split')} to {host}{more}")
-    return texts
+            lines.append(f"{repairer} copied {_destinations_text(splits_by_host)}")
+    return lines
 
 
-def latest_copies(jobs: Mapping[str, JobFacts]) -> list[Answer]:
-    """Collect what the job's latest repair copied, from all hosts that took part in it.
+def _destinations_text(splits_by_replica: Mapping[str, int]) -> str:
+    """Return a phrase like `3 splits to h1, 2 to h2`."""
+    clauses: list[str] = []
+    for replica, count in sorted(splits_by_replica.items()):
+        amount = f"{count:,}" if clauses else plural(count, "split")
+        clauses.append(f"{amount} to {replica}")
+    return ", ".join(clauses)
 
-    Each record has the keys "process", "source", "replica", "splits" and "seconds_ago".
-    """
-    rows = [row for job in jobs.values() for row in job.get("copies", ())]
-    newest = min((row["seconds_ago"] for row in rows), default=0)
-    return [dict(row) for row in rows if row["seconds_ago"] <= newest + GAP_SECONDS]
+
+def latest_copies(reports: Mapping[str, JobFacts]) -> list[RecentCopy]:
+    """Collect what the job's latest repair copied, from all hosts that took part in it."""
+    copies = [copy for report in reports.values() for copy in report.get("copies", ())]
+    newest_age = min((copy["seconds_ago"] for copy in copies), default=0)
+    return [copy for copy in copies if copy["seconds_ago"] <= newest_age + GAP_SECONDS]
 
 
-def copies_text(copies: Sequence[Answer] | Sequence[CopiedSplits]) -> str:
+def copies_text(copies: Iterable[CopiedSplits]) -> str:
     """Return a phrase like `84 splits from h1 to h3, and 45 from h3 to each of h1 and h2`."""
-    splits: Counter[tuple[str, str]] = Counter()
-    for row in copies:
-        splits[row["source"] or "an archive", row["replica"]] += row["splits"]
-    targets = defaultdict(list)
-    for (source, replica), number in sorted(splits.items(), key=lambda row: (-row[1], row[0])):
-        targets[source, number].append(replica)
-    *parts, last = (
-        f"{format(number, ',') if index else plural(number, 'split')} from {source}"
-        f" to {'each of ' * (len(names) > 1)}{format_list(names)}"
-        for index, ((source, number), names) in enumerate(targets.items())
-    )
-    return ", ".join([*parts, f"and {last}"]) if parts else last
+    clauses: list[str] = []
+    for (source, count), replicas in _group_copies(copies).items():
+        amount = f"{count:,}" if clauses else plural(count, "split")
+        recipients = format_list(replicas)
+        if len(replicas) > 1:
+            recipients = f"each of {recipients}"
+        clauses.append(f"{amount} from {source} to {recipients}")
+
+    *earlier, last = clauses
+    return f"{', '.join(earlier)}, and {last}" if earlier else last
 
 
-def latest_repair_text(copies: Sequence[Answer]) -> str:
+def _group_copies(copies: Iterable[CopiedSplits]) -> dict[tuple[str, int], list[str]]:
+    """Group the replicas that received the same number of splits from the same source.
+
+    The keys are (source, number of splits), with the largest number first.
+    """
+    splits_by_route: Counter[tuple[str, str]] = Counter()
+    for copy in copies:
+        source = copy["source"] or "an archive"
+        splits_by_route[source, copy["replica"]] += copy["splits"]
+
+    routes = sorted(splits_by_route, key=lambda route: (-splits_by_route[route], route))
+    groups = defaultdict(list)
+    for source, replica in routes:
+        count = splits_by_route[source, replica]
+        groups[source, count].append(replica)
+    return groups
+
+
+def latest_repair_text(copies: Sequence[RecentCopy]) -> str:
     """Describe the result of `latest_copies` in a sentence, or return "" if it is empty."""
     if not copies:
         return ""
-    who = sorted({REPAIRERS.get(row["process"], REPAIRERS["repair"]) for row in copies})
-    age = format_age(min(row["seconds_ago"] for row in copies))
-    return f"{age} ago, {format_list(who)} copied {copies_text(copies)}."
+
+    repairers = {REPAIRERS.get(copy["process"], REPAIRERS["repair"]) for copy in copies}
+    age = format_age(min(copy["seconds_ago"] for copy in copies))
+    return f"{age} ago, {format_list(sorted(repairers))} copied {copies_text(copies)}."

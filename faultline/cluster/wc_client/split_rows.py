@@ -9,12 +9,13 @@ of any size.
 
 from __future__ import annotations
 
+import math
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
-from typing import TypedDict
+from typing import NamedTuple, TypedDict
 
-from faultline.cluster.wc_client.replica_drift import Dots, compare
+from faultline.cluster.wc_client.replica_drift import Comparison, Dots, SplitsByState, compare
 from faultline_common.wording import plural
 from wc.crdt import bitmap
 
@@ -22,19 +23,30 @@ from wc.crdt import bitmap
 TERMINAL_BOXES = 36
 #: A row of this many columns fits in any of the tables.
 SHORT_ROW = 24
-#: How a box is drawn in a terminal, as (block character, ASCII character, label in the key).
-LOOKS = {
-    "held": ("▇", "#", "present"),
-    "missing": ("▁", "_", "missing"),
-    "partial": ("▄", "+", "partly missing"),
-    "twice": ("2", "2", "counted twice"),
-    "retracted": ("░", "x", "retracted"),
-    "missing_retraction": ("▚", "!", "retraction missing"),
-    "empty": ("·", ".", "not counted"),
+#: The narrowest that an origin's group of boxes is drawn, in columns.
+MIN_GROUP_WIDTH = 2
+
+
+class Symbol(NamedTuple):
+    """How a box is drawn with block characters and in plain ASCII, and its label in the key."""
+
+    block: str
+    ascii: str
+    label: str
+
+
+SYMBOLS = {
+    "held": Symbol("▇", "#", "present"),
+    "missing": Symbol("▁", "_", "missing"),
+    "partial": Symbol("▄", "+", "partly missing"),
+    "twice": Symbol("2", "2", "counted twice"),
+    "retracted": Symbol("░", "x", "retracted"),
+    "missing_retraction": Symbol("▚", "!", "retraction missing"),
+    "empty": Symbol("·", ".", "not counted"),
 }
 
-#: How many of a box's splits are in each state (see `drift.compare`), leaving out zeros. Splits
-#: that are present now but were missing earlier are "filled" rather than "held".
+#: How many of a box's splits are in each state (see `replica_drift.compare`), leaving out zeros.
+#: Splits that are present now but were missing earlier are "filled" rather than "held".
 Box = dict[str, int]
 #: The boxes for each origin. The first covers splits 1 to ``per_box``, and so on.
 Row = dict[str, list[Box]]
@@ -64,109 +76,171 @@ class SplitRows:
     """
 
     def __init__(self, boxes: int = TERMINAL_BOXES) -> None:
-        self._boxes, self._job, self._had_holes = boxes, "", False
-        self._holes = defaultdict[tuple[str, str], bytes](bytes)
+        self._max_boxes = boxes
+        self._job = ""
+        self._had_holes = False
+        #: A bitmap of the splits that have been missing, by replica and origin.
+        self._holes: dict[tuple[str, str], bytes] = defaultdict(bytes)
 
     def of(self, job: str, totals: Mapping[str, int], replicas: Mapping[str, Dots]) -> Rows:
         """Return a job's rows. ``totals`` has each origin's number of splits, or 0 if unknown."""
-        states = {origin: compare(origin, replicas) for origin in totals}
-        has_holes = any(
-            any(s["missing"]) for by_host, _ in states.values() for s in by_host.values()
-        )
-        if job != self._job or (has_holes and not self._had_holes):
-            self._holes.clear()
-        self._job, self._had_holes = job, has_holes
-        ends = {
-            origin: max(totals[origin], *map(bitmap.last, union.values()))
-            for origin, (_, union) in states.items()
+        comparisons = {origin: compare(origin, replicas) for origin in totals}
+        self._forget_old_holes(job, comparisons.values())
+
+        lengths = {
+            origin: max(totals[origin], _last_split(comparisons[origin])) for origin in totals
         }
-        # The last box of each origin may be only partly used.
-        per_box = max(1, -(-sum(ends.values()) // max(1, self._boxes - len(ends) + 1)))
+        per_box = self._splits_per_box(lengths)
+
         rows = Rows(per_box=per_box, replicas={name: {} for name in replicas}, union={})
-        for origin, (by_host, union) in states.items():
-            rows["union"][origin] = _boxes(union, ends[origin], per_box)
-            for name, state in by_host.items():
-                holes = bitmap.union([self._holes[name, origin], state["missing"]])
-                self._holes[name, origin] = holes
-                state["filled"] = bitmap.intersection([holes, state["held"]])
-                state["held"] = bitmap.difference(state["held"], holes)
-                rows["replicas"][name][origin] = _boxes(state, ends[origin], per_box)
+        for origin, comparison in comparisons.items():
+            rows["union"][origin] = _boxes(comparison.union, lengths[origin], per_box)
+            for replica, splits in comparison.replicas.items():
+                marked = self._mark_filled_holes(replica, origin, splits)
+                rows["replicas"][replica][origin] = _boxes(marked, lengths[origin], per_box)
         return rows
+
+    def _forget_old_holes(self, job: str, comparisons: Iterable[Comparison]) -> None:
+        """Start afresh for another job, or if replicas that had caught up fall behind again."""
+        has_holes = any(map(_has_holes, comparisons))
+        has_diverged = has_holes and not self._had_holes
+        if job != self._job or has_diverged:
+            self._holes.clear()
+
+        self._job = job
+        self._had_holes = has_holes
+
+    def _splits_per_box(self, splits_by_origin: Mapping[str, int]) -> int:
+        """Return how many splits a box must stand for, so that a row fits."""
+        # The last box of each origin may be only partly used.
+        spare_boxes = len(splits_by_origin) - 1
+        usable_boxes = max(1, self._max_boxes - spare_boxes)
+        return max(1, math.ceil(sum(splits_by_origin.values()) / usable_boxes))
+
+    def _mark_filled_holes(self, replica: str, origin: str, splits: SplitsByState) -> SplitsByState:
+        """Remember a replica's holes, and mark the splits that fill earlier holes as "filled"."""
+        holes = bitmap.union([self._holes[replica, origin], splits["missing"]])
+        self._holes[replica, origin] = holes
+        return splits | {
+            "held": bitmap.difference(splits["held"], holes),
+            "filled": bitmap.intersection([holes, splits["held"]]),
+        }
+
+
+def _has_holes(comparison: Comparison) -> bool:
+    return any(bitmap.count(splits["missing"]) for splits in comparison.replicas.values())
+
+
+def _last_split(comparison: Comparison) -> int:
+    return max(bitmap.last(splits) for splits in comparison.union.values())
 
 
 def highest(origins: Iterable[str], replicas: Mapping[str, Dots]) -> dict[str, int]:
     """Return the number of the last split from each origin that any of the replicas has."""
-    return {o: max(map(bitmap.last, compare(o, replicas)[1].values())) for o in origins}
+    return {origin: _last_split(compare(origin, replicas)) for origin in origins}
 
 
-def _boxes(states: Mapping[str, bytes], end: int, per_box: int) -> list[Box]:
-    return [
-        {s: n for s, bits in states.items() if (n := bitmap.count(bits, first, first + per_box))}
-        for first in range(1, end + 1, per_box)
-    ]
+def _boxes(splits: SplitsByState, last_split: int, per_box: int) -> list[Box]:
+    """Divide splits 1 to ``last_split`` into boxes, and count each box's splits by state."""
+    boxes = []
+    for first_split in range(1, last_split + 1, per_box):
+        box = {}
+        for state, bits in splits.items():
+            if count := bitmap.count(bits, first_split, first_split + per_box):
+                box[state] = count
+        boxes.append(box)
+    return boxes
 
 
 def totals_of(row: Row) -> Counter[str]:
     """Return how many of a row's splits are in each state."""
-    return sum((Counter(box) for boxes in row.values() for box in boxes), Counter())
+    totals: Counter[str] = Counter()
+    for boxes in row.values():
+        for box in boxes:
+            totals.update(box)
+    return totals
 
 
-def holes(row: Row) -> int:
+def count_holes(row: Row) -> int:
     """Return how many splits or retractions a row is missing."""
     totals = totals_of(row)
     return totals["missing"] + totals["missing_retraction"]
 
 
-def present(row: Row) -> int:
+def count_present(row: Row) -> int:
     """Return how many splits a row includes in its counts."""
-    return sum(totals_of(row)[state] for state in ("held", "filled", "missing_retraction", "twice"))
+    totals = totals_of(row)
+    return totals["held"] + totals["filled"] + totals["missing_retraction"] + totals["twice"]
 
 
 def heading(rows: Rows) -> str:
     """Return the names of the origins, aligned with their groups of boxes."""
-    names = []
-    for origin, width in _widths(rows["union"]).items():
-        # Host names usually differ at the end, so that is the part to keep.
-        fitting = (name for name in (f"from {origin}", origin) if len(name) <= width)
-        names.append(next(fitting, f"~{origin[1 - width :]}").ljust(width))
-    return " ".join(names)
+    widths = _group_widths(rows["union"])
+    return " ".join(_group_label(origin, width).ljust(width) for origin, width in widths.items())
+
+
+def _group_label(origin: str, width: int) -> str:
+    """Return the longest label for an origin's boxes that fits in ``width`` columns."""
+    for label in (f"from {origin}", origin):
+        if len(label) <= width:
+            return label
+
+    # Host names usually differ at the end, so that is the part to keep.
+    kept = width - len("~")
+    return f"~{origin[-kept:]}"
 
 
 def text(row: Row) -> str:
     """Draw a row with block characters, or in plain ASCII if the output is not a terminal."""
-    return " ".join(
-        "".join(_character(_look(box)) for box in row[origin]).ljust(width)
-        for origin, width in _widths(row).items()
-    )
+    groups = []
+    for origin, width in _group_widths(row).items():
+        characters = [_character(_symbol_for(box)) for box in row[origin]]
+        groups.append("".join(characters).ljust(width))
+    return " ".join(groups)
 
 
-def _widths(row: Row) -> dict[str, int]:
+def _group_widths(row: Row) -> dict[str, int]:
     """Return each group's width in columns. A short row is padded to fit the origins' names."""
-    padded = {origin: max(len(boxes), len(origin)) for origin, boxes in row.items() if boxes}
+    box_counts = {origin: len(boxes) for origin, boxes in row.items() if boxes}
+    padded = {origin: max(count, len(origin)) for origin, count in box_counts.items()}
     if sum(padded.values()) <= SHORT_ROW:
         return padded
-    return {origin: max(len(row[origin]), 2) for origin in padded}
+    return {origin: max(count, MIN_GROUP_WIDTH) for origin, count in box_counts.items()}
 
 
 def key(rows: Iterable[Row], per_box: int, unit: str = "split") -> str:
     """Explain the characters that appear in ``rows``. Returns "" if the rows are empty."""
-    used = {_look(box) for row in rows for boxes in row.values() for box in boxes}
-    looks = [f"{_character(look)} {name}" for look, (*_, name) in LOOKS.items() if look in used]
-    return f"{'  '.join(looks)}  ({plural(per_box, unit)} per column)" if used else ""
+    used_symbols: set[Symbol] = set()
+    for row in rows:
+        for boxes in row.values():
+            used_symbols.update(map(_symbol_for, boxes))
+    if not used_symbols:
+        return ""
+
+    symbols = [symbol for symbol in SYMBOLS.values() if symbol in used_symbols]
+    legend = "  ".join(f"{_character(symbol)} {symbol.label}" for symbol in symbols)
+    return f"{legend}  ({plural(per_box, unit)} per column)"
 
 
-def _look(box: Box) -> str:
-    """Return the entry in LOOKS for a box. Even one missing split takes priority."""
-    present = box.keys() & {"held", "filled"}
+def _symbol_for(box: Box) -> Symbol:
+    """Choose how to draw a box. A problem with even one of its splits takes priority."""
+    has_splits = "held" in box or "filled" in box
     if "twice" in box:
-        return "twice"
+        return SYMBOLS["twice"]
     if "missing" in box:
-        return "partial" if present else "missing"
-    notable = (state for state in ("missing_retraction", "retracted") if state in box)
-    return next(notable, "held" if present else "empty")
+        return SYMBOLS["partial"] if has_splits else SYMBOLS["missing"]
+    if "missing_retraction" in box:
+        return SYMBOLS["missing_retraction"]
+    if "retracted" in box:
+        return SYMBOLS["retracted"]
+    return SYMBOLS["held"] if has_splits else SYMBOLS["empty"]
 
 
-def _character(look: str) -> str:
+def _character(symbol: Symbol) -> str:
+    """Return the form of a symbol that standard output can show."""
     out = sys.stdout
-    has_blocks = out and out.isatty() and (out.encoding or "").lower() == "utf-8"
-    return LOOKS[look][0 if has_blocks else 1]
+    if not out or not out.isatty():
+        return symbol.ascii
+
+    encoding = out.encoding or ""
+    return symbol.block if encoding.lower() == "utf-8" else symbol.ascii

@@ -70,14 +70,14 @@ def test_the_progress_line_adds_up_all_hosts() -> None:
         {"h1": update("converging", applied=10, counted=1000), "h2": update("counting")}
     )
     progress.seconds = 2.0
-    assert job_progress.line(progress) == (
+    assert job_progress.progress_line(progress) == (
         "counting: 14/20 splits, 1.4 kB of 2.0 kB, 700 B/s, about 0.9 s left"
     )
 
 
 def test_progress_uses_the_singular_for_one_split() -> None:
     progress = Progress({"h1": update("counting", splits=1, applied=1)})
-    assert job_progress.line(progress).startswith("counting: 1/1 split, ")
+    assert job_progress.progress_line(progress).startswith("counting: 1/1 split, ")
     words = {
         "job": "j",
         "host": "h1",
@@ -95,10 +95,10 @@ def test_the_rate_excludes_bytes_that_were_counted_before_the_command_attached()
     counted = [update("counting", counted=400), update("counting", counted=1000)]
     progress = Progress(dict(zip(("h1", "h2"), counted, strict=True)), seconds=2.0)
     progress.counted_before = 900
-    assert "1.4 kB of 2.0 kB, 250 B/s, about 2.4 s left" in job_progress.line(progress)
+    assert "1.4 kB of 2.0 kB, 250 B/s, about 2.4 s left" in job_progress.progress_line(progress)
     # If nothing has been counted since attaching, no rate is shown.
     progress.counted_before = 1400
-    assert job_progress.line(progress) == "counting: 8/20 splits, 1.4 kB of 2.0 kB"
+    assert job_progress.progress_line(progress) == "counting: 8/20 splits, 1.4 kB of 2.0 kB"
 
 
 GONE = "The namespace fl-lab-h3 does not exist. Run `fab provision`."
@@ -135,7 +135,7 @@ def test_progress_says_what_is_wrong_without_long_lines_or_advice_to_provision(
 
 def test_a_job_is_counting_until_the_splits_of_a_lost_host_are_counted() -> None:
     progress = Progress({"h1": update("converging", applied=10), "h3": update("unreachable")})
-    assert job_progress.line(progress).startswith("counting: 14/20 splits")
+    assert job_progress.progress_line(progress).startswith("counting: 14/20 splits")
 
 
 def test_piped_progress_does_not_repeat_its_notes(monkeypatch: pytest.MonkeyPatch) -> None:

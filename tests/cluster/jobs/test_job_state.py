@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from faultline.cluster.counts.words import title
-from faultline.cluster.jobs.progress.job_progress import Progress, line, notes
-from faultline.cluster.jobs.progress.job_state import job_state, merge_wait_reasons
+from faultline.cluster.jobs.progress.job_progress import Progress, progress_line, progress_notes
+from faultline.cluster.jobs.progress.job_state import job_state
+from faultline.cluster.jobs.progress.pending_steps import merge_wait_reasons
 from faultline.cluster.wc_client.old_hosts import upgrade
 
 OUTCOME = {"ended": 2.0, "away": []}
@@ -174,8 +175,8 @@ def test_fab_top_and_fab_start_job_agree_on_what_a_job_is_waiting_for() -> None:
     ]
     # The job's state takes precedence over the outdated phase of a partitioned driver.
     progress = Progress({"h1": {"phase": "counting"}}, state=found)
-    assert line(progress).startswith("converging: ")
-    assert notes(progress) == ["waiting for h2 to receive the job"]
+    assert progress_line(progress).startswith("converging: ")
+    assert progress_notes(progress) == ["waiting for h2 to receive the job"]
 
 
 def test_an_unknown_job_has_no_state() -> None:

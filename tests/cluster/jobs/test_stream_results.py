@@ -88,8 +88,8 @@ def test_the_live_view_fits_in_80_columns() -> None:
     view.faults = [("h1", fault | {"seconds_left": 17.0})] * 4
     figures = view.figures()
     committed = [found[60]["committed"] - found[59]["committed"] for found in rows.values()]
-    assert figures["out"] == pytest.approx(sum(committed))
-    assert figures["lag"] == sum(found[60]["in_flight"] for found in rows.values())
+    assert figures.counting_rate == pytest.approx(sum(committed))
+    assert figures.in_flight == sum(found[60]["in_flight"] for found in rows.values())
     lines = view.lines()
     assert max(map(len, lines)) <= 80
     assert lines[-2:] == [

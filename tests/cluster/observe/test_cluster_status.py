@@ -6,9 +6,11 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.jobs.progress.job_state import latest
-from faultline.cluster.observe import status_screen
-from faultline.cluster.observe.cluster_status import _job, _replica
+from faultline.cluster.jobs.progress.job_state import job_state, latest
+from faultline.cluster.observe import status_details
+from faultline.cluster.observe.cluster_status import replica_status
+from faultline.cluster.observe.job_details import JobDetails, job_details
+from faultline.cluster.wc_client.split_rows import SplitRows
 from faultline_common.reporting.formats import short_digest
 from tests.cluster.jobs.test_job_state import OUTCOME, host_state
 
@@ -32,11 +34,16 @@ def job(
     }
 
 
+def details_of(name: str, answers: dict[str, Any]) -> JobDetails | None:
+    state = job_state(name, answers)
+    return state and job_details(state, SplitRows(), links={})
+
+
 def test_the_progress_of_each_origin_is_taken_from_the_most_advanced_replica() -> None:
     """Each replica has only some of the other host's splits, and does not know their total."""
     one = job(h1=[5, 5, 0], h2=[None, 1, 0])
     two = job(h1=[None, 2, 0], h2=[4, 3, 0], published=False)
-    found = _job("books", {"h1": host_state(one), "h2": host_state(two)})
+    found = details_of("books", {"h1": host_state(one), "h2": host_state(two)})
     assert found is not None
     assert (found["total"], found["applied"], found["complete"]) == (9, 8, False)
     assert found["origins"]["h2"] == {"total": 4, "applied": 3, "dead": 0}
@@ -46,16 +53,16 @@ def test_the_progress_of_each_origin_is_taken_from_the_most_advanced_replica() -
 
 def test_a_job_is_complete_if_all_splits_are_applied_and_none_failed() -> None:
     whole = job(h1=[5, 5, 0])
-    assert (_job("books", {"h1": host_state(whole)}) or {})["complete"] is True
+    assert (details_of("books", {"h1": host_state(whole)}) or {})["complete"] is True
     with_failure = job(h1=[5, 4, 1]) | {"dead": {"h1/3": {"error": "not UTF-8"}}}
-    found = _job("books", {"h1": host_state(with_failure), "h2": host_state(whole)})
+    found = details_of("books", {"h1": host_state(with_failure), "h2": host_state(whole)})
     assert found is not None
     assert found["complete"] is False
     assert found["dead"] == {"h1/3": {"error": "not UTF-8"}}
 
 
 def test_a_job_has_no_total_until_a_replica_has_sealed_it() -> None:
-    found = _job("books", {"h1": host_state(job(h1=[None, 0, 0]))})
+    found = details_of("books", {"h1": host_state(job(h1=[None, 0, 0]))})
     assert found is not None
     assert found["total"] is None
     assert found["complete"] is False
@@ -69,12 +76,12 @@ def test_the_latest_job_is_the_newest_one_on_any_replica() -> None:
         "h3": host_state(None, reachable=False),
     }
     assert latest(states.values()) == "new"
-    found = _job("new", states)
+    found = details_of("new", states)
     assert found is not None
     assert found["applied"] == 0
-    assert _replica(states["h1"], "new", None)["applied"] == 0
-    assert _replica(states["h1"], "old", None)["applied"] == 1
-    assert _replica(states["h3"], "new", None) | {"redis": 0} == {
+    assert replica_status(states["h1"], "new", None)["applied"] == 0
+    assert replica_status(states["h1"], "old", None)["applied"] == 1
+    assert replica_status(states["h3"], "new", None) | {"redis": 0} == {
         "reachable": False,
         "applied": 0,
         "digest": "",
@@ -91,7 +98,7 @@ def test_the_latest_job_is_the_newest_one_on_any_replica() -> None:
 
 def test_a_cluster_without_jobs_has_no_latest_job() -> None:
     assert latest([host_state(None)]) == ""
-    assert _job("", {"h1": host_state(None)}) is None
+    assert details_of("", {"h1": host_state(None)}) is None
 
 
 @pytest.mark.parametrize(
@@ -107,7 +114,7 @@ def test_a_cluster_without_jobs_has_no_latest_job() -> None:
 def test_the_status_table_says_if_only_some_of_the_words_were_published(
     published: bool, extent: dict[str, int] | None, text: str
 ) -> None:
-    assert status_screen.published({"published": published, "extent": extent}) == text
+    assert status_details.published_label({"published": published, "extent": extent}) == text
 
 
 @pytest.mark.parametrize(
@@ -130,7 +137,7 @@ def test_the_repair_summary_says_what_each_host_copied(
 ) -> None:
     names = ("missing", "copied", "bytes", "dropped")
     found = {host: dict(zip(names, row, strict=True)) for host, row in repairs.items()}
-    assert status_screen._repair(found).plain == text
+    assert status_details.background_repair_line(found) == text
 
 
 def checkpoint(seconds_ago: float, error: str = "") -> dict[str, Any]:
@@ -164,4 +171,4 @@ def checkpoint(seconds_ago: float, error: str = "") -> dict[str, Any]:
 def test_the_checkpoint_line_shows_the_last_success_and_any_failures(
     history: list[dict[str, Any]], text: str
 ) -> None:
-    assert status_screen.checkpoint_line("h1", history) == text
+    assert status_details.checkpoint_line("h1", history) == text

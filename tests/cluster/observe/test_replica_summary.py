@@ -16,7 +16,8 @@ import pytest
 
 from faultline.cluster.counts.words import with_job_state
 from faultline.cluster.faults.network import reachability
-from faultline.cluster.jobs.progress.job_state import STREAM_END, job_state
+from faultline.cluster.jobs.progress.job_state import job_state
+from faultline.cluster.jobs.progress.pending_steps import STREAM_END
 from faultline.cluster.observe import cluster_status, show_status, status_screen
 from faultline.cluster.observe.drift_explanation import explain
 from faultline.dashboard import metrics
@@ -26,6 +27,7 @@ from provision.inventory.inventory_file import load
 from tests.cluster.jobs.test_job_state import answer, host_state, origin
 from tests.netns import CHECKOUT
 from wc.crdt import bitmap
+from wc.protocol.replies import FaultFacts
 
 INVENTORY = load(CHECKOUT / "inventory.toml")
 WITHOUT_ROOT = replace(INVENTORY, cluster=replace(INVENTORY.cluster, connection="loopback"))
@@ -166,7 +168,7 @@ def test_a_silent_link_gets_a_longer_try_unless_a_partition_blocks_it(
     snapshots = {host: snapshot(10) | {"reaches": dict(connected)} for host in HOSTS}
     snapshots["h1"]["reaches"]["h3"] = reachability.NO_ANSWER
     snapshots["h3"]["reaches"]["h1"] = reachability.NO_ANSWER
-    fault = dict.fromkeys(cluster_status.FAULT_KEYS, "")
+    fault = dict.fromkeys(FaultFacts.__annotations__, "")
     snapshots["h3"]["faults"] = [fault | {"blocks": blocks, "ports": ports}]
     probed = []
 

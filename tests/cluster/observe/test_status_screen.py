@@ -7,7 +7,8 @@ from typing import Any
 
 from rich.console import Console
 
-from faultline.cluster.observe.status_screen import error_lines, render
+from faultline.cluster.observe.status_details import error_lines
+from faultline.cluster.observe.status_screen import render
 
 HOSTS = ("h1", "h2", "h3")
 

@@ -70,7 +70,7 @@ def test_the_boxes_fit_and_account_for_every_split(seed):
     row = SplitRows(limit).of("job", totals, replicas)["replicas"]["a"]
     assert sum(map(len, row.values())) <= limit
     assert totals_of(row)["held"] == sum(map(len, held["a"].values()))
-    assert split_rows.holes(row) == sum(len(held["b"][o] - held["a"][o]) for o in totals)
+    assert split_rows.count_holes(row) == sum(len(held["b"][o] - held["a"][o]) for o in totals)
 
 
 def test_long_host_names_are_shortened_instead_of_widening_the_rows():

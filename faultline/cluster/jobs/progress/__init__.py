@@ -1,13 +1,14 @@
 """Follow a job, report its results and record the run. Runs on the controller.
 
-There are two views of a job, because they have different sources and costs:
+`JobState` (job_state.py) is the controller's model of a job's status. It is computed from every
+host's report on the job (JobFacts), so it can tell whether the replicas agree and what the job is
+waiting for. The results of `status`, `jobs`, `top` and `count` are views of it.
 
-- `Progress` (job_progress.py) adds up the HostProgress records that the drivers write several times
-  a second. It costs Redis nothing, so `start-job` and `stream` use it for their live display and
-  their results. But a driver only knows about its own splits.
-- `JobState` (job_state.py) compares the JobFacts of all replicas. Only this view can tell whether
-  they agree and what the job is waiting for, so `status`, `top`, `verify` and `jobs` use it. It
-  queries every replica, so the progress bar only asks for it when the job has stalled.
+`Progress` (job_progress.py) is the live feed of a command that follows a job. It adds up the
+HostProgress records that the drivers write several times a second, which costs Redis nothing. The
+last record from each driver has its Outcome, from which `start-job` and `stream` take their
+statistics. A driver only knows about its own splits, so if the job stalls, the feed asks for the
+`JobState` to find out why.
 
-Both records, and the phases that they share, are declared in wc/protocol/replies.py.
+The hosts' records, and the phases of a job, are declared in wc/protocol/replies.py.
 """

@@ -15,30 +15,27 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Literal, TextIO, get_args
+from typing import Literal, NamedTuple, TextIO, get_args
 
-from faultline.cluster.jobs.progress.job_state import (
-    JobState,
-    ask,
-    format_wait,
-    job_state,
-    merge_wait_reasons,
-    silent_steps,
-)
-from faultline.cluster.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline.cluster.jobs.progress import pending_steps
+from faultline.cluster.jobs.progress.job_state import JobState, ask, format_wait, job_state
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.formats import format_duration, format_size
 from faultline_common.reporting.output import folded, with_program_name
+from faultline_common.waiting import Deadline
 from faultline_common.wording import plural
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
 from wc.host import pacing
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import COUNTING_PHASES, HostProgress, Phase
+from wc.protocol.replies import COUNTING_PHASES, HostProgress, Outcome, Phase
 from wc.requests.job_requests import ReadProgress, WatchJob
 
-#: The intervals between connection attempts and between progress reports, in seconds.
-RETRY_SECONDS, REPORT_SECONDS = 1.0, 0.1
+#: The interval between attempts to connect to a host, in seconds.
+RETRY_SECONDS = 1.0
+#: The interval between progress reports, in seconds.
+REPORT_SECONDS = 0.1
 #: When a job makes no progress for this many seconds, its full state is polled at this interval.
 STATE_SECONDS = 3.0
 #: How long to wait for an unreachable origin after all other origins have finished, in seconds.
@@ -49,13 +46,22 @@ LINE_SECONDS = 5.0
 #: The maximum width of a line when the output is not a terminal, in columns.
 PIPED_WIDTH = 100
 #: The limits on the bar's width, in columns. It shrinks to leave room for the text.
-SHORTEST_BAR, LONGEST_BAR = 5, 30
+SHORTEST_BAR = 5
+LONGEST_BAR = 30
 
 
 class JobDeleted(CommandError):
     """The job was deleted while the controller was following it."""
 
     kind = "job"
+
+
+class Position(NamedTuple):
+    """How far a job has come. This changes whenever the job advances."""
+
+    phase: Phase
+    settled_splits: int
+    counted_bytes: int
 
 
 @dataclass
@@ -87,6 +93,7 @@ class Progress:
 
     @property
     def settled(self) -> int:
+        """The number of splits that have been counted or have failed."""
         return self._sum("applied") + self._sum("dead")
 
     @property
@@ -95,6 +102,7 @@ class Progress:
 
     @property
     def counted(self) -> int:
+        """The number of bytes that have been counted."""
         return self._sum("counted")
 
     @property
@@ -113,29 +121,42 @@ class Progress:
     def phase(self) -> Phase:
         """The phase of the slowest reachable origin."""
         phases = {origin["phase"] for origin in self.origins.values()}
-        if phases > {"unreachable"} and self.settled < self.splits:
-            phases.add("counting")  # the other hosts may have finished their own splits
-        return min(phases - {"unreachable"} or phases, key=get_args(Phase).index, default="waiting")
+        if phases == {"unreachable"}:
+            return "unreachable"
+
+        if "unreachable" in phases:
+            phases.remove("unreachable")
+            if self.settled < self.splits:
+                phases.add("counting")  # the other hosts may have finished their own splits
+
+        phase_order = get_args(Phase)
+        return min(phases, key=phase_order.index, default="waiting")
 
     @property
-    def figures(self) -> tuple[str, int, int]:
-        """The job's phase and progress counters, which change whenever the job advances."""
-        return self.phase, self.settled, self.counted
+    def position(self) -> Position:
+        return Position(self.phase, self.settled, self.counted)
 
     @property
     def errors(self) -> dict[str, str]:
         """The error message for each host that is unreachable or cannot reach its Redis."""
-        return {name: o["error"] for name, o in self.origins.items() if "error" in o}
+        return {name: origin["error"] for name, origin in self.origins.items() if "error" in origin}
 
     @property
     def wait_reasons(self) -> dict[str, str]:
         """The reasons why drivers and workers are blocked, keyed by process or replica."""
-        running = {name: o for name, o in self.origins.items() if "outcome" not in o}
-        return merge_wait_reasons({name: o.get("troubles", {}) for name, o in running.items()})
+        troubles = {
+            name: origin.get("troubles", {})
+            for name, origin in self.origins.items()
+            if "outcome" not in origin
+        }
+        return pending_steps.merge_wait_reasons(troubles)
 
     @property
-    def outcomes(self) -> dict[str, Answer]:
-        return {name: dict(o["outcome"]) for name, o in self.origins.items() if "outcome" in o}
+    def outcomes(self) -> dict[str, Outcome]:
+        """The outcome of each host that has finished the job."""
+        return {
+            name: origin["outcome"] for name, origin in self.origins.items() if "outcome" in origin
+        }
 
     @property
     def complete(self) -> bool:
@@ -144,7 +165,11 @@ class Progress:
     @property
     def dead(self) -> dict[str, str]:
         """The error for each failed split. Several origins may report the same split."""
-        return {dot: why["error"] for o in self.outcomes.values() for dot, why in o["dead"].items()}
+        errors = {}
+        for outcome in self.outcomes.values():
+            for split, failure in outcome["dead"].items():
+                errors[split] = failure["error"]
+        return errors
 
     @property
     def stats(self) -> Counter[str]:
@@ -161,13 +186,17 @@ class Progress:
     @property
     def away(self) -> list[str]:
         """The hosts that were unreachable or rejecting writes when the job finished."""
-        away = {name for outcome in self.outcomes.values() for name in outcome["away"]}
-        return sorted((away | set(self.lost_contact)) - self.outcomes.keys())
+        away = set(self.lost_contact)
+        for outcome in self.outcomes.values():
+            away.update(outcome["away"])
+        return sorted(away - self.outcomes.keys())
 
     @property
     def unreachable(self) -> set[str]:
         """The hosts that are unreachable and have not reported finishing the job."""
-        unreachable = {name for name, o in self.origins.items() if o["phase"] == "unreachable"}
+        unreachable = {
+            name for name, origin in self.origins.items() if origin["phase"] == "unreachable"
+        }
         return unreachable - self.outcomes.keys()
 
     @property
@@ -176,7 +205,19 @@ class Progress:
 
         An unreachable host is ignored if the other hosts have finished without it.
         """
-        return self.outcomes.keys() | (self.unreachable & set(self.away)) == self.origins.keys()
+        finished = self.outcomes.keys()
+        left_behind = self.unreachable & set(self.away)
+        return finished | left_behind == self.origins.keys()
+
+    @property
+    def only_unreachable_remain(self) -> bool:
+        """True if some host has finished the job, and every other host has too or is unreachable.
+
+        One outcome is enough to know that the job is over, because a host only finishes when every
+        origin's splits are settled.
+        """
+        finished = self.outcomes.keys()
+        return bool(finished) and finished | self.unreachable == self.origins.keys()
 
 
 def follow(
@@ -190,76 +231,193 @@ def follow(
 
     Raises JobDeleted if the job is deleted before it finishes.
     """
-    hosts = {host.name: host for host in cluster.origins(spec)}
-    progress = Progress(
-        {o: {"phase": "waiting" if o in hosts else "unreachable"} for o in spec.origins}
-    )
-    progress.counted_before = 0 if is_new else None
-    started = time.monotonic()
-    origins = set(spec.origins)
-    stop, ended = threading.Event(), threading.Event()
-    figures, changed = progress.figures, started
-
-    def ask_state() -> None:
-        for _ in pacing.ticks(STATE_SECONDS, stop):
-            if time.monotonic() - (stalled_since := changed) >= STATE_SECONDS:
-                state = job_state(spec.name, ask(cluster, spec.name))
-                if changed == stalled_since:  # otherwise, the state is already out of date
-                    progress.state = state
-
-    def follow_origin(origin: str) -> None:
-        _follow_origin(cluster, hosts[origin], spec, progress, stop)
-        ended.set()
-
-    threads = [
-        threading.Thread(target=follow_origin, args=(o,), name=f"follow-{o}", daemon=True)
-        for o in hosts
-    ]
-    for thread in [*threads, threading.Thread(target=ask_state, name="ask-state", daemon=True)]:
-        thread.start()
-    try:
-        waiting = started
-        while any(thread.is_alive() for thread in threads) and not (
-            progress.ended or progress.deleted
-        ):
-            progress.seconds = time.monotonic() - started
-            if progress.counted_before is None and progress.phase != "waiting":
-                progress.counted_before, started = progress.counted, time.monotonic()
-            if progress.figures != figures:
-                figures, changed, progress.state = progress.figures, time.monotonic(), None
-            report(progress)
-            # One outcome is enough, because a host only finishes when every origin's splits are
-            # settled.
-            if not progress.outcomes or progress.outcomes.keys() | progress.unreachable != origins:
-                waiting = time.monotonic()
-            elif time.monotonic() > waiting + LAST_SECONDS:
-                progress.lost_contact = sorted(progress.unreachable)
-            ended.wait(REPORT_SECONDS)
-            ended.clear()
-    finally:
-        stop.set()
-    if progress.deleted:
-        raise JobDeleted(f"Job {spec.name} was deleted by `fab delete-job` or `fab cancel-job`.")
-    progress.state = None
-    progress.seconds = time.monotonic() - started
-    _fill_in(cluster, spec, progress)
+    progress = _JobFollower(cluster, spec, is_new=is_new).run(report)
+    _fill_in_unreachable(cluster, spec, progress)
     report(progress)
     return progress
 
 
+class _JobFollower:
+    """Keeps a job's Progress up to date, using one thread for each origin."""
+
+    def __init__(self, cluster: JobHosts, spec: JobSpec, *, is_new: bool) -> None:
+        self._cluster = cluster
+        self._spec = spec
+        self._hosts = cluster.origins(spec)
+
+        self._progress = Progress(counted_before=0 if is_new else None)
+        host_names = {host.name for host in self._hosts}
+        for origin in spec.origins:
+            phase: Phase = "waiting" if origin in host_names else "unreachable"
+            self._progress.origins[origin] = {"phase": phase}
+
+        self._started_at = time.monotonic()
+        self._position = self._progress.position
+        self._advanced_at = self._started_at
+        #: When to give up on the unreachable origins, if the others have finished.
+        self._give_up = Deadline(LAST_SECONDS)
+
+        self._stop = threading.Event()
+        #: Wakes up the main loop, so that it notices the end of the job at once.
+        self._thread_finished = threading.Event()
+
+    def run(self, report: Callable[[Progress], None]) -> Progress:
+        """Report progress until the job ends. Raises JobDeleted if it is deleted first."""
+        threads = self._start_threads()
+        try:
+            while self._is_running(threads):
+                self._update_clock()
+                self._note_any_advance()
+                report(self._progress)
+                self._give_up_on_lost_origins()
+
+                self._thread_finished.wait(REPORT_SECONDS)
+                self._thread_finished.clear()
+        finally:
+            self._stop.set()
+
+        if self._progress.deleted:
+            name = self._spec.name
+            raise JobDeleted(f"Job {name} was deleted by `fab delete-job` or `fab cancel-job`.")
+
+        self._progress.state = None
+        self._progress.seconds = time.monotonic() - self._started_at
+        return self._progress
+
+    def _start_threads(self) -> list[threading.Thread]:
+        """Start all background threads, and return those that follow an origin."""
+        origin_threads = []
+        for host in self._hosts:
+            name = f"follow-{host.name}"
+            thread = threading.Thread(
+                target=self._follow_origin, args=[host], name=name, daemon=True
+            )
+            thread.start()
+            origin_threads.append(thread)
+
+        threading.Thread(target=self._explain_stalls, name="ask-state", daemon=True).start()
+        return origin_threads
+
+    def _is_running(self, origin_threads: Iterable[threading.Thread]) -> bool:
+        if not any(thread.is_alive() for thread in origin_threads):
+            return False
+        return not self._progress.ended and not self._progress.deleted
+
+    def _update_clock(self) -> None:
+        """Update the elapsed time, from which the throughput is computed."""
+        progress = self._progress
+        progress.seconds = time.monotonic() - self._started_at
+
+        # If the job was already running, measure from the moment when every origin has responded.
+        if progress.counted_before is None and progress.phase != "waiting":
+            progress.counted_before = progress.counted
+            self._started_at = time.monotonic()
+
+    def _note_any_advance(self) -> None:
+        """If the job has advanced, remember when, and discard the explanation for its stall."""
+        position = self._progress.position
+        if position != self._position:
+            self._position = position
+            self._advanced_at = time.monotonic()
+            self._progress.state = None
+
+    def _give_up_on_lost_origins(self) -> None:
+        """Stop waiting for unreachable origins, LAST_SECONDS after the others have finished."""
+        if not self._progress.only_unreachable_remain:
+            self._give_up = Deadline(LAST_SECONDS)
+        elif self._give_up.has_passed:
+            self._progress.lost_contact = sorted(self._progress.unreachable)
+
+    def _explain_stalls(self) -> None:
+        """Whenever the job has stalled, fetch its full state, which says what it is waiting for."""
+        name = self._spec.name
+        for _ in pacing.ticks(STATE_SECONDS, self._stop):
+            stalled_since = self._advanced_at
+            if time.monotonic() - stalled_since < STATE_SECONDS:
+                continue
+
+            state = job_state(name, ask(self._cluster, name))
+            if self._advanced_at == stalled_since:  # otherwise, the state is already out of date
+                self._progress.state = state
+
+    def _follow_origin(self, host: Host) -> None:
+        """Receive a host's progress until its job ends, reconnecting whenever that fails."""
+        ask_others_at = 0.0
+        while not self._stop.is_set():
+            try:
+                is_finished = self._receive_updates(host)
+                if is_finished:
+                    break
+            except HostError as error:
+                ask_others_at = self._mark_unreachable(host, error, ask_others_at)
+            self._stop.wait(RETRY_SECONDS)
+
+        self._thread_finished.set()
+
+    def _receive_updates(self, host: Host) -> bool:
+        """Apply a host's updates as they arrive. Returns False if they stop too early.
+
+        Raises HostError if the host is unreachable or the request fails.
+        """
+        updates = self._cluster.follow(host, WatchJob(job=self._spec.name))
+        for update in updates:
+            if update["phase"] == "deleted":
+                self._progress.deleted = True
+                return True
+
+            self._apply_update(host.name, update)
+            if update["phase"] == "done":
+                with suppress(HostError):  # let the request end, so that its process is reused
+                    next(updates, None)
+                return True
+
+            if self._stop.is_set():
+                return True
+        return False
+
+    def _apply_update(self, origin: str, update: HostProgress) -> None:
+        self._progress.first_phases.setdefault(origin, update["phase"])
+
+        # Updates contain no numbers while Redis is down, so keep the previous values.
+        merged = self._progress.origins[origin] | update
+        if "error" not in update:
+            merged.pop("error", None)
+        self._progress.origins[origin] = merged
+
+    def _mark_unreachable(self, host: Host, error: HostError, ask_others_at: float) -> float:
+        """Record a host's error, and ask the other hosts for its figures if that is due.
+
+        Returns when to ask them next. A large manifest takes seconds to read, so the longer they
+        take to answer, the less often we ask.
+        """
+        figures = HostProgress(phase="unreachable")
+        now = time.monotonic()
+        if now >= ask_others_at:
+            figures = _ask_others(self._cluster, self._spec, self._progress, host.name)
+            seconds_taken = time.monotonic() - now
+            ask_others_at = now + pacing.BACKOFF_FACTOR * seconds_taken
+
+        if not self._stop.is_set():  # otherwise, `follow` may have newer figures
+            self._progress.origins[host.name] |= figures | {"error": error.reason, "troubles": {}}
+        return ask_others_at
+
+
 def current_progress(cluster: JobHosts, spec: JobSpec) -> Progress:
     """Return the current progress of a job, without following it."""
-    request = WatchJob(job=spec.name)
-    answers = cluster.on_all(
-        lambda host: next(cluster.follow(host, request)), cluster.origins(spec)
-    )
-    states, _ = split_results(answers)
-    progress = Progress({o: states.get(o, {"phase": "unreachable"}) for o in spec.origins})
-    _fill_in(cluster, spec, progress)
+
+    def first_update(host: Host) -> HostProgress:
+        return next(cluster.follow(host, WatchJob(job=spec.name)))
+
+    updates, _ = split_results(cluster.on_all(first_update, cluster.origins(spec)))
+
+    progress = Progress()
+    for origin in spec.origins:
+        progress.origins[origin] = updates.get(origin, {"phase": "unreachable"})
+    _fill_in_unreachable(cluster, spec, progress)
     return progress
 
 
-def _fill_in(cluster: JobHosts, spec: JobSpec, progress: Progress) -> None:
+def _fill_in_unreachable(cluster: JobHosts, spec: JobSpec, progress: Progress) -> None:
     """Update the figures of the unreachable hosts, so that the totals cover the whole job."""
     for origin in progress.unreachable:
         progress.origins[origin] |= _ask_others(cluster, spec, progress, origin)
@@ -268,107 +426,96 @@ def _fill_in(cluster: JobHosts, spec: JobSpec, progress: Progress) -> None:
 def _ask_others(cluster: JobHosts, spec: JobSpec, progress: Progress, origin: str) -> HostProgress:
     """Return an unreachable host's progress, with the figures from any replica that has them."""
     for host in cluster.origins(spec):
-        if host.name not in {origin, *progress.unreachable}:
-            with suppress(HostError):
-                answer = cluster.call(host, ReadProgress(job=spec.name, origin=origin))
-                return answer | {"phase": "unreachable"}
+        if host.name == origin or host.name in progress.unreachable:
+            continue
+        with suppress(HostError):
+            figures = cluster.call(host, ReadProgress(job=spec.name, origin=origin))
+            return figures | {"phase": "unreachable"}
     return {"phase": "unreachable"}
 
 
-def _follow_origin(
-    cluster: JobHosts, host: Host, spec: JobSpec, progress: Progress, stop: threading.Event
-) -> None:
-    origins, ask_at = progress.origins, 0.0
-    while not stop.is_set():
-        try:
-            for update in (updates := cluster.follow(host, WatchJob(job=spec.name))):
-                if update["phase"] == "deleted":
-                    progress.deleted = True
-                    return
-                progress.first_phases.setdefault(host.name, update["phase"])
-                # Updates contain no numbers while Redis is down, so keep the previous values.
-                origins[host.name] = origins[host.name] | update
-                if "error" not in update:
-                    origins[host.name].pop("error", None)
-                if update["phase"] == "done":
-                    with suppress(HostError):  # let the request end, so that its process is reused
-                        next(updates, None)
-                if update["phase"] == "done" or stop.is_set():
-                    return
-        except HostError as error:
-            figures = HostProgress(phase="unreachable")
-            if (asked := time.monotonic()) >= ask_at:  # a large manifest takes seconds to read
-                figures = _ask_others(cluster, spec, progress, host.name)
-                ask_at = asked + pacing.BACKOFF_FACTOR * (time.monotonic() - asked)
-            if not stop.is_set():  # otherwise, `follow` may have newer figures
-                origins[host.name] |= figures | {"error": error.reason, "troubles": {}}
-        stop.wait(RETRY_SECONDS)
+# Showing the progress.
 
 
-def line(progress: Progress) -> str:
+def progress_line(progress: Progress) -> str:
     """Format a progress line with the phase, splits, bytes, throughput and time remaining."""
-    rate = progress.rate
-    left = (progress.bytes - progress.counted) / rate if rate else 0.0
-    state = progress.state
+    stalled_state = progress.state
+    phase = stalled_state.state if stalled_state else progress.phase
     parts = [
-        f"{state.state if state else progress.phase}: {progress.settled:,}/"
-        f"{plural(progress.splits, 'split')}",
+        f"{phase}: {progress.settled:,}/{plural(progress.splits, 'split')}",
         f"{format_size(progress.counted)} of {format_size(progress.bytes)}",
     ]
-    if rate:
+
+    if rate := progress.rate:
         parts.append(f"{format_size(rate)}/s")
-    if left > 0 and not state and progress.phase in COUNTING_PHASES:
-        parts.append(f"about {format_duration(left)} left")
+        seconds_left = (progress.bytes - progress.counted) / rate
+        if seconds_left > 0 and phase in COUNTING_PHASES and not stalled_state:
+            parts.append(f"about {format_duration(seconds_left)} left")
     return ", ".join(parts)
 
 
-def notes(progress: Progress) -> list[str]:
+def progress_notes(progress: Progress) -> list[str]:
     """Return what is holding up the job, to be shown below the progress line.
 
     An unreachable host's error is left to `fab status`. It usually says how to bring the host back,
     which the job may not need.
     """
-    state, errors = progress.state, progress.errors
+    state = progress.state
     if state and state.waits_for:
-        errors = state.silent
-        waits = [format_wait(step) for step in state.waits_for if step not in silent_steps(errors)]
+        unreachable = state.silent
+        redundant = pending_steps.to_respond(unreachable)
+        waits = [format_wait(step) for step in state.waits_for if step not in redundant]
     else:
-        known = {f"replica {host}" for host in errors}
-        waits = [
-            f"{what}: {why}" for what, why in progress.wait_reasons.items() if what not in known
-        ]
-    return [*(f"{host} is unreachable (run `fab status` for details)" for host in errors), *waits]
+        unreachable = progress.errors
+        redundant = [f"replica {host}" for host in unreachable]
+        reasons = progress.wait_reasons.items()
+        waits = [f"{subject}: {reason}" for subject, reason in reasons if subject not in redundant]
+
+    notes = [f"{host} is unreachable (run `fab status` for details)" for host in unreachable]
+    return notes + waits
 
 
-def indented(texts: Iterable[str], width: int = PIPED_WIDTH) -> list[str]:
+def indented(notes: Iterable[str], width: int = PIPED_WIDTH) -> list[str]:
     """Indent notes, and wrap them to ``width`` columns."""
-    return [folded(f"  {with_program_name(' '.join(text.split()))}", width) for text in texts]
+    single_lines = [" ".join(note.split()) for note in notes]
+    return [folded(f"  {with_program_name(line)}", width) for line in single_lines]
 
 
-def _line_printer(out: TextIO) -> Callable[[Progress], None]:
-    """Return a function that prints a line when a phase starts, and then every LINE_SECONDS."""
-    phase, printed = "", 0.0
-    shown: list[str] = []
+class _LinePrinter:
+    """Prints a progress line when a phase starts, and then every LINE_SECONDS."""
 
-    def print_line(progress: Progress) -> None:
-        nonlocal phase, printed, shown
-        if progress.phase == "waiting":  # no host has responded yet
+    def __init__(self, out: TextIO) -> None:
+        self._out = out
+        self._phase = ""
+        self._printed_at = 0.0
+        self._notes: list[str] = []
+
+    def show(self, progress: Progress) -> None:
+        phase = progress.phase
+        if phase == "waiting":  # no host has responded yet
             return
-        if progress.phase != phase or time.monotonic() - printed > LINE_SECONDS:
-            phase, printed = progress.phase, time.monotonic()
-            earlier, shown = shown, indented(notes(progress))
-            changed = shown if shown != earlier else []  # do not repeat the same notes
-            print(line(progress), *changed, sep="\n", file=out, flush=True)
 
-    return print_line
+        is_due = time.monotonic() - self._printed_at > LINE_SECONDS
+        if phase == self._phase and not is_due:
+            return
+        self._phase = phase
+        self._printed_at = time.monotonic()
+
+        lines = [progress_line(progress)]
+        notes = indented(progress_notes(progress))
+        if notes != self._notes:  # do not repeat the same notes
+            lines += notes
+        self._notes = notes
+        print(*lines, sep="\n", file=self._out, flush=True)
 
 
 @contextmanager
 def progress_bar(out: TextIO) -> Iterator[Callable[[Progress], None]]:
     """Yield a function that shows a job's progress, as a bar on a terminal or as plain lines."""
     if not out.isatty():
-        yield _line_printer(out)
+        yield _LinePrinter(out).show
         return
+
     # These modules are slow to import and only needed on a terminal.
     from rich.console import Console, Group  # noqa: PLC0415
     from rich.live import Live  # noqa: PLC0415
@@ -379,9 +526,17 @@ def progress_bar(out: TextIO) -> Iterator[Callable[[Progress], None]]:
     with Live(console=Console(file=out), refresh_per_second=10) as live:
 
         def show(progress: Progress) -> None:
-            text, width, row = line(progress), live.console.width, Table.grid(padding=(0, 1))
-            room = max(SHORTEST_BAR, min(LONGEST_BAR, width - len(text) - 1))
-            row.add_row(ProgressBar(max(1, progress.bytes), progress.counted, room), Text(text))
-            live.update(Group(row, *map(Text, indented(notes(progress), width))))
+            line = progress_line(progress)
+            width = live.console.width
+            room = width - len(line) - 1  # a space separates the bar from the text
+            bar_width = max(SHORTEST_BAR, min(LONGEST_BAR, room))
+            bar = ProgressBar(
+                total=max(1, progress.bytes), completed=progress.counted, width=bar_width
+            )
+
+            row = Table.grid(padding=(0, 1))
+            row.add_row(bar, Text(line))
+            notes = [Text(note) for note in indented(progress_notes(progress), width)]
+            live.update(Group(row, *notes))
 
         yield show

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping
-from typing import TypedDict
+from typing import NamedTuple, TypedDict
 
+from faultline.cluster.jobs.progress.incidents import format_incidents, total_losses
 from faultline.cluster.jobs.progress.job_progress import Progress
-from faultline.cluster.jobs.progress.job_state import events, losses
 from faultline.cluster.wc_client import replica_drift
-from faultline.cluster.wc_client.job_hosts import Answer
 from faultline_common.reporting.formats import format_duration, format_list, format_size
 from faultline_common.wording import plural
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import FirstCompletion, Outcome
 
 #: The summary mentions publishing if it took longer than this.
 PUBLISHING_SECONDS = 1.0
@@ -56,112 +56,192 @@ class Figures(TypedDict, total=False):
     includes_away: bool
 
 
+class _Timing(NamedTuple):
+    """When a host began a job, had its totals, and finished it. All three are Unix times."""
+
+    began: float
+    counted: float
+    ended: float
+
+
 def figures(spec: JobSpec, progress: Progress) -> Figures:
-    outcomes = list(progress.outcomes.values())
-    ends = _first_outcomes(progress.outcomes)
-    last = max((float(end["ended"]) for end in ends), default=0.0)
-    began = [float(end.get("began") or spec.created) for end in ends]
-    counted = [float(end["counted"]) - start for end, start in zip(ends, began, strict=True)]
-    revision = max((outcome["revision"] for outcome in outcomes), default=0)
-    ended = {host: float(outcome["ended"]) for host, outcome in progress.outcomes.items()}
+    """Compute a job's statistics from the outcomes of the hosts that have finished it."""
+    outcomes = progress.outcomes
+    timings = [_timing(spec, completion) for completion in _first_completions(outcomes)]
+    ended = max((timing.ended for timing in timings), default=0.0)
+    began = min((timing.began for timing in timings), default=ended)
+    revision = max((outcome["revision"] for outcome in outcomes.values()), default=0)
+
     totals: Figures = {
-        "seconds": last - min(began, default=last),
-        "counted": min(counted, default=0.0),
+        "seconds": ended - began,
+        "counted": min((timing.counted - timing.began for timing in timings), default=0.0),
         "revised": bool(revision),
-        "later": {host: at for host, at in ended.items() if at > last},
-        "published": next(filter(None, (outcome["published"] for outcome in outcomes)), None),
+        "later": _finished_after(ended, outcomes),
+        "published": _published_words(outcomes),
         "splits": progress.splits,
         "bytes": progress.bytes,
         "stats": dict(progress.stats),
-        "losses": losses(outcomes),
+        "losses": total_losses(outcomes.values()),
         "away": progress.away,
     }
     if revision:
         totals["revision"] = revision
     if progress.away:
-        totals["includes_away"] = all("bytes" in origin for origin in progress.origins.values())
+        totals["includes_away"] = not _origins_of_unknown_size(progress)
     return totals
 
 
-def _first_outcomes(outcomes: Mapping[str, Answer]) -> list[Answer]:
-    """Return the outcome that each host reported when it first finished the job.
+def _first_completions(outcomes: Mapping[str, Outcome]) -> list[FirstCompletion | Outcome]:
+    """Return what each host reported when it first finished the job.
 
-    Hosts that were unavailable or lost their disk are skipped.
+    Hosts that were unavailable or lost their disk are skipped. If that leaves none, the latest
+    outcomes are used instead.
     """
     firsts = {host: outcome["first"] for host, outcome in outcomes.items() if outcome["first"]}
-    away = {name for end in firsts.values() for name in end["away"]}
-    present = [end for host, end in firsts.items() if host not in away]
-    return present or list(outcomes.values())
+    away = {host for completion in firsts.values() for host in completion["away"]}
+
+    present = [host for host in firsts if host not in away]
+    if not present:
+        return list(outcomes.values())
+    return [firsts[host] for host in present]
+
+
+def _timing(spec: JobSpec, completion: FirstCompletion | Outcome) -> _Timing:
+    return _Timing(
+        began=float(completion.get("began") or spec.created),
+        counted=float(completion["counted"]),
+        ended=float(completion["ended"]),
+    )
+
+
+def _finished_after(moment: float, outcomes: Mapping[str, Outcome]) -> dict[str, float]:
+    """Return when each host last finished the job, if that was after the given Unix time."""
+    end_times = {host: float(outcome["ended"]) for host, outcome in outcomes.items()}
+    return {host: ended for host, ended in end_times.items() if ended > moment}
+
+
+def _published_words(outcomes: Mapping[str, Outcome]) -> dict[str, int] | None:
+    """Return the size of the sorted set, according to the first host that reports it."""
+    for outcome in outcomes.values():
+        if outcome["published"]:
+            return outcome["published"]
+    return None
+
+
+def _origins_of_unknown_size(progress: Progress) -> list[str]:
+    return [name for name, origin in progress.origins.items() if "bytes" not in origin]
 
 
 def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
     """Format the summary of a finished job."""
-    dead = dead_lines(progress)
     totals = figures(spec, progress)
-    shed, unsent = progress.uncounted("shed"), progress.uncounted("unsent")
-    state = final_state(not dead and not shed, unsent)
-    counted = f"{plural(totals['splits'], 'split')}, {format_size(totals['bytes'])}"
-    if unknown := [name for name, origin in progress.origins.items() if "bytes" not in origin]:
-        counted += f" (size unknown for the files from {format_list(unknown)})"
-    lines = [f"job {spec.name}: {state}, {counted}"]
-    # A stream's duration is left out, because it depends on the schedule rather than the workers.
-    if not spec.stream and totals["revised"]:
-        lines[0] += f" (last update took {format_duration(totals['seconds'])})"
-    elif not spec.stream:
-        lines[0] += f" in {_time_and_rate(totals['bytes'], totals['seconds'])}"
-        if totals["seconds"] - totals["counted"] > PUBLISHING_SECONDS:
-            took = _time_and_rate(totals["bytes"], totals["counted"])
-            lines.append(f"Counting took {took}. The rest of the time was spent publishing.")
-    if {outcome.get("saved") for outcome in progress.outcomes.values()} == {False}:
-        lines.append(
+    lines = _headline_and_timing(spec, progress, totals)
+    lines += _result_notes(progress, totals)
+    lines += incident_lines(progress, totals["stats"], totals["losses"])
+    lines += uncounted_lines(progress.uncounted("shed"), progress.uncounted("unsent"))
+    if progress.away:
+        lines.append(_away_note(progress.away))
+    return lines + dead_lines(progress)
+
+
+def _headline_and_timing(spec: JobSpec, progress: Progress, totals: Figures) -> list[str]:
+    """Say how a job ended, how large it was, and how long it took."""
+    is_complete = not progress.dead and not progress.uncounted("shed")
+    state = final_state(is_complete, progress.uncounted("unsent"))
+    size = totals["bytes"]
+    headline = f"job {spec.name}: {state}, {plural(totals['splits'], 'split')}, {format_size(size)}"
+    if unknown := _origins_of_unknown_size(progress):
+        headline += f" (size unknown for the files from {format_list(unknown)})"
+
+    if spec.stream:  # its duration depends on the schedule rather than the workers
+        return [headline]
+    if totals["revised"]:
+        return [f"{headline} (last update took {format_duration(totals['seconds'])})"]
+
+    lines = [f"{headline} in {_time_and_rate(size, totals['seconds'])}"]
+    if totals["seconds"] - totals["counted"] > PUBLISHING_SECONDS:
+        counting = _time_and_rate(size, totals["counted"])
+        lines.append(f"Counting took {counting}. The rest of the time was spent publishing.")
+    return lines
+
+
+def _time_and_rate(size: int, seconds: float) -> str:
+    rate = size / seconds if seconds else 0.0
+    return f"{format_duration(seconds)} ({format_size(rate)}/s)"
+
+
+def _result_notes(progress: Progress, totals: Figures) -> list[str]:
+    """Point out a result that is not saved yet, was republished, or is only partly published."""
+    notes = []
+    outcomes = progress.outcomes.values()
+    if outcomes and all(outcome.get("saved") is False for outcome in outcomes):
+        notes.append(
             "The result is still being saved. Keep the input until `fab verify` says it is valid."
         )
-    if later := totals["later"]:
-        last = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(max(later.values())))
-        lines.append(
-            f"The results were republished on {format_list(later)}, most recently at {last}. "
-            "This happens after a fault or a retry, or when a host is added."
+
+    if republished := totals["later"]:
+        latest = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(max(republished.values())))
+        notes.append(
+            f"The results were republished on {format_list(republished)}, most recently at "
+            f"{latest}. This happens after a fault or a retry, or when a host is added."
         )
-    if (extent := totals["published"]) and extent["words"] < extent["distinct"]:
-        lines.append(
+
+    extent = totals["published"]
+    if extent and extent["words"] < extent["distinct"]:
+        notes.append(
             f"Only the top {extent['words']:,} of {extent['distinct']:,} words were published to "
             "the Redis sorted set. Use `fab count --words` to look up any other word."
         )
-    if incidents := events(totals["stats"], totals["losses"]):
-        lines.append(incidents)
-    lines += replica_drift.repair_texts(replica_drift.repairs(progress.outcomes))
-    lines += uncounted_lines(shed, unsent)
-    if progress.away:
-        was, its = ("was", "its") if len(progress.away) == 1 else ("were", "their")
-        lines.append(
-            f"{format_list(progress.away)} {was} unavailable, so other hosts counted {its} "
-            "splits. Hosts receive the full results when they come back."
-        )
-    return lines + dead
+    return notes
+
+
+def _away_note(hosts: list[str]) -> str:
+    was = "was" if len(hosts) == 1 else "were"
+    their = "its" if len(hosts) == 1 else "their"
+    return (
+        f"{format_list(hosts)} {was} unavailable, so other hosts counted {their} splits. "
+        "Hosts receive the full results when they come back."
+    )
 
 
 def final_state(is_complete: bool, unsent: int) -> str:
     """Say how a job ended. ``unsent`` is the number of files that a stream never sent."""
-    return ("ended early" if unsent else "complete") if is_complete else "incomplete"
+    if not is_complete:
+        return "incomplete"
+    return "ended early" if unsent else "complete"
+
+
+def incident_lines(
+    progress: Progress, stats: Mapping[str, int], losses: Mapping[str, int]
+) -> list[str]:
+    """Report what went wrong during a job, and what was repaired."""
+    lines = []
+    if incidents := format_incidents(stats, losses):
+        lines.append(incidents)
+
+    repairs = replica_drift.host_repairs(progress.outcomes)
+    return lines + replica_drift.repair_texts(repairs)
 
 
 def uncounted_lines(shed: int, unsent: int) -> list[str]:
     """Report how many files a stream dropped or did not have time to send."""
-    totals = ((shed, "shed and not counted"), (unsent, "not sent before the stream ended"))
-    return [f"{plural(n, 'file was', 'files were')} {what}." for n, what in totals if n]
+    lines = []
+    if shed:
+        lines.append(f"{plural(shed, 'file was', 'files were')} shed and not counted.")
+    if unsent:
+        files_were = plural(unsent, "file was", "files were")
+        lines.append(f"{files_were} not sent before the stream ended.")
+    return lines
 
 
 def dead_lines(progress: Progress) -> list[str]:
     """List any failed splits with their errors."""
-    if not (dead := progress.dead):
+    failures = sorted(progress.dead.items())
+    if not failures:
         return []
-    more = len(dead) - SHOWN_DEAD
-    return [
-        f"{plural(len(dead), 'split')} failed:",
-        *(f"  {dot}: {error}" for dot, error in sorted(dead.items())[:SHOWN_DEAD]),
-        *([f"  and {more} more (see `fab status --json`)"] if more > 0 else []),
-    ]
 
-
-def _time_and_rate(size: int, seconds: float) -> str:
-    return f"{format_duration(seconds)} ({format_size(size / seconds if seconds else 0.0)}/s)"
+    lines = [f"{plural(len(failures), 'split')} failed:"]
+    lines += [f"  {split}: {error}" for split, error in failures[:SHOWN_DEAD]]
+    if len(failures) > SHOWN_DEAD:
+        lines.append(f"  and {len(failures) - SHOWN_DEAD} more (see `fab status --json`)")
+    return lines

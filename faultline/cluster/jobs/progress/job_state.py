@@ -1,28 +1,30 @@
-"""Determine a job's state and what it is waiting for. All commands share this logic.
+"""Ask the hosts about a job, and combine their answers into the state that all commands show.
 
-Each host reports on its replica and driver in reply to ReadState. The slowest part of the
-job determines the overall state. Splits from retracted files are left out of all numbers, even if
-they had already been counted. `losses` and `events` summarize what went wrong along the way.
+Each host reports on its replica and driver in reply to ReadState. The slowest part of the job
+determines the overall state. Splits from retracted files are left out of all numbers, even if they
+had already been counted.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
-from operator import itemgetter
-from typing import Any, TypedDict
+import time
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import TypedDict
 
+from faultline.cluster.jobs.progress import pending_steps
+from faultline.cluster.jobs.progress.incidents import total_losses
+from faultline.cluster.jobs.progress.pending_steps import STREAM_END
 from faultline.cluster.wc_client import replica_drift
-from faultline.cluster.wc_client.job_hosts import Answer, HostError, JobHosts
-from faultline_common.reporting.formats import format_list
-from faultline_common.wording import plural
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from provision.inventory.schema import Host
 from wc.protocol.replies import (
-    COUNTING_PHASES,
     HostState,
     JobFacts,
     OriginFacts,
     Phase,
+    RecentCopy,
+    SplitError,
     StreamFacts,
     blank_state,
 )
@@ -30,11 +32,24 @@ from wc.requests.job_requests import ReadState
 
 #: A job's state is one of these when it has finished. Until then, the state is a Phase.
 ENDED = ("complete", "incomplete")
-STREAM_END = "the end of the stream (now: fab end-stream)"
+#: How many seconds a server's reported uptime may fall short. Redis rounds it down, and the hosts
+#: were read a moment ago.
+UPTIME_MARGIN_SECONDS = 3
 
 
-class StateFigures(TypedDict):
-    """The fields of JobState that appear in JSON output."""
+class OriginCounts(TypedDict):
+    """The progress of the splits that one host queues, not counting retracted splits."""
+
+    #: The number of splits, or None until the host has queued all of them.
+    total: int | None
+    #: The number of splits that have been counted.
+    applied: int
+    #: The number of splits that have failed.
+    dead: int
+
+
+class StateSummary(TypedDict):
+    """The keys that describe a job's state in the results of `status`, `top` and `count`."""
 
     #: `enqueueing`, `counting`, `converging` or `publishing` while the job runs, and then
     #: `complete`, or `incomplete` if splits failed, files were dropped or a solution miscounted.
@@ -58,21 +73,19 @@ class StateFigures(TypedDict):
 
 @dataclass(frozen=True)
 class JobState:
-    """A job's state across all replicas.
-
-    - ``total`` and ``applied``: numbers of splits. ``total`` is None until it is known.
-    - ``origins``: {"total", "applied", "dead"} for each origin, from the most up-to-date replica.
-    - ``dead``: the error for each failed split.
-    - ``silent``: the error for each host that is unreachable or whose Redis server is down.
-    """
+    """A job's status across all replicas. `job_state` computes it from the hosts' answers."""
 
     name: str
     state: str
+    """The job's Phase while it runs, and then one of ENDED."""
     waits_for: tuple[str, ...]
     """Pending steps, each worded to follow "waiting for". Empty once the job has finished."""
-    origins: dict[str, dict[str, Any]]
-    dead: dict[str, Any]
+    origins: dict[str, OriginCounts]
+    """Each origin's splits, according to the replica that is most up to date about them."""
+    dead: dict[str, SplitError]
+    """The error for each failed split."""
     silent: dict[str, str]
+    """The error for each host that is unreachable or whose Redis server is down."""
     missing: dict[str, int] = field(default_factory=dict)
     """The number of splits that each replica is missing compared with the other replicas."""
     manual_repair: bool = False
@@ -80,16 +93,22 @@ class JobState:
     """True if the job cannot finish until the user runs read-repair (the first pending step)."""
     stream: StreamFacts | None = None
     saved: bool | None = None
+    """True if any host has saved the result on disk, or None if no host reports this."""
     cut_off: tuple[str, ...] = ()
     """The hosts that cannot reach their replica, which another host has read in their place."""
+    answers: Mapping[str, HostState] = field(default_factory=dict, repr=False, compare=False)
+    """What each host said. The properties derive the figures that few commands need from this."""
 
     @property
     def headline(self) -> str:
         """A short, human-readable description of the state."""
-        if not (self.stream and STREAM_END in self.waits_for):
+        if not self.stream or STREAM_END not in self.waits_for:
             return state_label(self.state, self.saved)
-        length = f" of {self.stream['seconds']:g}" if self.stream["seconds"] else ""
-        return f"streaming for {self.stream['passed']:.0f}{length} s"
+
+        passed = self.stream["passed"]
+        if duration := self.stream["seconds"]:
+            return f"streaming for {passed:.0f} of {duration:g} s"
+        return f"streaming for {passed:.0f} s"
 
     @property
     def ended(self) -> bool:
@@ -99,7 +118,109 @@ class JobState:
     def complete(self) -> bool:
         return self.state == "complete"
 
-    def figures(self) -> StateFigures:
+    @property
+    def total(self) -> int | None:
+        """The number of splits, or None until every origin has queued all of its splits."""
+        total = 0
+        for origin in self.origins.values():
+            if origin["total"] is None:
+                return None
+            total += origin["total"]
+        return total
+
+    @property
+    def applied(self) -> int:
+        """The number of splits that have been counted."""
+        return sum(origin["applied"] for origin in self.origins.values())
+
+    @property
+    def reports(self) -> dict[str, JobFacts]:
+        """The report of each host that has the job."""
+        return facts_of(self.name, self.answers)
+
+    @property
+    def created(self) -> float:
+        """When the job was created, as a Unix time."""
+        return _first_report(self.reports)["created"]
+
+    @property
+    def distinct_words(self) -> int | None:
+        """The number of distinct words, or None until the results are published."""
+        extents = [report["extent"] for report in self.reports.values()]
+        return max((extent["distinct"] for extent in extents if extent), default=None)
+
+    @property
+    def stats(self) -> dict[str, int]:
+        """The total numbers of takeovers, duplicates and so on."""
+        # Each replica only keeps statistics for its own host's queue.
+        host_stats = [report["stats"] for report in self.reports.values()]
+        return {key: sum(stats.get(key, 0) for stats in host_stats) for key in host_stats[0]}
+
+    @property
+    def losses(self) -> dict[str, int]:
+        """How many splits were recounted, and how many were copied, after Redis lost data."""
+        return total_losses(self.reports.values())
+
+    @property
+    def repairs(self) -> list[replica_drift.HostRepair]:
+        return replica_drift.host_repairs(self.reports)
+
+    @property
+    def latest_copies(self) -> list[RecentCopy]:
+        """What the latest repair copied."""
+        return replica_drift.latest_copies(self.reports)
+
+    @property
+    def is_disputed(self) -> bool:
+        """True if replicas with the same splits have different counts."""
+        return replica_drift.is_disputed(self.reports)
+
+    @property
+    def restarted_replicas(self) -> list[str]:
+        """The replicas whose Redis has restarted since the job was created."""
+        restarted = []
+        for host, answer in self.answers.items():
+            if server := answer["redis"]:
+                job_age = time.time() - self.created
+                if server["uptime"] + UPTIME_MARGIN_SECONDS < job_age:
+                    restarted.append(host)
+        return restarted
+
+    @property
+    def splits_by_replica(self) -> dict[str, replica_drift.Dots]:
+        """Which splits each replica has, for the replicas whose splits could be read."""
+        reports = self.reports
+        splits: dict[str, replica_drift.Dots] = {}
+        for host, answer in self.answers.items():
+            if not answer["reachable"] or answer.get("error"):
+                continue
+            if host not in reports:  # it does not know the job, for example after a wipe
+                splits[host] = {"dots": {}}
+            elif "dots" in reports[host]:
+                splits[host] = reports[host]
+        return splits
+
+    @property
+    def lost_files(self) -> int:
+        """How many files a solution has acknowledged although no replica has their counts."""
+        is_solution = any("solution" in report for report in self.reports.values())
+        if not is_solution:
+            return 0
+        if len(self.splits_by_replica) < len(self.answers):  # an unread replica may have them
+            return 0
+        return replica_drift.count_lost(self.reports)
+
+    @property
+    def miscounted_replicas(self) -> list[str]:
+        """The replicas of a solution whose counts are not the sum of the files that they have."""
+        return [
+            host
+            for host, report in self.reports.items()
+            if "solution" in report and report["solution"]["is_wrong"]
+        ]
+
+    def figures(self) -> StateSummary:
+        """Return the keys that describe this state in a command's result."""
         return {
             "state": self.state,
             "complete": self.complete,
@@ -110,15 +231,6 @@ class JobState:
             "needs_repair": self.needs_repair,
             "saved": self.saved,
         }
-
-    @property
-    def total(self) -> int | None:
-        totals = [origin["total"] for origin in self.origins.values()]
-        return None if None in totals else sum(totals)
-
-    @property
-    def applied(self) -> int:
-        return sum(origin["applied"] for origin in self.origins.values())
 
 
 def state_label(state: str, saved: bool | None) -> str:
@@ -133,17 +245,22 @@ def format_wait(step: str) -> str:
     return f"waiting for {step}"
 
 
-def is_wait_for_replica(step: str, host: str) -> bool:
-    """Return True if a pending step reports that drivers cannot use the replica on ``host``."""
-    return step.startswith(f"replica {host}: ")
+# Asking the hosts.
 
 
 def ask(cluster: JobHosts, name: str, hosts: Iterable[Host] | None = None) -> dict[str, HostState]:
-    """Fetch a job's state from the given hosts, or from all replica hosts by default."""
-    selected = list(cluster.inventory.replicas if hosts is None else hosts)
-    answers = ask_once(cluster, name, selected)
+    """Fetch a job's state from the given hosts, or from all replica hosts by default.
+
+    If the job seems to need a read repair, the hosts are asked again to confirm it.
+    """
+    if hosts is None:
+        hosts = cluster.inventory.replicas
+    answers = ask_once(cluster, name, list(hosts))
+
     state = job_state(name or latest(answers.values()), answers)
-    return recheck(cluster, answers) if state and state.needs_repair else answers
+    if state and state.needs_repair:
+        return recheck(cluster, answers)
+    return answers
 
 
 def recheck(cluster: JobHosts, answers: Mapping[str, HostState]) -> dict[str, HostState]:
@@ -153,12 +270,13 @@ def recheck(cluster: JobHosts, answers: Mapping[str, HostState]) -> dict[str, Ho
     read first. A split only counts as missing if it is still absent from the second reading.
     """
     name = latest(answers.values())
-    later = dict(answers)
-    earlier = facts_of(name, answers)
-    later |= ask_once(cluster, name, map(cluster.inventory.host, earlier))
-    for host, job in facts_of(name, later).items():
-        job["earlier_dots"] = earlier[host].get("dots", {})
-    return later
+    earlier_reports = facts_of(name, answers)
+    hosts = [cluster.inventory.host(host) for host in earlier_reports]
+    new_answers = {**answers, **ask_once(cluster, name, hosts)}
+
+    for host, report in facts_of(name, new_answers).items():
+        report["earlier_dots"] = earlier_reports[host].get("dots", {})
+    return new_answers
 
 
 def ask_once(cluster: JobHosts, name: str, hosts: Iterable[Host]) -> dict[str, HostState]:
@@ -170,277 +288,238 @@ def ask_once(cluster: JobHosts, name: str, hosts: Iterable[Host]) -> dict[str, H
     }
 
 
-def latest(answers: Iterable[HostState]) -> str:
-    """Return the name of the newest job in the hosts' responses, or an empty string."""
-    jobs = [answer["job"] for answer in answers if answer["job"]]
-    newest = max(jobs, key=lambda job: job["created"], default=None)
-    return newest["name"] if newest else ""
-
-
 def unanswered(error: HostError) -> HostState:
     """Return a placeholder state for a host that did not respond."""
     return blank_state() | {"error": error.reason}
 
 
+def latest(answers: Iterable[HostState]) -> str:
+    """Return the name of the newest job in the hosts' answers, or an empty string."""
+    reports = [answer["job"] for answer in answers if answer["job"]]
+    newest = max(reports, key=lambda report: report["created"], default=None)
+    return newest["name"] if newest else ""
+
+
 def facts_of(name: str, answers: Mapping[str, HostState]) -> dict[str, JobFacts]:
-    """Extract a job's details from each host's response, skipping hosts without the job."""
-    jobs = {host: answer["job"] for host, answer in answers.items()}
-    return {host: job for host, job in jobs.items() if job and job["name"] == name}
+    """Return each host's report on a job, skipping the hosts that do not have the job."""
+    reports = {}
+    for host, answer in answers.items():
+        report = answer["job"]
+        if report and report["name"] == name:
+            reports[host] = report
+    return reports
+
+
+# Combining their answers.
 
 
 def job_state(name: str, answers: Mapping[str, HostState]) -> JobState | None:
-    """Compute a job's state from the hosts' responses. Returns None if no replica has the job."""
-    if not (jobs := facts_of(name, answers)):
+    """Compute a job's state from the hosts' answers. Returns None if no replica has the job."""
+    reports = facts_of(name, answers)
+    if not reports:
         return None
-    origins = next(iter(jobs.values()))["origins"]
-    silent = {
+    if "solution" in _first_report(reports):
+        return _solution_state(name, answers, reports)
+
+    job = _word_count_state(name, answers, reports)
+    if job.manual_repair and not job.ended:
+        return _with_manual_repair_step(job)
+    return job
+
+
+def _word_count_state(
+    name: str, answers: Mapping[str, HostState], reports: Mapping[str, JobFacts]
+) -> JobState:
+    """Compute the state of a job that runs on faultline's own workers."""
+    origins = _most_advanced_origins(reports)
+    silent = _silent_hosts(answers)
+    cut_off = _cut_off_hosts(answers, reports)
+
+    phase, steps = _current_phase(answers, reports, origins)
+    if steps:
+        steps += pending_steps.to_respond(silent)
+        steps += pending_steps.to_unblock(answers, reports, silent, cut_off)
+
+    return JobState(
+        name=name,
+        state=_final_state(reports, origins) if phase == "done" else phase,
+        waits_for=tuple(steps),
+        origins={host: _without_retractions(origin) for host, origin in origins.items()},
+        dead=_failed_splits(reports),
+        silent=silent,
+        missing=replica_drift.count_missing(reports),
+        manual_repair=any(report["manual_repair"] for report in reports.values()),
+        stream=_stream_progress(reports),
+        saved=_is_saved(reports),
+        cut_off=cut_off,
+        answers=answers,
+    )
+
+
+def _current_phase(
+    answers: Mapping[str, HostState],
+    reports: Mapping[str, JobFacts],
+    origins: Mapping[str, OriginFacts],
+) -> tuple[Phase, list[str]]:
+    """Return a job's earliest unfinished phase, and the steps that remain in that phase."""
+    reachable = [host for host in origins if host in answers and answers[host]["reachable"]]
+    without_job = [host for host in reachable if host not in reports]
+
+    steps_by_phase: dict[Phase, list[str]] = {
+        "enqueueing": pending_steps.to_enqueue(origins, _stream_progress(reports)),
+        "counting": pending_steps.to_count(origins),
+        "converging": pending_steps.to_converge(reports, origins, without_job),
+        "publishing": pending_steps.to_publish(reports, _cut_off_hosts(answers, reports)),
+    }
+    for phase, steps in steps_by_phase.items():
+        if steps:
+            return phase, steps
+    return "done", []
+
+
+def _final_state(reports: Mapping[str, JobFacts], origins: Mapping[str, OriginFacts]) -> str:
+    """Return "complete" for a finished job, or "incomplete" if any of its input was not counted."""
+    if _failed_splits(reports):
+        return "incomplete"
+
+    # The errors are read after the totals, so a retry may have cleared them in between.
+    if any(origin["dead"] for origin in origins.values()):
+        return "incomplete"
+
+    outcomes = [report["outcome"] for report in reports.values()]
+    has_shed_files = any(outcome.get("shed") for outcome in outcomes if outcome)
+    return "incomplete" if has_shed_files else "complete"
+
+
+def _with_manual_repair_step(job: JobState) -> JobState:
+    """Put `fab read-repair` first among a job's pending steps, if it cannot finish otherwise."""
+    steps = pending_steps.to_repair_manually(job.reports, job.missing, job.silent, job.state)
+    return replace(job, waits_for=(*steps, *job.waits_for), needs_repair=bool(steps))
+
+
+def _solution_state(
+    name: str, answers: Mapping[str, HostState], reports: Mapping[str, JobFacts]
+) -> JobState:
+    """Compute the state of a job that runs on a student's solution."""
+    silent = _silent_hosts(answers)
+    stream = _stream_progress(reports)
+    missing = replica_drift.count_missing(reports)
+    needs_repair = any(missing.values()) and not _is_beyond_repair(reports)
+    unreadable = [host for host, report in reports.items() if "dots" not in report]
+
+    steps = []
+    if needs_repair:
+        steps.append(f"`fab read-repair`: {replica_drift.missing_text(missing, 'file')}")
+    steps += pending_steps.to_finish_solution(reports, stream)
+    if unreadable:
+        steps.append(f"the counts on {unreadable[0]} to be readable")
+    steps += pending_steps.to_respond(silent)
+
+    return JobState(
+        name=name,
+        state=_solution_phase(reports, len(answers), needs_repair=needs_repair),
+        waits_for=tuple(steps),
+        origins=_solution_origins(reports),
+        dead={},
+        silent=silent,
+        missing=missing,
+        manual_repair=True,
+        needs_repair=needs_repair,
+        stream=stream,
+        answers=answers,
+    )
+
+
+def _solution_phase(
+    reports: Mapping[str, JobFacts], replica_count: int, *, needs_repair: bool
+) -> str:
+    """Return how far a solution's job has come. It is complete only if every replica is exact."""
+    solutions = [report["solution"] for report in reports.values()]
+    if not all(solution["finished"] for solution in solutions):
+        return "counting"
+
+    if len(replica_drift.with_splits(reports)) < replica_count:  # some replicas could not be read
+        return "converging"
+    if all(solution["is_exact"] for solution in solutions):
+        return "complete"
+    return "converging" if needs_repair else "incomplete"
+
+
+def _is_beyond_repair(reports: Mapping[str, JobFacts]) -> bool:
+    """Return True if a solution has counted a file twice, or lost one on every replica."""
+    readable = replica_drift.with_splits(reports)
+    if any(replica_drift.count_duplicates(report) for report in readable.values()):
+        return True
+    return replica_drift.count_lost(readable) > 0
+
+
+def _solution_origins(reports: Mapping[str, JobFacts]) -> dict[str, OriginCounts]:
+    """Return each origin's figures from the replica that has counted the most of its files."""
+    origins = {}
+    for name in _first_report(reports)["origins"]:
+        readings = [_without_retractions(report["origins"][name]) for report in reports.values()]
+        origins[name] = max(readings, key=lambda reading: reading["applied"])
+    return origins
+
+
+def _first_report(reports: Mapping[str, JobFacts]) -> JobFacts:
+    """Return one host's report, for the facts about a job that are the same on every host."""
+    return next(iter(reports.values()))
+
+
+def _most_advanced_origins(reports: Mapping[str, JobFacts]) -> dict[str, OriginFacts]:
+    """Return each origin's figures from the replica that is most up to date about it."""
+
+    def recency(origin: OriginFacts) -> tuple[int, bool, int]:
+        is_fully_queued = origin["total"] is not None
+        return origin["revision"], is_fully_queued, pending_steps.settled_splits(origin)
+
+    origins = {}
+    for name in _first_report(reports)["origins"]:
+        readings = [report["origins"][name] for report in reports.values()]
+        origins[name] = max(readings, key=recency)
+    return origins
+
+
+def _without_retractions(origin: OriginFacts) -> OriginCounts:
+    """Return an origin's total, applied and failed splits, excluding retracted splits."""
+    total = origin["total"]
+    if total is not None:
+        total -= origin["retracted_total"]
+
+    retracted_after_counting = origin["retracted"] - origin["retracted_unapplied"]
+    applied = max(0, origin["applied"] - retracted_after_counting)
+    return {"total": total, "applied": applied, "dead": origin["dead"]}
+
+
+def _silent_hosts(answers: Mapping[str, HostState]) -> dict[str, str]:
+    return {
         host: answer.get("error") or "no reason given"
         for host, answer in answers.items()
         if not answer["reachable"]
     }
-    if "solution" in next(iter(jobs.values())):
-        return _of_solution(name, jobs, silent, len(answers))
-    best = {o: max((job["origins"][o] for job in jobs.values()), key=_progress) for o in origins}
-    unaware = [host for host in origins if host in answers and host not in jobs.keys() | silent]
-    dead = {dot: error for job in jobs.values() for dot, error in job["dead"].items()}
-    shed = any(job["outcome"] and job["outcome"].get("shed") for job in jobs.values())
-    # The errors are read after the totals, so a retry may have cleared them in between.
-    has_failed = dead or shed or any(origin["dead"] for origin in best.values())
-    state, reasons = "incomplete" if has_failed else "complete", []
-    streams = [job["stream"] for job in jobs.values() if job["stream"]]
-    stream = min(streams, key=lambda one: one["stopped"], default=None)
-    unsent, is_revised = _not_enqueued(best), any(o["revision"] for o in best.values())
-    if unsent and stream and not stream["stopped"] and not is_revised:
-        unsent = [STREAM_END]
-    cut_off = tuple(host for host in jobs if answers[host]["host"] not in ("", host))
-    steps: dict[Phase, list[str]] = {
-        "enqueueing": unsent,
-        "counting": _not_counted(best),
-        "converging": _not_equal(jobs, best, unaware),
-        "publishing": _not_ended(jobs, cut_off),
-    }
-    for phase, pending in steps.items():
-        if pending:
-            state = phase
-            reasons = [*pending, *silent_steps(silent), *_blocked_steps(answers, jobs, silent)]
-            reasons += [f"{host}, which runs the driver, to reach the replica" for host in cut_off]
-            break
-    missing = replica_drift.missing(jobs)
-    is_manual = any(job["manual_repair"] for job in jobs.values())
-    manual_steps = _manual_steps(jobs, missing, silent, state) if is_manual and reasons else []
-    return JobState(
-        name,
-        state,
-        (*manual_steps, *reasons),
-        {host: _live(origin) for host, origin in best.items()},
-        dead,
-        silent,
-        missing,
-        is_manual,
-        bool(manual_steps),
-        stream,
-        max((job["saved"] for job in jobs.values() if job["saved"] is not None), default=None),
-        cut_off,
-    )
 
 
-def _of_solution(
-    name: str, jobs: dict[str, JobFacts], silent: dict[str, str], replicas: int
-) -> JobState:
-    """Compute the state of a solution's job. It is complete only if every replica is exact."""
-    read = {host: job for host, job in jobs.items() if "dots" in job}
-    facts, missing = [job["solution"] for job in jobs.values()], replica_drift.missing(jobs)
-    streams = [job["stream"] for job in jobs.values() if job["stream"]]
-    stream = min(streams, key=lambda one: one["stopped"], default=None)
-    is_beyond_repair = any(map(replica_drift.counted_twice, read.values())) or replica_drift.lost(
-        read
-    )
-    holes = "" if is_beyond_repair else replica_drift.missing_text(missing, "file")
-    steps = [f"`fab read-repair`: {holes}"] if holes else []
-    if not all(one["finished"] for one in facts):
-        left = sum(one["added"] - one["acknowledged"] for one in facts)
-        counting = f"{plural(left, 'file')} to be counted" if left else "the solution to finish"
-        steps.append(STREAM_END if stream and not stream["stopped"] else counting)
-        state = "counting"
-    elif len(read) == replicas and all(one["is_exact"] for one in facts):
-        state = "complete"
-    else:
-        state = "converging" if holes or len(read) < replicas else "incomplete"
-    origins = {}
-    for origin in next(iter(jobs.values()))["origins"]:
-        readings = [_live(job["origins"][origin]) for job in jobs.values()]
-        origins[origin] = max(readings, key=itemgetter("applied"))
-    steps += [f"the counts on {host} to be readable" for host in jobs if host not in read][:1]
-    waits = (*steps, *silent_steps(silent))
-    return JobState(name, state, waits, origins, {}, silent, missing, True, bool(holes), stream)
+def _cut_off_hosts(
+    answers: Mapping[str, HostState], reports: Mapping[str, JobFacts]
+) -> tuple[str, ...]:
+    """Return the hosts for which another host has answered. Old hosts do not give their name."""
+    return tuple(host for host in reports if answers[host]["host"] not in ("", host))
 
 
-def silent_steps(silent: Mapping[str, str]) -> list[str]:
-    """Return the pending step for each host that does not respond, given the hosts' errors."""
-    return [f"{host} to respond: {reason}" for host, reason in silent.items()]
+def _failed_splits(reports: Mapping[str, JobFacts]) -> dict[str, SplitError]:
+    errors: dict[str, SplitError] = {}
+    for report in reports.values():
+        errors |= report["dead"]
+    return errors
 
 
-def _manual_steps(
-    jobs: dict[str, JobFacts], missing: dict[str, int], silent: dict[str, str], state: str
-) -> list[str]:
-    """List what a job is waiting for if it cannot finish without `fab read-repair`."""
-    if text := replica_drift.missing_text(missing):
-        return [f"`fab read-repair`: {text}"]
-    if state == "converging" and len({job["digest"] for job in jobs.values()}) > 1:
-        return ["`fab read-repair`: the replicas differ"]
-    if silent and state in COUNTING_PHASES and any(job["shared"] for job in jobs.values()):
-        its = "its" if len(silent) == 1 else "their"
-        return [
-            f"{format_list(silent)} to return (or run `fab read-repair` to reassign {its} splits)"
-        ]
-    return []
+def _stream_progress(reports: Mapping[str, JobFacts]) -> StreamFacts | None:
+    """Return a stream's progress, preferring a host that is still sending."""
+    streams = [report["stream"] for report in reports.values() if report["stream"]]
+    return min(streams, key=lambda stream: stream["stopped"], default=None)
 
 
-def merge_wait_reasons(by_host: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    """Merge the hosts' reports of what is blocking a job.
-
-    The result has one reason for each affected process, replica or origin (a host that queues
-    splits). During a partition, a problem may only be visible from other hosts, so the reason says
-    which hosts reported it. If a host appears as both a replica and an origin, it is only listed as
-    an origin.
-    """
-    merged = {}
-    for subject in dict.fromkeys(subject for troubles in by_host.values() for subject in troubles):
-        hosts = [host for host, troubles in by_host.items() if subject in troubles]
-        kind, _, name = subject.partition(" ")
-        reason = by_host[name if name in hosts else hosts[0]][subject]
-        is_local = name in hosts or kind not in ("replica", "origin")
-        if not is_local:
-            reason = f"{reason.removesuffix('.')} (as seen from {', '.join(hosts)})"
-        merged[subject] = reason
-    return {
-        subject: reason
-        for subject, reason in merged.items()
-        if subject.replace("replica ", "origin ") not in merged.keys() - {subject}
-    }
-
-
-def _blocked_steps(
-    answers: Mapping[str, HostState], jobs: dict[str, JobFacts], silent: dict[str, str]
-) -> list[str]:
-    """Describe each replica that rejects writes, and each blocked driver or worker."""
-    refusing = {host: answer["refuses"] for host, answer in answers.items() if answer["refuses"]}
-    reported = {f"replica {host}" for host in silent.keys() | refusing.keys()}
-    troubles = merge_wait_reasons({host: job["troubles"] for host, job in jobs.items()})
-    return [
-        *(f"{host} to accept writes: {why}" for host, why in refusing.items()),
-        *(f"{name}: {why}" for name, why in troubles.items() if name not in reported),
-    ]
-
-
-def _progress(origin: OriginFacts) -> tuple[int, int, int]:
-    """Return a key for sorting a host's progress reports from oldest to newest.
-
-    Reports are ordered by job revision, then by the number of splits that need no further work.
-    """
-    return origin["revision"], -1 if origin["total"] is None else 0, _settled(origin)
-
-
-def _settled(origin: OriginFacts) -> int:
-    return origin["applied"] + origin["dead"] + origin["retracted_unapplied"]
-
-
-def _live(origin: OriginFacts) -> dict[str, Any]:
-    """Return a host's total, applied and failed split counts, excluding retracted splits."""
-    return {
-        "total": None if origin["total"] is None else origin["total"] - origin["retracted_total"],
-        "applied": max(0, origin["applied"] - origin["retracted"] + origin["retracted_unapplied"]),
-        "dead": origin["dead"],
-    }
-
-
-def _not_enqueued(best: dict[str, OriginFacts]) -> list[str]:
-    newest = max(origin["revision"] for origin in best.values())
-    return [
-        f"{name} to enqueue all its splits"
-        if origin["total"] is None
-        else f"{name} to pick up the latest changes to the job's files"
-        for name, origin in best.items()
-        if origin["total"] is None or origin["revision"] < newest
-    ]
-
-
-def _not_counted(best: dict[str, OriginFacts]) -> list[str]:
-    return [
-        f"{plural(origin['total'] - _settled(origin), 'split')} from {name} to be counted"
-        for name, origin in best.items()
-        if origin["total"] is not None and origin["total"] > _settled(origin)
-    ]
-
-
-def _not_equal(
-    jobs: dict[str, JobFacts], best: dict[str, OriginFacts], unaware: list[str]
-) -> list[str]:
-    """Return a message for each replica that must catch up before the job can finish."""
-    reasons = [f"{host} to receive the job" for host in unaware]
-    left_out = {host for job in jobs.values() if job["outcome"] for host in job["outcome"]["away"]}
-    for host, job in jobs.items():
-        missing = []
-        for name, origin in job["origins"].items():
-            missing += _missing_from(name, origin, best[name])
-        if missing:
-            without = " (the other hosts finished without it)" if host in left_out else ""
-            reasons.append(f"{host} to receive {format_list(missing)}{without}")
-    if not reasons and len({job["digest"] for job in jobs.values()}) > 1:
-        digests = {o: {job["origins"][o]["digest"] for job in jobs.values()} for o in best}
-        disputed = [origin for origin, found in digests.items() if len(found) > 1]
-        subject = (
-            f"the counts from {format_list(disputed)}" if disputed else "which splits they have"
-        )
-        reasons.append(f"{format_list(jobs)} to agree on {subject} (see `fab read-repair`)")
-    return reasons
-
-
-def _missing_from(name: str, origin: OriginFacts, best: OriginFacts) -> list[str]:
-    """Describe how far a replica is behind on the splits assigned to one host."""
-    splits = _settled(best) - _settled(origin)
-    retractions = max(best["retracted_total"], best["retracted"]) - origin["retracted"]
-    missing = [plural(splits, "split")] if splits > 0 else []
-    if retractions > 0:
-        missing.append(plural(retractions, "retraction"))
-    if origin["total"] != best["total"]:
-        missing.append("the total split count")
-    return [f"{part} from {name}" for part in missing]
-
-
-def _not_ended(jobs: dict[str, JobFacts], cut_off: Collection[str]) -> list[str]:
-    steps = []
-    for host, job in jobs.items():
-        if not job["published"]:
-            steps.append(f"{host} to publish")
-        elif host in cut_off:
-            # Only the driver knows whether any files were left out, dropped or changed.
-            steps.append(f"the driver on {host} to confirm that the counts are complete")
-        elif host in job["origins"] and not job["outcome"]:
-            steps.append(f"the driver on {host} to finish the job")
-    return steps
-
-
-def losses(hosts: Collection[JobFacts | Answer]) -> dict[str, int]:
-    """Return how many splits had to be recounted or copied because Redis lost data."""
-    return {kind: sum(host["losses"][kind] for host in hosts) for kind in ("recounted", "copied")}
-
-
-def events(stats: Mapping[str, int], lost: Mapping[str, int]) -> str:
-    """Summarize any takeovers, speculative copies, duplicates, failures and losses on one line."""
-    numbers = {**stats, **lost}
-    parts = [
-        plural(numbers[key], singular, several)
-        for key, singular, several in (
-            ("takeovers", "split taken over", "splits taken over"),
-            ("speculations", "speculative copy of a straggler", "speculative copies of stragglers"),
-            ("duplicates", "duplicate discarded", "duplicates discarded"),
-            ("failures", "failure", "failures"),
-            ("recounted", "lost split recounted", "lost splits recounted"),
-            ("copied", "split copied between replicas", "splits copied between replicas"),
-        )
-        if numbers.get(key)
-    ]
-    if stats.get("wasted_ms"):
-        parts.append(f"{stats['wasted_ms'] / 1000:.1f} s of work wasted")
-    return ", ".join(parts)
+def _is_saved(reports: Mapping[str, JobFacts]) -> bool | None:
+    saved_by_host = [report["saved"] for report in reports.values() if report["saved"] is not None]
+    return any(saved_by_host) if saved_by_host else None

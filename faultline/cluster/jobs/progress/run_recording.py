@@ -4,7 +4,7 @@ The directory contains:
 
 - run.json: the job's options, hosts, timing and statistics.
 - events.jsonl: faults and other events (see runs/events.py).
-- samples.csv: per-second measurements (see runs/seconds.py).
+- samples.csv: per-second measurements (see runs/per_second.py).
 - latency.json: latency histograms for the whole run.
 - shed.csv: the dropped files, for streams that use the shed policy.
 - verdict.json: added later by `fab verify`.
@@ -18,6 +18,7 @@ import json
 import os
 import sys
 import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -26,7 +27,7 @@ from faultline.cluster.jobs.progress import job_progress, job_results
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.runs.host_measurements import RunData
 from faultline.cluster.runs.per_second import PARTS, Row, csv_text, merged, seconds
-from faultline.cluster.runs.run_folders import SHED, VERDICT, RunError, RunFolders
+from faultline.cluster.runs.run_folders import SHED, VERDICT, Run, RunError, RunFolders
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline_common.files.redaction import without_secrets
 from faultline_common.reporting.exit_codes import CommandError
@@ -37,11 +38,14 @@ from provision.software.cache import version
 from wc.jobs.spec import JobSpec
 from wc.requests.stream_requests import ListDropped
 
+#: The statistics of a job or a stream, which are saved in run.json as they are.
+RunFigures = Mapping[str, Any]
+
 
 def try_to_record(
     cluster: JobHosts,
     spec: JobSpec,
-    figures: Mapping[str, Any],
+    figures: RunFigures,
     listener: Listener,
     start: float | None = None,
     recorded_data: RunData | None = None,
@@ -51,12 +55,13 @@ def try_to_record(
     """Record a run and return its path. On any error, warn and return None."""
     try:
         return str(_record(cluster, spec, figures, start, recorded_data, inputs=inputs))
+    except CommandError as error:
+        reason = str(error)
     except Exception as error:
-        reason = (
-            str(error) if isinstance(error, CommandError) else f"{type(error).__name__}: {error}"
-        )
-        listener.warn(f"warning: The run was not recorded. {reason}")
-        return None
+        reason = f"{type(error).__name__}: {error}"
+
+    listener.warn(f"warning: The run was not recorded. {reason}")
+    return None
 
 
 def record_now(cluster: JobHosts, spec: JobSpec) -> Path:
@@ -71,7 +76,7 @@ def record_now(cluster: JobHosts, spec: JobSpec) -> Path:
 def _record(
     cluster: JobHosts,
     spec: JobSpec,
-    figures: Mapping[str, Any],
+    figures: RunFigures,
     start: float | None = None,
     recorded_data: RunData | None = None,
     *,
@@ -85,41 +90,35 @@ def _record(
     ``inputs``. If you have already fetched the hosts' measurements, pass them as ``recorded_data``.
     Unreachable hosts are listed as missing.
 
-    If a finished run has already been recorded, the recording is kept, because the hosts may have
-    deleted their measurements since, and because each revision is a run of its own.
-
     Raises RunError if the run cannot be saved.
     """
-    inventory, runs = cluster.inventory, RunFolders(cluster.inventory.runs.folder)
+    inventory = cluster.inventory
+    runs = RunFolders(inventory.runs.folder)
     began = float(spec.created if start is None else start)
-    same = (spec.name, began)
-    before = next((r for r in runs.all() if (r.facts["name"], r.facts["start"]) == same), None)
-    is_revised = start is None and figures.get("revised")
-    if before and before.facts["ended"] and (is_revised or before.facts["figures"] == figures):
-        return before.path
+
+    recorded = _find_run(runs, spec.name, began)
+    if recorded and _should_keep(recorded, figures, is_revision=start is not None):
+        return recorded.path
+
     data = recorded_data or host_measurements.ask(cluster, spec.name, began)
-    rows = data.rows
     end = max(data.end, began + float(figures.get("seconds", 0)))
-    ends = [(host_rows[0], host_rows[-1]) for host_rows in rows.values()]
-    # An unreachable host's measurements are missing, but a finished job's size may still be known.
-    is_whole = figures.get("includes_away") and figures.get("complete") and not spec.stream
-    if has_all_inputs := bool(is_whole and not figures.get("revised")):
+
+    is_size_known = _is_size_known_despite_absences(spec, figures)
+    if is_size_known:
         inputs = figures["splits"]
     elif inputs is None:
-        inputs = sum(last.get("committed", 0) - first.get("committed", 0) for first, last in ends)
-        inputs = inputs or figures.get("splits", 0)
+        inputs = _measured_inputs(data) or figures.get("splits", 0)
     elif figures.get("complete"):
-        # Hosts subtract retracted splits from "committed", which would look like a backlog.
-        for first, last in ends:
-            first["committed"] = last.get("committed", 0) - last.get("due", 0) + first.get("due", 0)
-    run = {
+        _hide_retractions(data)
+
+    facts = {
         "name": spec.name,
         "kind": "stream" if spec.stream else "job",
         "start": began,
         "end": end,
         "ended": ended,
         "inputs": inputs,
-        "has_all_inputs": has_all_inputs or not data.missing,
+        "has_all_inputs": is_size_known or not data.missing,
         "figures": figures,
         "options": json.loads(spec.to_json()) | {"input": without_secrets(spec.input)},
         "cluster": inventory.cluster.name,
@@ -128,19 +127,91 @@ def _record(
         "versions": {"faultline": version(), "python": sys.version.split()[0]},
         "machine": {"system": " ".join(os.uname()), "processors": os.cpu_count()},
     }
+    return runs.add(facts, _data_files(cluster, spec, data, end), inventory.runs.keep)
+
+
+def _find_run(runs: RunFolders, job: str, start: float) -> Run | None:
+    for run in runs.all():
+        if run.facts["name"] == job and run.facts["start"] == start:
+            return run
+    return None
+
+
+def _should_keep(recorded: Run, figures: RunFigures, *, is_revision: bool) -> bool:
+    """Return True if an earlier recording of the same run must not be replaced.
+
+    The recording of a finished run is kept, because the hosts may have deleted their measurements
+    since, and because each revision is a run of its own.
+    """
+    if not recorded.facts["ended"]:
+        return False
+
+    was_revised_since = figures.get("revised") and not is_revision
+    return bool(was_revised_since or recorded.facts["figures"] == figures)
+
+
+def _is_size_known_despite_absences(spec: JobSpec, figures: RunFigures) -> bool:
+    """Return True if ``figures`` has a finished job's full size, although hosts were unreachable.
+
+    The measurements cannot give that size, because they lack those of the unreachable hosts.
+    """
+    if spec.stream or figures.get("revised"):
+        return False
+    return bool(figures.get("includes_away") and figures.get("complete"))
+
+
+def _measured_inputs(data: RunData) -> int:
+    """Return how many inputs were counted between the hosts' first and last measurements."""
+    inputs: int = 0
+    for rows in data.rows.values():
+        inputs += rows[-1].get("committed", 0) - rows[0].get("committed", 0)
+    return inputs
+
+
+def _hide_retractions(data: RunData) -> None:
+    """Adjust each host's first measurement, so that a complete revision ends without a backlog.
+
+    Hosts subtract retracted splits from "committed", which would look like uncounted input.
+    """
+    for rows in data.rows.values():
+        first = rows[0]
+        last = rows[-1]
+        newly_due = last.get("due", 0) - first.get("due", 0)
+        first["committed"] = last.get("committed", 0) - newly_due
+
+
+def _data_files(cluster: JobHosts, spec: JobSpec, data: RunData, end: float) -> dict[str, str]:
+    """Return the contents of the files that accompany run.json, by name."""
     files = {
         "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in data.events(end)),
-        "samples.csv": csv_text(seconds(rows)),
-        "latency.json": json.dumps(latencies(rows)),
-        **_shed(cluster, spec),
+        "samples.csv": csv_text(seconds(data.rows)),
+        "latency.json": json.dumps(latencies(data.rows)),
     }
-    return runs.add(run, files, inventory.runs.keep)
+    if spec.stream and spec.stream.policy == "shed":
+        files[SHED] = _dropped_files_csv(cluster, spec)
+    return files
 
 
-def latencies(rows: Mapping[str, Sequence[Row]]) -> dict[str, Any]:
+def _dropped_files_csv(cluster: JobHosts, spec: JobSpec) -> str:
+    """Ask the reachable hosts which files a stream dropped, and list the files as CSV."""
+    results = cluster.call_each(cluster.origins(spec), ListDropped(job=spec.name))
+    replies, _ = split_results(results)
+
+    text = io.StringIO()
+    writer = csv.writer(text, lineterminator="\n")
+    writer.writerow(("path", "offset", "times"))
+    for reply in replies.values():
+        writer.writerows(reply["dropped"])
+    return text.getvalue()
+
+
+def latencies(rows: Mapping[str, Sequence[Row]]) -> dict[str, Counter[str]]:
     """Merge the hosts' measurements into one latency histogram per stage, and one for the total."""
-    measured = [row.get("latency", {}) for host_rows in rows.values() for row in host_rows]
-    return {part: merged(one.get(part, {}) for one in measured) for part in ("total", *PARTS)}
+    measurements = [row.get("latency", {}) for host_rows in rows.values() for row in host_rows]
+    return {
+        stage: merged(by_stage.get(stage, {}) for by_stage in measurements)
+        for stage in ("total", *PARTS)
+    }
 
 
 def save_verdict(
@@ -151,28 +222,20 @@ def save_verdict(
     A job that was revised or replaced in the background has no such run, even if an earlier
     version of it was recorded.
     """
-    runs, revision = RunFolders(inventory.runs.folder), answer["revision"]
+    runs = RunFolders(inventory.runs.folder)
     try:
-        run = runs.latest_of(inventory.cluster.name, job.__eq__)
-        if not run or not run.is_of(answer["created"]):
-            return
-        if not run.facts["ended"] or (revision is not None and run.has_revision(revision)):
-            runs.write(run.name, {VERDICT: json.dumps({"at": time.time(), **answer}, indent=1)})
+        run = runs.latest_of(inventory.cluster.name, lambda name: name == job)
+        if run and _is_run_of(run, answer["created"], answer["revision"]):
+            verdict = {"at": time.time(), **answer}
+            runs.write(run.name, {VERDICT: json.dumps(verdict, indent=1)})
     except RunError as error:
         listener.warn(f"warning: The verdict was not recorded. {error}")
 
 
-def _shed(cluster: JobHosts, spec: JobSpec) -> dict[str, str]:
-    """Return {"shed.csv": content}, which lists the files that a stream dropped.
-
-    The dictionary is empty unless the stream uses `--policy shed`.
-    """
-    if not spec.stream or spec.stream.policy != "shed":
-        return {}
-    answers, _ = split_results(cluster.call_each(cluster.origins(spec), ListDropped(job=spec.name)))
-    text = io.StringIO()
-    table = csv.writer(text, lineterminator="\n")
-    table.writerow(("path", "offset", "times"))
-    for answer in answers.values():
-        table.writerows(answer["dropped"])
-    return {SHED: text.getvalue()}
+def _is_run_of(run: Run, created: float, revision: int | None) -> bool:
+    """Return True if a run is of the given revision of the job that was created at that time."""
+    if not run.is_of(created):
+        return False
+    if not run.facts["ended"]:  # it was recorded before its revision was known
+        return True
+    return revision is not None and run.has_revision(revision)

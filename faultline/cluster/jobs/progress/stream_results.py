@@ -10,37 +10,83 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from itertools import pairwise
-from typing import Any, TextIO, TypedDict
+from typing import Any, Literal, TextIO, TypedDict, cast
 
+from faultline.cluster.jobs.progress.incidents import total_losses
 from faultline.cluster.jobs.progress.job_progress import (
     LINE_SECONDS,
     PIPED_WIDTH,
     Progress,
     indented,
 )
-from faultline.cluster.jobs.progress.job_results import dead_lines, final_state, uncounted_lines
-from faultline.cluster.jobs.progress.job_state import events, format_wait, losses
+from faultline.cluster.jobs.progress.job_results import (
+    dead_lines,
+    final_state,
+    incident_lines,
+    uncounted_lines,
+)
+from faultline.cluster.jobs.progress.job_state import format_wait
 from faultline.cluster.jobs.progress.run_recording import latencies
 from faultline.cluster.runs import stream_recovery
 from faultline.cluster.runs.host_measurements import RunData
-from faultline.cluster.runs.per_second import PARTS, PERCENTILES, Row, merged, percentile, seconds
-from faultline.cluster.wc_client import replica_drift
+from faultline.cluster.runs.per_second import (
+    PARTS,
+    PERCENTILES,
+    Histogram,
+    Row,
+    merged,
+    percentile,
+    seconds,
+)
 from faultline.cluster.wc_client.job_hosts import Answer, JobHosts
 from faultline_common.reporting.formats import format_duration, format_list, format_size, printable
 from faultline_common.reporting.output import folded, with_program_name
+from faultline_common.waiting import Deadline
 from faultline_common.wording import plural
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.connect.hosts import split_results
 from wc.host import pacing
 from wc.jobs.spec import JobSpec
+from wc.protocol.replies import Sample, Window
 
 #: The interval between checks for active faults, in seconds.
 FAULTS_SECONDS = 3.0
-#: Backpressure levels, as (minimum fraction of time that sending was blocked, label).
-PRESSURE = ((0.5, "high"), (0.1, "low"), (0.0, "none"))
+#: The fractions of time for which sending must be blocked to count as high or as low backpressure.
+HIGH_PRESSURE = 0.5
+LOW_PRESSURE = 0.1
 #: Maximum number of faults on the screen.
 SHOWN_FAULTS = 3
+#: The summary says that sending was blocked if that lasted for at least this many seconds.
+NOTABLE_WAIT_SECONDS = 0.1
+#: The statistics of a job that are reported for a stream.
+STREAM_STATS = ("takeovers", "speculations", "duplicates", "failures")
+
+
+# The live display.
+
+
+@dataclass(frozen=True)
+class LiveFigures:
+    """A stream's current measurements, over all hosts. The rates are in files per second."""
+
+    sending_rate: float
+    counting_rate: float
+    shedding_rate: float
+    in_flight: int
+    """The number of files that have been sent but not counted."""
+    oldest_seconds: float
+    """The age of the oldest file in flight."""
+    latency_ms: dict[str, float | None]
+    """Each of the PERCENTILES, or None if no file was counted."""
+    pressure: float
+    """The fraction of time that sending was blocked."""
+    workers: int
+    redis_memory: int
+    """The memory used by the largest Redis server, in bytes."""
+    blocked_on: str
+    """The reason why a host is not sending, or an empty string."""
 
 
 class StreamView:
@@ -49,56 +95,59 @@ class StreamView:
     def __init__(self, spec: JobSpec) -> None:
         assert spec.stream  # noqa: S101 - narrows the type
         self._stream = spec.stream
-        self._name, self._notice = spec.name, ""
-        self._samples: dict[str, list[dict[str, Any]]] = {}
+        self._name = spec.name
+        self._repair_reminder = ""
+        #: Each host's last two samples, which are enough to compute rates.
+        self._samples: dict[str, list[Sample]] = {}
+        #: The active faults, each with its host.
         self.faults: list[tuple[str, ActiveFault]] = []
 
     def update(self, progress: Progress) -> bool:
         """Store new samples, and return True if there were any."""
-        has_new_samples, self._notice = False, ""
-        if progress.state and progress.state.needs_repair:  # remind the user to run read-repair
-            self._notice = with_program_name(format_wait(progress.state.waits_for[0]))
+        self._repair_reminder = _repair_reminder(progress)
+
+        has_new_samples = False
         for host, origin in progress.origins.items():
-            sample, samples = origin.get("sample"), self._samples.setdefault(host, [])
-            if sample and (not samples or samples[-1]["at"] < sample["at"]):
-                samples.append(dict(sample))
-                del samples[:-2]
+            samples = self._samples.setdefault(host, [])
+            sample = origin.get("sample")
+            if not sample:
+                continue
+
+            if not samples or sample["at"] > samples[-1]["at"]:
+                self._samples[host] = [*samples[-1:], sample]
                 has_new_samples = True
         return has_new_samples
 
-    def figures(self) -> dict[str, Any]:
-        """Return the current measurements.
-
-        - "in", "out" and "shed": rates in files per second.
-        - "lag" and "oldest": the number of files in flight, and the oldest file's age in seconds.
-        - "p50" to "max": latency percentiles in milliseconds, or None.
-        - "pressure": the fraction of time that sending was blocked.
-        - "workers": the number of workers.
-        - "memory": the memory used by the largest Redis server, in bytes.
-        - "waits": the reason a host is not sending, or an empty string.
-        """
-        pairs = [samples for samples in self._samples.values() if len(samples) == 2]
+    def figures(self) -> LiveFigures:
+        """Return the current measurements."""
         latest = [samples[-1] for samples in self._samples.values() if samples]
-        total = merged(sample.get("latency", {}).get("total", {}) for sample in latest)
+        blocked_fractions = self._rates("waited")
+        average_blocked = sum(blocked_fractions) / max(1, len(blocked_fractions))
 
-        def rate(key: str) -> float:
-            return float(sum((b[key] - a[key]) / (b["at"] - a["at"]) for a, b in pairs))
+        return LiveFigures(
+            sending_rate=sum(self._rates("injected")),
+            counting_rate=sum(self._rates("committed")),
+            shedding_rate=sum(self._rates("shed")),
+            in_flight=sum(sample["in_flight"] for sample in latest),
+            oldest_seconds=max((sample.get("oldest", 0.0) for sample in latest), default=0.0),
+            latency_ms=_latency_percentiles(latest),
+            pressure=min(1.0, average_blocked),
+            workers=sum(len(sample["workers"]) for sample in latest),
+            redis_memory=max(map(_redis_memory, latest), default=0),
+            blocked_on=_first_trouble(latest),
+        )
 
-        memory = [(sample["redis"] or {}).get("memory", 0) for sample in latest]
-        return {
-            "in": rate("injected"),
-            "out": rate("committed"),
-            "shed": rate("shed"),
-            "lag": sum(sample["in_flight"] for sample in latest),
-            "oldest": max((sample.get("oldest", 0.0) for sample in latest), default=0.0),
-            **{name: percentile(total, share) for name, share in PERCENTILES.items()},
-            "pressure": min(1.0, rate("waited") / max(1, len(pairs))),
-            "workers": sum(len(sample["workers"]) for sample in latest),
-            "memory": max(memory, default=0),
-            "waits": next((f"{s['host']}: {s['trouble']}" for s in latest if s.get("trouble")), ""),
-        }
+    def _rates(self, counter: Literal["injected", "committed", "shed", "waited"]) -> list[float]:
+        """Return a counter's increase per second on each host that has sent two samples."""
+        rates = []
+        for samples in self._samples.values():
+            for previous, latest in pairwise(samples):
+                increase = latest[counter] - previous[counter]
+                rates.append(increase / (latest["at"] - previous["at"]))
+        return rates
 
-    def _progress(self) -> str:
+    def _elapsed_time(self) -> str:
+        """Say how far the stream is through its schedule."""
         schedule = self._stream.schedule
         passed = time.time() - schedule.begins
         if passed < 0:
@@ -111,71 +160,141 @@ class StreamView:
 
     def line(self) -> str:
         """Format the stream's progress on one line, followed by anything that is holding it up."""
-        now = self.figures()
-        parts = [f"{now['in']:,.0f}/s in", f"{now['out']:,.0f}/s out"]
-        if now["shed"]:
-            parts.append(f"{now['shed']:,.0f}/s shed")
-        parts.append(f"{now['lag']:,} in flight")
-        parts += [f"{name} {in_ms(now[name])}" for name in ("p50", "p99", "max")]
-        notes = filter(None, [now["waits"] and f"blocked on {now['waits']}", self._notice])
-        text = folded(f"{self._progress()}: {', '.join(parts)}", PIPED_WIDTH)
-        return "\n".join([text, *indented(notes)])
+        current = self.figures()
+        parts = [f"{current.sending_rate:,.0f}/s in", f"{current.counting_rate:,.0f}/s out"]
+        if current.shedding_rate:
+            parts.append(f"{current.shedding_rate:,.0f}/s shed")
+        parts.append(f"{current.in_flight:,} in flight")
+        parts += [f"{name} {in_ms(current.latency_ms[name])}" for name in ("p50", "p99", "max")]
+        line = folded(f"{self._elapsed_time()}: {', '.join(parts)}", PIPED_WIDTH)
+
+        notes = []
+        if current.blocked_on:
+            notes.append(f"blocked on {current.blocked_on}")
+        if self._repair_reminder:
+            notes.append(self._repair_reminder)
+        return "\n".join([line, *indented(notes)])
 
     def lines(self) -> list[str]:
         """Format the live display for an 80-column terminal."""
-        now = self.figures()
-        shed = f"   shed {now['shed']:,.0f}/s" if self._stream.policy == "shed" else ""
-        name = next(name for minimum, name in PRESSURE if now["pressure"] >= minimum)
-        latency = "  ".join(f"{name} {in_ms(now[name])}" for name in PERCENTILES)
-        rows = [
-            f"{self._name}: {self._progress()}",
-            f"rate      in {now['in']:,.0f}/s   out {now['out']:,.0f}/s{shed}",
-            f"lag       {plural(now['lag'], 'file')} in flight, oldest {now['oldest']:.2f} s",
+        current = self.figures()
+        rates = f"in {current.sending_rate:,.0f}/s   out {current.counting_rate:,.0f}/s"
+        if self._stream.policy == "shed":
+            rates += f"   shed {current.shedding_rate:,.0f}/s"
+
+        in_flight = plural(current.in_flight, "file")
+        latency = "  ".join(f"{name} {in_ms(value)}" for name, value in current.latency_ms.items())
+        pressure = _pressure_label(current.pressure)
+        workers = plural(current.workers, "worker")
+        lines = [
+            f"{self._name}: {self._elapsed_time()}",
+            f"rate      {rates}",
+            f"lag       {in_flight} in flight, oldest {current.oldest_seconds:.2f} s",
             f"latency   {latency}",
-            f"pressure  {name} (files held back {now['pressure']:.0%} of the time)",
-            f"cluster   {plural(now['workers'], 'worker')}, Redis {format_size(now['memory'])}",
+            f"pressure  {pressure} (files held back {current.pressure:.0%} of the time)",
+            f"cluster   {workers}, Redis {format_size(current.redis_memory)}",
         ]
-        if now["waits"]:
-            rows.append(f"blocked   {now['waits']}")
-        rows += filter(None, [self._notice])
+
+        if current.blocked_on:
+            lines.append(f"blocked   {current.blocked_on}")
+        if self._repair_reminder:
+            lines.append(self._repair_reminder)
+        return lines + self._fault_lines()
+
+    def _fault_lines(self) -> list[str]:
+        """List the first few active faults."""
+        lines = []
         for host, fault in self.faults[:SHOWN_FAULTS]:
-            target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
-            left = f"{fault['seconds_left']:.0f} s left"
-            rows.append(f"fault     {host}{target}: {fault['text']}, {left}")
-        if more := len(self.faults[SHOWN_FAULTS:]):
-            rows.append(f"          and {more} more")
-        return rows
+            is_aimed_at_process = fault["target"] != fault["id"]
+            subject = f"{host} {fault['target']}" if is_aimed_at_process else host
+            remaining = f"{fault['seconds_left']:.0f} s left"
+            lines.append(f"fault     {subject}: {fault['text']}, {remaining}")
+
+        if hidden := self.faults[SHOWN_FAULTS:]:
+            lines.append(f"          and {len(hidden)} more")
+        return lines
+
+
+def _repair_reminder(progress: Progress) -> str:
+    """Return a reminder to run read-repair if the stream cannot finish without it, or else ""."""
+    state = progress.state
+    if state and state.needs_repair:
+        return with_program_name(format_wait(state.waits_for[0]))
+    return ""
+
+
+def _latency_percentiles(samples: Iterable[Sample]) -> dict[str, float | None]:
+    histograms = [sample.get("latency", {}).get("total", {}) for sample in samples]
+    combined = merged(cast(list[Histogram], histograms))  # JSON has turned the keys into strings
+    return {name: percentile(combined, percent) for name, percent in PERCENTILES.items()}
+
+
+def _redis_memory(sample: Sample) -> int:
+    return sample["redis"]["memory"] if sample["redis"] else 0
+
+
+def _first_trouble(samples: Iterable[Sample]) -> str:
+    for sample in samples:
+        if trouble := sample.get("trouble"):
+            return f"{sample['host']}: {trouble}"
+    return ""
+
+
+def _pressure_label(blocked_fraction: float) -> str:
+    if blocked_fraction >= HIGH_PRESSURE:
+        return "high"
+    return "low" if blocked_fraction >= LOW_PRESSURE else "none"
 
 
 def in_ms(value: float | None) -> str:
-    return "-" if value is None else f"{value:,.0f} ms" if value >= 10 else f"{value:.1f} ms"
+    """Format a latency in milliseconds, or a dash if it was not measured."""
+    return "-" if value is None else f"{_format_measurement(value)} ms"
+
+
+def _format_measurement(value: float) -> str:
+    """Format a number, with a decimal place only if it has a single digit."""
+    return f"{value:,.0f}" if value >= 10 else f"{value:.1f}"
 
 
 @contextmanager
 def reporter(cluster: JobHosts, spec: JobSpec, out: TextIO) -> Iterator[Callable[[Progress], None]]:
     """Yield a function that shows each progress update."""
-    view, stop = StreamView(spec), threading.Event()
-    if not out.isatty():
-        printed = time.monotonic()
+    view = StreamView(spec)
+    if out.isatty():
+        with _live_display(cluster, view, out) as show:
+            yield show
+    else:
+        yield _line_printer(view, out)
 
-        def print_line(progress: Progress) -> None:
-            nonlocal printed
-            if view.update(progress) and time.monotonic() - printed >= LINE_SECONDS:
-                printed = time.monotonic()
-                print(view.line(), file=out, flush=True)
 
-        yield print_line
-        return
+def _line_printer(view: StreamView, out: TextIO) -> Callable[[Progress], None]:
+    """Return a function that prints a line about every LINE_SECONDS, when it gets new samples."""
+    next_line = Deadline(LINE_SECONDS)
+
+    def print_line(progress: Progress) -> None:
+        nonlocal next_line
+        has_new_samples = view.update(progress)
+        if has_new_samples and next_line.has_passed:
+            next_line = Deadline(LINE_SECONDS)
+            print(view.line(), file=out, flush=True)
+
+    return print_line
+
+
+@contextmanager
+def _live_display(
+    cluster: JobHosts, view: StreamView, out: TextIO
+) -> Iterator[Callable[[Progress], None]]:
+    """Yield a function that redraws a stream's measurements and active faults on a terminal."""
     from rich.console import Console  # noqa: PLC0415 - only needed on a terminal
     from rich.live import Live  # noqa: PLC0415
     from rich.text import Text  # noqa: PLC0415
 
-    def update_faults() -> None:
-        for _ in pacing.ticks(FAULTS_SECONDS, stop):
-            by_host, _ = split_results(cluster.each(lambda host: cluster.call(host, ListFaults())))
-            view.faults = [(host, fault) for host, faults in by_host.items() for fault in faults]
-
-    threading.Thread(target=update_faults, name="faults", daemon=True).start()
+    stop = threading.Event()
+    poller = threading.Thread(
+        target=_poll_faults, args=(cluster, view, stop), name="faults", daemon=True
+    )
+    poller.start()
     try:
         with Live(console=Console(file=out), refresh_per_second=4) as live:
 
@@ -187,6 +306,18 @@ def reporter(cluster: JobHosts, spec: JobSpec, out: TextIO) -> Iterator[Callable
             yield show
     finally:
         stop.set()
+
+
+def _poll_faults(cluster: JobHosts, view: StreamView, stop: threading.Event) -> None:
+    """Keep the view's list of active faults up to date until ``stop`` is set."""
+    for _ in pacing.ticks(FAULTS_SECONDS, stop):
+        by_host, _errors = split_results(
+            cluster.each(lambda host: cluster.call(host, ListFaults()))
+        )
+        view.faults = [(host, fault) for host, faults in by_host.items() for fault in faults]
+
+
+# The final statistics.
 
 
 class StreamFigures(TypedDict, total=False):
@@ -228,35 +359,44 @@ class StreamFigures(TypedDict, total=False):
 
 
 def figures(spec: JobSpec, progress: Progress, recorded: RunData) -> StreamFigures:
+    """Compute a finished stream's statistics from the hosts' outcomes and measurements."""
     rows = recorded.rows
-    last = [host_rows[-1] for host_rows in rows.values() if len(host_rows) > 1]
-    active = [row["at"] for host_rows in rows.values() for row in _active(host_rows, "committed")]
-    latency = latencies(rows)
-    overall = {f"{name}_ms": percentile(latency["total"], p) for name, p in PERCENTILES.items()}
-    by_stage = {f"{part}_p99_ms": percentile(latency[part], 99.0) for part in PARTS}
-    files = sum(row["committed"] for row in last)
-    took = max(active) - min(active) if active else 0.0
-    due, shed = seconds_due(spec, rows), sum(row["shed"] for row in last)
+    # Each host's first row only has the counters' initial values.
+    final_rows = [host_rows[-1] for host_rows in rows.values() if len(host_rows) > 1]
+    files = sum(row["committed"] for row in final_rows)
+    shed = sum(row["shed"] for row in final_rows)
+
+    counting_times = _times_around_increases(rows, "committed")
+    counting_seconds = max(counting_times) - min(counting_times) if counting_times else 0.0
+    sending_seconds = seconds_due(spec, rows)
+    events = recorded.events(recorded.end)
+
     return {
         "complete": not shed and progress.complete,
         "files": files,
         "shed": shed,
         "unsent": progress.uncounted("unsent"),
-        "unmeasured": sorted(recorded.missing.keys() | set(progress.away)),
-        "seconds": took,
-        "rate": files / due if due else 0.0,
-        "waited": max((row["waited"] for row in last), default=0.0),
-        "latency": overall | by_stage,
-        "stats": {
-            key: progress.stats[key]
-            for key in ("takeovers", "speculations", "duplicates", "failures")
-        },
-        "losses": losses(progress.outcomes.values()),
-        "recoveries": stream_recovery.recoveries(
-            seconds(rows), recorded.events(recorded.end), recorded.start
-        ),
+        "unmeasured": sorted({*recorded.missing, *progress.away}),
+        "seconds": counting_seconds,
+        "rate": files / sending_seconds if sending_seconds else 0.0,
+        "waited": max((row["waited"] for row in final_rows), default=0.0),
+        "latency": _latency_figures(rows),
+        "stats": {key: progress.stats[key] for key in STREAM_STATS},
+        "losses": total_losses(progress.outcomes.values()),
+        "recoveries": stream_recovery.recoveries(seconds(rows), events, recorded.start),
         "missing": dict(recorded.missing),
     }
+
+
+def _latency_figures(rows: Mapping[str, Sequence[Row]]) -> dict[str, float | None]:
+    """Return the percentiles of the total latency, and the p99 of each stage."""
+    histograms = latencies(rows)
+    overall = {
+        f"{name}_ms": percentile(histograms["total"], percent)
+        for name, percent in PERCENTILES.items()
+    }
+    by_stage = {f"{stage}_p99_ms": percentile(histograms[stage], 99.0) for stage in PARTS}
+    return overall | by_stage
 
 
 def seconds_due(spec: JobSpec, rows: Mapping[str, Sequence[Row]]) -> float:
@@ -266,58 +406,71 @@ def seconds_due(spec: JobSpec, rows: Mapping[str, Sequence[Row]]) -> float:
     is therefore capped at the stream's scheduled duration.
     """
     assert spec.stream  # noqa: S101 - narrows the type
-    stream, schedule = spec.stream, spec.stream.schedule
-    ends = [row["at"] for host_rows in rows.values() for row in _active(host_rows, "due")]
-    lengths = [max(ends, default=schedule.begins) - schedule.begins]
+    schedule = spec.stream.schedule
+    last_due = max(_times_around_increases(rows, "due"), default=schedule.begins)
+    duration = last_due - schedule.begins
     if schedule.seconds:
-        lengths.append(schedule.seconds)
-    if not (stream.watch or schedule.ramp_seconds or schedule.poisson):
-        due = [host_rows[-1].get("due", 0) for host_rows in rows.values()]
-        senders = sum(number > 0 for number in due)  # they all send at the same rate
-        lengths.append(sum(due) * len(spec.origins) / (max(1, senders) * schedule.rate))
-    return max(0.0, min(lengths))
+        duration = min(duration, schedule.seconds)
+
+    has_constant_rate = not (spec.stream.watch or schedule.ramp_seconds or schedule.poisson)
+    if has_constant_rate:
+        # The number of files then gives the duration. Each origin has an equal share of the rate,
+        # but one without files does not use its share.
+        files_by_host = [host_rows[-1].get("due", 0) for host_rows in rows.values()]
+        senders = max(1, sum(files > 0 for files in files_by_host))
+        scheduled = sum(files_by_host) * len(spec.origins) / (senders * schedule.rate)
+        duration = min(duration, scheduled)
+    return max(0.0, duration)
 
 
-def _active(rows: Sequence[Row], counter: str) -> Iterable[Row]:
-    """Yield the rows immediately before and after each increase in a counter."""
-    for before, row in pairwise(rows):
-        if row[counter] > before.get(counter, 0):
-            yield before
-            yield row
+def _times_around_increases(rows: Mapping[str, Sequence[Row]], counter: str) -> list[float]:
+    """Return the times of the measurements just before and after each increase in a counter."""
+    times = []
+    for host_rows in rows.values():
+        for before, after in pairwise(host_rows):
+            if after[counter] > before.get(counter, 0):
+                times += [before["at"], after["at"]]
+    return times
 
 
 def lines(name: str, result: StreamFigures, progress: Progress) -> list[str]:
     """Format the summary of a finished stream."""
-    latency = result["latency"]
-    state = final_state(result["complete"], result["unsent"])
-    files, took = plural(result["files"], "file"), format_duration(result["seconds"])
-    rate = f"{result['rate']:,.{0 if result['rate'] >= 10 else 1}f}/s"
-    rows = [
-        f"stream {name}: {state}, {files} at {rate}, counted in {took}",
-        "latency " + ", ".join(f"{p} {in_ms(latency[f'{p}_ms'])}" for p in PERCENTILES),
-        "p99 by stage: " + ", ".join(f"{p} {in_ms(latency[f'{p}_p99_ms'])}" for p in PARTS),
-    ]
-    rows += [f"No measurements from {host}: {why}" for host, why in result["missing"].items()]
-    if result["waited"] >= 0.1:
-        rows.append(
+    summary = [_headline(name, result), *_latency_lines(result["latency"])]
+    for host, error in result["missing"].items():
+        summary.append(f"No measurements from {host}: {error}")
+
+    if result["waited"] >= NOTABLE_WAIT_SECONDS:
+        summary.append(
             f"Sending was blocked for {format_duration(result['waited'])} because too many files "
             "were in flight or Redis was unavailable."
         )
-    rows += uncounted_lines(result["shed"], result["unsent"])
+
+    summary += uncounted_lines(result["shed"], result["unsent"])
     if result["unmeasured"]:
         hosts = format_list(result["unmeasured"])
-        rows.append(f"These figures exclude the files sent by {hosts}, which did not respond.")
-    if incidents := events(result["stats"], result["losses"]):
-        rows.append(incidents)
-    rows += replica_drift.repair_texts(replica_drift.repairs(progress.outcomes))
-    return (
-        rows
-        + dead_lines(progress)
-        + [stream_recovery.line(fault) for fault in result["recoveries"]]
-    )
+        summary.append(f"These figures exclude the files sent by {hosts}, which did not respond.")
+
+    summary += incident_lines(progress, result["stats"], result["losses"])
+    summary += dead_lines(progress)
+    summary += [stream_recovery.line(recovery) for recovery in result["recoveries"]]
+    return summary
 
 
-def window_table(windows: Iterable[Answer]) -> object:
+def _headline(name: str, result: StreamFigures) -> str:
+    state = final_state(result["complete"], result["unsent"])
+    files = plural(result["files"], "file")
+    rate = _format_measurement(result["rate"])
+    duration = format_duration(result["seconds"])
+    return f"stream {name}: {state}, {files} at {rate}/s, counted in {duration}"
+
+
+def _latency_lines(latency: Mapping[str, float | None]) -> list[str]:
+    overall = ", ".join(f"{name} {in_ms(latency[f'{name}_ms'])}" for name in PERCENTILES)
+    by_stage = ", ".join(f"{stage} {in_ms(latency[f'{stage}_p99_ms'])}" for stage in PARTS)
+    return [f"latency {overall}", f"p99 by stage: {by_stage}"]
+
+
+def window_table(windows: Iterable[Window | Answer]) -> object:
     """Return a table of a stream's windows."""
     from rich.table import Table  # noqa: PLC0415 - slow to import
     from rich.text import Text  # noqa: PLC0415
@@ -326,10 +479,16 @@ def window_table(windows: Iterable[Answer]) -> object:
     for column in ("seconds", "files", "late", "missing"):
         table.add_column(column, justify="right", no_wrap=True)
     table.add_column("most frequent words")
+
     for window in windows:
-        words = ", ".join(f"{printable(word)} {count:,}" for word, count in window["words"])
-        span = f"{window['from']:g} to {window['to']:g}"
         # Windows are stored as JSON and reported as they are, so old ones have no "missing" key.
-        numbers = (window["inputs"], window["late"], window.get("missing", 0))
-        table.add_row(span, *(f"{number:,}" for number in numbers), Text(words))
+        missing = window.get("missing", 0)
+        words = ", ".join(f"{printable(word)} {count:,}" for word, count in window["words"])
+        table.add_row(
+            f"{window['from']:g} to {window['to']:g}",
+            f"{window['inputs']:,}",
+            f"{window['late']:,}",
+            f"{missing:,}",
+            Text(words),
+        )
     return table

@@ -36,8 +36,11 @@ def read_top_words(cluster: JobHosts, job: str, limit: int, best: Container[str]
     A limit of 0 returns no words, and ALL_WORDS returns all of them.
     """
     hosts = sorted(cluster.inventory.replicas, key=lambda host: host.name not in best)
-    number = 0 if limit == ALL_WORDS else max(1, limit)  # hosts treat 0 as unlimited
-    answer = ask_top(cluster, job, number, hosts)
+    if limit == ALL_WORDS:
+        return ask_top(cluster, job, 0, hosts)
+
+    # Hosts treat 0 as unlimited. To get the job's state without any words, ask for one and drop it.
+    answer = ask_top(cluster, job, max(1, limit), hosts)
     return answer if limit else answer | {"words": []}
 
 
@@ -49,12 +52,13 @@ def ask_top(
     A long list is returned as a WordList, which supports only iteration and `len`. Callers of
     `faultline.Cluster` always get an ordinary list.
     """
-    in_groups = StreamTop(job=job, limit=limit, repair=repair, groups=True)
+    is_short = 0 < limit <= SHORT_LIST
+    stream_request = StreamTop(job=job, limit=limit, repair=repair, groups=True)
 
     def ask(host: Host) -> TopWords:
-        if not 0 < limit <= SHORT_LIST:
+        if not is_short:
             # An outdated host can only send the whole list at once.
-            with suppress(OutdatedHost), word_stream(cluster, host, in_groups) as stream:
+            with suppress(OutdatedHost), word_stream(cluster, host, stream_request) as stream:
                 return cast(TopWords, {**stream.header, "words": WordList(stream.parts)})
         return cluster.call(host, ReadTop(job=job, limit=limit, repair=repair))
 
@@ -81,11 +85,12 @@ def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[W
         for line in cast(Iterator[WordGroup], stream.parts):
             received += len(line["words"])
             yield line["count"], line["words"]
+
         if received != stream.rows:
             reason = f"Expected {stream.rows:,} words, but received {received:,}. Try again."
             raise HostError(host.name, reason)
 
-    with _lines(host, cluster.follow(host, request)) as stream:
+    with _read_header(host, cluster.follow(host, request)) as stream:
         yield WordStream(stream.header, stream.rows, groups())
 
 
@@ -100,42 +105,61 @@ def tsv_stream(cluster: JobHosts, host: Host, request: StreamTsv) -> Iterator[Wo
         except EOFError:
             raise HostError(host.name, "Some of the words did not arrive. Try again.") from None
 
-    with _lines(host, cluster.follow(host, request, request.replace(raw=True))) as stream:
+    lines = cluster.follow(host, request, local=request.replace(raw=True))
+    with _read_header(host, lines) as stream:
         yield WordStream(stream.header, stream.rows, chunks())
 
 
 @contextmanager
-def _lines(host: Host, lines: Generator[Any, None, None]) -> Iterator[WordStream[Any]]:
+def _read_header(host: Host, lines: Generator[Any, None, None]) -> Iterator[WordStream[Any]]:
+    """Separate the first line of a host's reply from the rest, and end the request afterward."""
     with closing(lines):
-        if (header := next(lines, None)) is None:
+        header = next(lines, None)
+        if header is None:
             raise HostError(host.name, "The command ended without a response. Try again.")
-        rows = cast(dict[str, int], header).pop("rows")
-        yield WordStream(cast(TopWords, header), rows, lines)
+
+        rows = header.pop("rows")
+        yield WordStream(header, rows, lines)
+
+
+class _PackedGroup(NamedTuple):
+    """The words that share a count, serialized with marshal."""
+
+    occurrences: int
+    size: int
+    words: bytes
 
 
 class WordList(LongList):
     """(word, count) pairs, stored in about a fifth of the memory that a list would need."""
 
     def __init__(self, groups: Iterable[Group]) -> None:
-        self._groups = [(count, len(words), marshal.dumps(words)) for count, words in groups]
+        self._groups = [
+            _PackedGroup(count, len(words), marshal.dumps(words)) for count, words in groups
+        ]
 
     def __len__(self) -> int:
-        return sum(size for _, size, _ in self._groups)
+        return sum(group.size for group in self._groups)
 
     def __iter__(self) -> Iterator[tuple[str, int]]:
         return chain.from_iterable(zip(words, repeat(count)) for count, words in self.groups())
 
     def counts(self) -> set[int]:
-        return {count for count, _, _ in self._groups}
+        """Return the distinct counts, without unpacking any words."""
+        return {group.occurrences for group in self._groups}
 
     def groups(self) -> Iterator[Group]:
-        for count, _, words in self._groups:
-            yield count, marshal.loads(words)  # noqa: S302 - written by the constructor
+        for group in self._groups:
+            words = marshal.loads(group.words)  # noqa: S302 - written by the constructor
+            yield group.occurrences, words
 
     def json_items(self) -> Iterator[str]:
+        """Yield each group as JSON pairs, such as `["a", 2], ["b", 2]`."""
         for count, words in self.groups():
-            items = json.dumps(words, separators=(f", {count}], [", ""))[1:-1]
-            yield f"[{items}, {count}]"
+            # Encoding pairs one by one is slow, so have the separator end one and start the next.
+            separator = f", {count}], ["
+            array = json.dumps(words, separators=(separator, ""))
+            yield f"{array.removesuffix(']')}, {count}]"
 
 
 def counts_of(words: Iterable[tuple[str, int]]) -> set[int]:
@@ -150,13 +174,21 @@ def groups_of(words: Iterable[tuple[str, int]]) -> Iterator[Group]:
 
 def table(words: list[tuple[str, int]]) -> Iterator[object]:
     """Yield the parts of a table of (word, count) pairs."""
-    if len(words) > SHORT_LIST:  # rich lays out only a few thousand rows per second
-        width = max(len("count"), len(f"{max(counts_of(words)):,}"))
-        yield f"{'count':>{width}}  word"
-        for count, group in groups_of(words):
-            yield plain_rows(f"{count:>{width},}  ", group)
-    else:
-        yield word_table(words) if words else "No words have been counted."
+    if not words:
+        yield "No words have been counted."
+    elif len(words) <= SHORT_LIST:
+        yield word_table(words)
+    else:  # rich lays out only a few thousand rows per second
+        yield from _plain_table(words)
+
+
+def _plain_table(words: Iterable[tuple[str, int]]) -> Iterator[object]:
+    """Yield the parts of a table without borders."""
+    highest_count = max(counts_of(words))
+    width = max(len("count"), len(f"{highest_count:,}"))
+    yield f"{'count':>{width}}  word"
+    for count, group in groups_of(words):
+        yield plain_rows(f"{count:>{width},}  ", group)
 
 
 def word_table(rows: Iterable[tuple[str, int]]) -> object:
@@ -174,5 +206,9 @@ def word_table(rows: Iterable[tuple[str, int]]) -> object:
 
 def plain_rows(prefix: str, words: list[str]) -> Verbatim:
     """Format one line per word, each starting with ``prefix``."""
-    shown = [w if 0 < len(w) <= SHOWN_WORD and w.isprintable() else printable(w) for w in words]
+    # Most words need no escaping, and checking that here is much faster than calling `printable`.
+    shown = [
+        word if 0 < len(word) <= SHOWN_WORD and word.isprintable() else printable(word)
+        for word in words
+    ]
     return Verbatim(prefix + f"\n{prefix}".join(shown))

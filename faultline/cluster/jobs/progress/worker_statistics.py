@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 import textwrap
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from statistics import median
 from typing import NamedTuple, TextIO, TypedDict
 
@@ -60,53 +60,88 @@ def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> 
     """
     workers = []
     for process in snapshot["processes"]:
-        if not (name := process["name"]).startswith("worker-"):
+        name = process["name"]
+        if not name.startswith("worker-"):
             continue
-        log = [Batch(*row) for row in (snapshot["work"] or {}).get(name, ()) if row[0] == job]
-        # Injecting or healing a fault changes the throughput, so ignore earlier batches.
-        changes = (f["ended"] or f["began"] for f in snapshot["past_faults"] if f["target"] == name)
-        since = max([snapshot["at"] - RECENT_SECONDS, *changes])
+
+        batches = _batches_of_job(snapshot, name, job)
         faults = [fault["text"] for fault in snapshot["faults"] if fault["target"] == name]
-        worker = _worker(host, name, log, process["memory"], faults)
-        if snapshot["work"] is None:
+        worker = _averages(host, name, batches, process["memory"], faults)
+        if snapshot["work"] is None:  # an old host, which keeps no logs
             worker["splits"] = None
-        if not has_ended:  # use medians, because running this command slows down a few batches
-            recent = [batch for batch in log if batch.ended > since and batch.seconds]
-            worker["speed"] = _median(batch.bytes / batch.seconds for batch in recent)
-            worker["cpu"] = _median(100 * batch.cpu_seconds / batch.seconds for batch in recent)
+        if not has_ended:
+            _use_current_rates(worker, batches, since=_steady_since(snapshot, name))
         workers.append(worker)
     return workers
+
+
+def _batches_of_job(snapshot: Snapshot, worker: str, job: str) -> list[Batch]:
+    logs = snapshot["work"] or {}
+    batches = [Batch(*row) for row in logs.get(worker, ())]
+    return [batch for batch in batches if batch.job == job]
+
+
+def _steady_since(snapshot: Snapshot, worker: str) -> float:
+    """Return the Unix time from which to measure a worker's current throughput.
+
+    Injecting or healing a fault changes the throughput, so batches from before that are ignored.
+    """
+    since = snapshot["at"] - RECENT_SECONDS
+    for fault in snapshot["past_faults"]:
+        if fault["target"] == worker:
+            since = max(since, fault["ended"] or fault["began"])
+    return since
+
+
+def _use_current_rates(worker: Worker, batches: Sequence[Batch], since: float) -> None:
+    """Replace a worker's average speed and CPU usage with those of its recent batches."""
+    recent = [batch for batch in batches if batch.ended > since and batch.seconds]
+
+    # Use medians, because running this command slows down a few batches.
+    worker["speed"] = _median([batch.bytes / batch.seconds for batch in recent])
+    worker["cpu"] = _median([100 * batch.cpu_seconds / batch.seconds for batch in recent])
+
+
+def _median(values: Sequence[float]) -> float | None:
+    """Return the median, or None if there are no values or it is too small to measure."""
+    if not values:
+        return None
+    return median(values) or None
 
 
 def of_run(run: RunData) -> list[Worker]:
     """Return worker statistics for a finished job from all reachable hosts."""
     workers = []
-    for host, answer in run.work.items():
-        work, memory = answer["work"], answer["memory"]
-        for name in sorted(work | memory, key=lambda name: (len(name), name)):
-            log = [Batch(*work[name])] if name in work else []
-            workers.append(_worker(host, name, log, memory.get(name), run.faults(host, name)))
+    for host, reply in run.work.items():
+        totals = reply["work"]
+        memory = reply["memory"]
+        # Sort by length first, so that worker-10 comes after worker-9.
+        names = sorted(totals.keys() | memory.keys(), key=lambda name: (len(name), name))
+        for name in names:
+            batches = [Batch(*totals[name])] if name in totals else []
+            workers.append(_averages(host, name, batches, memory.get(name), run.faults(host, name)))
+
     # The logs may no longer cover an old job.
-    return workers if any(worker["splits"] for worker in workers) else []
+    has_statistics = any(worker["splits"] for worker in workers)
+    return workers if has_statistics else []
 
 
-def _worker(
-    host: str, name: str, log: Sequence[Batch], memory: int | None, faults: list[str]
+def _averages(
+    host: str, name: str, batches: Sequence[Batch], memory: int | None, faults: list[str]
 ) -> Worker:
-    seconds, cpu = sum(batch.seconds for batch in log), sum(batch.cpu_seconds for batch in log)
+    """Return a worker's statistics, averaged over all of the given batches."""
+    seconds = sum(batch.seconds for batch in batches)
+    cpu_seconds = sum(batch.cpu_seconds for batch in batches)
+    counted_bytes = sum(batch.bytes for batch in batches)
     return Worker(
         host=host,
         name=name,
-        splits=sum(batch.splits for batch in log),
-        speed=sum(batch.bytes for batch in log) / seconds if seconds else None,
-        cpu=100 * cpu / seconds if cpu and seconds else None,
+        splits=sum(batch.splits for batch in batches),
+        speed=counted_bytes / seconds if seconds else None,
+        cpu=100 * cpu_seconds / seconds if cpu_seconds and seconds else None,
         memory=memory,
         faults=faults,
     )
-
-
-def _median(values: Iterable[float]) -> float | None:
-    return median([*values] or [0.0]) or None
 
 
 def lines(workers: Sequence[Worker], out: TextIO | None = None) -> list[str]:
@@ -116,21 +151,31 @@ def lines(workers: Sequence[Worker], out: TextIO | None = None) -> list[str]:
     """
     if not workers:
         return []
-    rows = [
-        (
-            f"{worker['host']} {worker['name']}",
-            "?" if worker["splits"] is None else f"{worker['splits']:,}",
-            "-" if worker["speed"] is None else f"{format_size(worker['speed'])}/s",
-            "-" if worker["cpu"] is None else f"{worker['cpu']:.0f}%",
-            "-" if worker["memory"] is None else f"{worker['memory'] / 1e6:.0f} MB",
-            "; ".join(worker["faults"]),
-        )
-        for worker in workers
-    ]
+
     heading = ("worker", "splits", "throughput", "CPU", "memory", "fault")
-    table = columns([heading, *rows], "<>>>><")
-    start, width = table[0].index("fault"), shutil.get_terminal_size().columns
-    if not (out and out.isatty()) or width - start < MIN_FAULT_WIDTH:
+    table = columns([heading, *map(_cells, workers)], "<>>>><")
+    if out and out.isatty():
+        return _wrap_fault_column(table)
+    return table
+
+
+def _cells(worker: Worker) -> tuple[str, ...]:
+    """Format a worker's row of the table."""
+    name = f"{worker['host']} {worker['name']}"
+    splits = "?" if worker["splits"] is None else f"{worker['splits']:,}"
+    speed = "-" if worker["speed"] is None else f"{format_size(worker['speed'])}/s"
+    cpu = "-" if worker["cpu"] is None else f"{worker['cpu']:.0f}%"
+    memory = "-" if worker["memory"] is None else f"{worker['memory'] / 1e6:.0f} MB"
+    return name, splits, speed, cpu, memory, "; ".join(worker["faults"])
+
+
+def _wrap_fault_column(table: list[str]) -> list[str]:
+    """Wrap the table's last column at the edge of the terminal, if there is enough room."""
+    column_start = table[0].index("fault")
+    width = shutil.get_terminal_size().columns
+    if width - column_start < MIN_FAULT_WIDTH:
         return table
-    wrapper = textwrap.TextWrapper(width, subsequent_indent=" " * start, break_on_hyphens=False)
+
+    indent = " " * column_start
+    wrapper = textwrap.TextWrapper(width, subsequent_indent=indent, break_on_hyphens=False)
     return [line for row in table for line in wrapper.wrap(row)]

@@ -1,0 +1,201 @@
+"""Format the tables that `fab status --all` adds below the summary."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from rich.text import Text
+
+from faultline.cluster.observe.cluster_status import ReplicaStatus, Status
+from faultline.cluster.observe.job_details import hosts_cut_off_from
+from faultline.cluster.observe.status_screen import blocked_links, role_label, screen_line
+from faultline.cluster.wc_client.replica_drift import repair_texts
+from faultline_common.reporting.formats import columns, format_age, format_checkpoint, format_size
+from faultline_common.wording import plural
+from wc.protocol.replies import CheckpointFacts, RepairStats
+
+#: Errors older than this only appear in the JSON output.
+ERROR_SECONDS = 60.0
+
+
+def details(status: Status) -> list[Text]:
+    """Return the lines that `--all` adds, with a blank line before each section."""
+    sections = [
+        _origin_table(status),
+        _link_table(status),
+        _redis_table(status),
+        _server_table(status),
+        _maintenance_lines(status),
+        _process_table(status),
+    ]
+    lines = []
+    for section in sections:
+        if section:
+            lines += [Text(), *section]
+    return lines
+
+
+def _table(heading: list[str], rows: list[list[str]], alignment: str) -> list[Text]:
+    """Format a table with a bold heading, or return no lines if it has no rows."""
+    if not rows:
+        return []
+    heading_line, *row_lines = columns([heading, *rows], alignment)
+    return [screen_line(heading_line, "bold"), *map(screen_line, row_lines)]
+
+
+def _origin_table(status: Status) -> list[Text]:
+    """Show the progress of the splits that each host queues, and the repairs so far."""
+    job = status["job"]
+    if not job:
+        return []
+
+    rows = []
+    for name, origin in job["origins"].items():
+        total = "enqueueing" if origin["total"] is None else f"{origin['total']:,}"
+        rows.append([name, total, f"{origin['applied']:,}", f"{origin['dead']:,}"])
+
+    heading = ["queued by", f"{status['unit']}s", "applied", "failed"]
+    repairs = [screen_line(text) for text in repair_texts(job["repairs"])]
+    return _table(heading, rows, "<>>>") + repairs
+
+
+def _link_table(status: Status) -> list[Text]:
+    """Show which hosts can connect to which, unless all of them can."""
+    if not blocked_links(status):
+        return []
+
+    links = status["reachability"]
+    destinations = list(dict.fromkeys(name for reached in links.values() for name in reached))
+    rows = []
+    for source, reached in links.items():
+        cells = ["yes" if reached.get(destination) else "no" for destination in destinations]
+        rows.append([source, *cells])
+
+    heading = ["from workers on" if status["replicas"] else "from"]
+    heading += [f"to {destination}" for destination in destinations]
+    note = screen_line("A link that is very slow is also shown as `no`.", "dim")
+    return [*_table(heading, rows, "<" * len(heading)), note]
+
+
+def _redis_table(status: Status) -> list[Text]:
+    """Show the Redis server behind each reachable replica."""
+    rows = []
+    for name, replica in status["replicas"].items():
+        redis = replica["redis"]
+        if not replica["reachable"] or not redis:
+            continue
+
+        # Every independent replica is a master, so that role is not worth showing.
+        role = "" if redis["role"] == "master" else redis["role"]
+        version = f"{redis['version']} {role}".strip()
+        rows.append([name, version, format_size(redis["memory"]), published_label(replica)])
+    return _table(["replica", "redis", "memory", "published"], rows, "<<><")
+
+
+def published_label(replica: ReplicaStatus) -> str:
+    """Say whether a replica has published its counts, or how many words if it left some out."""
+    if not replica["published"]:
+        return "no"
+
+    extent = replica["extent"]
+    if extent and extent["words"] < extent["distinct"]:
+        return f"{extent['words']:,} of {extent['distinct']:,}"
+    return "yes"
+
+
+def _server_table(status: Status) -> list[Text]:
+    """Show the servers that Sentinel manages."""
+    rows = []
+    for server in status["servers"]:
+        lag = "-" if server["lag"] is None else format_size(server["lag"])
+        sentinel = "up" if server["sentinel"] else "unreachable"
+        rows.append([server["host"], role_label(server), lag, sentinel])
+    return _table(["server", "role", "lag", "sentinel"], rows, "<<><")
+
+
+def _maintenance_lines(status: Status) -> list[Text]:
+    """Report on background repair, checkpoints and recent errors."""
+    texts = []
+    if status["repair"]:
+        texts.append(background_repair_line(status["repair"]))
+    texts += [checkpoint_line(host, history) for host, history in status["checkpoints"].items()]
+    texts += error_lines(status)
+    return [screen_line(text) for text in texts]
+
+
+def background_repair_line(totals_by_host: Mapping[str, RepairStats]) -> str:
+    """Describe how much data each host's background repair process has copied so far."""
+    parts = []
+    for host, totals in totals_by_host.items():
+        if not totals["missing"]:
+            continue
+
+        part = f"{host} copied {format_size(totals['bytes'])}"
+        if totals["copied"]:  # zero if only compacted totals were copied
+            part += f" ({plural(totals['copied'], 'split')})"
+        if totals["dropped"]:
+            part += f", deferred {totals['dropped']:,} to later rounds"
+        parts.append(part)
+
+    summary = "; ".join(parts) or "nothing copied so far"
+    return f"background repair: {summary}"
+
+
+def checkpoint_line(host: str, history: Sequence[CheckpointFacts]) -> str:
+    """Describe a host's latest checkpoint and any recent checkpoint failures."""
+    successes = [checkpoint for checkpoint in history if not checkpoint["error"]]
+    failures = [checkpoint for checkpoint in history if checkpoint["error"]]
+
+    if successes:
+        latest = successes[-1]
+        age = format_age(latest["seconds_ago"])
+        line = f"{host}: checkpoint {age} ago, {format_checkpoint(latest)}"
+    else:
+        line = f"{host}: no checkpoint"
+
+    if failures:
+        latest = failures[-1]
+        age = format_age(latest["seconds_ago"])
+        line += f"; {len(failures)} of {len(history)} failed,"
+        line += f" most recently {age} ago: {latest['error']}"
+    return line
+
+
+def error_lines(status: Status) -> list[str]:
+    """Format recent errors, with one line per replica and kind of error."""
+    lines = []
+    for replica, errors_by_kind in sorted(status["errors"].items()):
+        subject = f"replica {replica}"
+        if _has_recovered(status, replica):
+            subject += " (recovered)"
+
+        for kind, error in sorted(errors_by_kind.items()):
+            if error["seconds_ago"] < ERROR_SECONDS:
+                lines.append(
+                    f"{subject}: {plural(error['count'], 'call')} failed with {kind}. "
+                    f"Last error, {error['seconds_ago']:.0f} s ago: {error['text']}"
+                )
+    return lines
+
+
+def _has_recovered(status: Status, name: str) -> bool:
+    """Return True if a replica accepts writes and every host can reach it."""
+    replica = status["replicas"].get(name)
+    if not replica or not replica["reachable"] or replica["refuses"]:
+        return False
+    return not hosts_cut_off_from(name, status["reachability"])
+
+
+def _process_table(status: Status) -> list[Text]:
+    """List every process on every host."""
+    rows = []
+    for name, host in status["hosts"].items():
+        for process in host["processes"]:
+            restarts = str(process["restarts"])
+            state = f"{process['state']} {process['detail']}"
+            rows.append(
+                [name, host["address"], process["name"], process["uptime"], restarts, state]
+            )
+
+    heading = [f"cluster {status['cluster']}", "address", "process", "uptime", "restarts", "state"]
+    return _table(heading, rows, "<<<>><")
