@@ -1,23 +1,18 @@
-"""Write a job's words and counts to a file, for `fab top --output`.
-
-The file formats are described in docs/how-to/jobs.md.
-"""
+"""Write a job's words and counts to a file, for `fab top --output`."""
 
 from __future__ import annotations
 
-import json
-import re
 import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, suppress
 from pathlib import Path
-from typing import NamedTuple
 
+from faultline.cluster.counts.export_formats import BY_EXTENSION, CSV, SPREADSHEET_ROWS, TSV, Format
 from faultline.cluster.counts.words import Counts, heading, host_states, with_job_state
 from faultline.cluster.jobs.input_guard import require_not_input
 from faultline.cluster.jobs.progress.job_state import facts_of, job_state
 from faultline.cluster.jobs.progress.top_words import WordStream, tsv_stream, word_stream
-from faultline.cluster.wc_client.job_hosts import HostError, OutdatedHost
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
 from faultline.cluster.wc_client.replica_reader import ReplicaReader
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.formats import format_size
@@ -26,25 +21,15 @@ from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
 from provision import user_files
 from provision.inventory.schema import Host, Inventory
-from wc.protocol.word_groups import tsv_rows
+from wc.protocol.replies import HostState
 from wc.requests.job_requests import ReadSpec
 from wc.requests.word_requests import StreamTop, StreamTsv
 
+#: The value of `--output` that selects standard output.
 STDOUT = "-"
-#: The number of rows that fit below the header in Excel and LibreOffice.
-SPREADSHEET_ROWS = (1 << 20) - 1
-#: Matches the start of a word that a spreadsheet would not keep as text.
-NOT_TEXT = re.compile(
-    r"""
-    \s*[-=+@']                # a formula, or an apostrophe that the spreadsheet would remove
-    | \W*\d                   # a number, amount, date or time, such as 007, $5 or 1/2
-    | (jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*\W*\d
-    | \s*(true|false|\#n/a|\#[a-z/0]+[!?])\s*$
-    """,
-    re.VERBOSE | re.IGNORECASE,
-)
-#: Spreadsheets drop these control characters, or refuse a file that contains them.
-CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
+STDOUT_DESCRIPTOR = 1
+#: How often to print the progress if there is no spinner, in seconds.
+PROGRESS_SECONDS = 2
 
 
 def export(
@@ -62,89 +47,117 @@ def export(
     If the job is not complete, the counts so far are written and the result is marked as failed.
     Raises CommandError if the words cannot be read or written, leaving an existing file unchanged.
     """
-    file_format = _check(output, listener)
-    with ReplicaReader(inventory) as cluster, ExitStack() as stack:
-        # A spinner would be drawn over the rows, or over the output of the next command in a pipe.
-        is_quiet = output == STDOUT and sys.stderr.isatty() and not sys.stdout.seekable()
-        show = stack.enter_context((Listener() if is_quiet else listener).activity(2))
-        show("adding up the counts")
+    file_format = _choose_format(output, listener)
+    with ReplicaReader(inventory) as cluster, ExitStack() as cleanup:
+        report = cleanup.enter_context(_progress_display(output, listener))
+        report("adding up the counts")
         name, states = host_states(cluster, job)
-        if cluster.call_first(hosts, ReadSpec(job=name)).get("tasks"):
-            raise UsageError(
-                f"Job {name} is a map-reduce job, so its results are in its output directory. Use "
-                "--job to choose a word count."
-            )
+        _require_word_count(cluster, hosts, name)
         if output != STDOUT:
             require_not_input(cluster, hosts, [name], Path(output))
 
-        def open_rows(host: Host) -> WordStream[bytes]:
-            if file_format is TSV:
-                with suppress(OutdatedHost):  # in that case, format the rows here
-                    as_tsv = StreamTsv(job=name, limit=limit, repair=repair, tsv=True)
-                    return stack.enter_context(tsv_stream(cluster, host, as_tsv))
-            in_groups = StreamTop(job=name, limit=limit, repair=repair, groups=True)
-            header, rows, groups = stack.enter_context(word_stream(cluster, host, in_groups))
-            return WordStream(header, rows, (file_format.rows(*group).encode() for group in groups))
-
-        stream = cluster.first(open_rows, hosts)
-        if repair:
-            states = host_states(cluster, name)[1]
-        _write(output, _chunks(stream, file_format, show))
-    answer = with_job_state(stream.header, job_state(name, states))
-    answer |= {"output": output, "rows": stream.rows}
-    # The job may have been updated, or the replica rolled back, since the states were read.
-    digests = {facts["digest"] for facts in facts_of(name, states).values()}
-    answer["complete"] &= stream.header["digest"] in digests
-    if output != STDOUT and listener.is_person:
-        for line in (*heading(answer), f"Wrote {plural(stream.rows, 'word')} to {output}."):
-            listener.say(line)
-    if file_format is CSV and stream.rows > SPREADSHEET_ROWS:
-        listener.warn(
-            f"Most spreadsheets can load only the first {SPREADSHEET_ROWS:,} of these words. Use "
-            "--limit to write fewer."
+        request = StreamTop(job=name, limit=limit, repair=repair, groups=True)
+        stream = cluster.first(
+            lambda host: _open_rows(cluster, host, request, file_format, cleanup), hosts
         )
-    if reason := _not_final(answer):
+        if repair:
+            _, states = host_states(cluster, name)
+        _write(output, _file_content(stream, file_format, report))
+
+    answer = _summarize(name, states, stream, output)
+    _announce(answer, file_format, listener)
+
+    reason = _why_not_final(answer)
+    if reason:
         listener.warn(reason)
     return Result(answer, failed=reason)
 
 
-def _check(output: str, listener: Listener) -> Format:
+def _choose_format(output: str, listener: Listener) -> Format:
     """Return the format to write. Raises UsageError if ``output`` cannot be used."""
     if output == STDOUT:
         if not listener.is_person:
             raise UsageError("--output - cannot be used with --json or from Python. Name a file.")
         return TSV
-    if output.endswith("/") or not (file_format := BY_EXTENSION.get(Path(output).suffix.lower())):
+
+    extension = Path(output).suffix.lower()
+    if output.endswith("/") or extension not in BY_EXTENSION:
         raise UsageError(
             f"--output must end in .tsv, .csv or .jsonl, got {output!r}. Use `--output -` to write "
             "TSV to standard output."
         )
+
     user_files.require_writable(Path(output))
-    return file_format
+    return BY_EXTENSION[extension]
 
 
-def _chunks(
-    stream: WordStream[bytes], file_format: Format, show: Callable[[str], None]
+def _progress_display(
+    output: str, listener: Listener
+) -> AbstractContextManager[Callable[[str], None]]:
+    """Show progress, unless a spinner would be drawn over the rows or over a pipeline's output."""
+    if output == STDOUT and sys.stderr.isatty() and not sys.stdout.seekable():
+        silent_listener = Listener()
+        return silent_listener.activity()
+    return listener.activity(PROGRESS_SECONDS)
+
+
+def _require_word_count(cluster: JobHosts, hosts: Sequence[Host], job: str) -> None:
+    spec = cluster.call_first(hosts, ReadSpec(job=job))
+    if spec.get("tasks"):
+        raise UsageError(
+            f"Job {job} is a map-reduce job, so its results are in its output directory. Use "
+            "--job to choose a word count."
+        )
+
+
+def _open_rows(
+    cluster: JobHosts, host: Host, request: StreamTop, file_format: Format, cleanup: ExitStack
+) -> WordStream[bytes]:
+    """Start receiving a host's words as formatted rows, until ``cleanup`` is closed."""
+    if file_format is TSV:
+        # The host can format these rows itself, unless it is outdated.
+        tsv_request = StreamTsv(
+            job=request.job, limit=request.limit, repair=request.repair, tsv=True
+        )
+        with suppress(OutdatedHost):
+            return cleanup.enter_context(tsv_stream(cluster, host, tsv_request))
+
+    stream = cleanup.enter_context(word_stream(cluster, host, request))
+    chunks = (file_format.rows(count, words).encode() for count, words in stream.parts)
+    return WordStream(stream.header, stream.rows, chunks)
+
+
+def _file_content(
+    stream: WordStream[bytes], file_format: Format, report: Callable[[str], None]
 ) -> Iterator[bytes]:
+    """Yield the header and then the rows, reporting how much has been written."""
     yield file_format.header.encode()
-    written = 0
+
+    bytes_written = 0
     for chunk in stream.parts:
         yield chunk
-        written += len(chunk)
-        show(f"writing {plural(stream.rows, 'word')}: {format_size(written)}")
+        bytes_written += len(chunk)
+        report(f"writing {plural(stream.rows, 'word')}: {format_size(bytes_written)}")
 
 
 def _write(output: str, chunks: Iterable[bytes]) -> None:
-    name = "standard output" if output == STDOUT else output
-    outcome = "The output is incomplete." if output == STDOUT else f"Nothing was written to {name}."
+    """Write to a file or to standard output. If that fails, say what has become of the output."""
+    if output == STDOUT:
+        name = "standard output"
+        consequence = "The output is incomplete."
+    else:
+        name = output
+        consequence = f"Nothing was written to {output}."
+
     try:
         if output == STDOUT:
-            with open(1, "wb", closefd=False) as stdout:  # a spinner replaces sys.stdout
+            # Open the descriptor, because a spinner replaces sys.stdout.
+            with open(STDOUT_DESCRIPTOR, "wb", closefd=False) as stdout:
                 stdout.writelines(chunks)
         else:
             user_files.write(Path(output), chunks)
     except HostError as error:
-        raise HostError(error.host, f"{sentence(error.reason)} {outcome}") from error
+        raise HostError(error.host, f"{sentence(error.reason)} {consequence}") from error
     except BrokenPipeError:
         raise SystemExit(BROKEN_PIPE) from None
     except OSError as error:
@@ -153,7 +166,35 @@ def _write(output: str, chunks: Iterable[bytes]) -> None:
         ) from error
 
 
-def _not_final(answer: Counts) -> str:
+def _summarize(
+    job: str, states: Mapping[str, HostState], stream: WordStream[bytes], output: str
+) -> Counts:
+    """Return the result of an export, given the job's ``states`` from before it was read."""
+    answer = with_job_state(stream.header, job_state(job, states))
+    answer |= {"output": output, "rows": stream.rows}
+
+    # The job may have been updated, or the replica rolled back, since the states were read.
+    known_digests = {facts["digest"] for facts in facts_of(job, states).values()}
+    if stream.header["digest"] not in known_digests:
+        answer["complete"] = False
+    return answer
+
+
+def _announce(answer: Counts, file_format: Format, listener: Listener) -> None:
+    """Tell the user what was written, and warn if a spreadsheet cannot load all of it."""
+    if answer["output"] != STDOUT and listener.is_person:
+        for line in heading(answer):
+            listener.say(line)
+        listener.say(f"Wrote {plural(answer['rows'], 'word')} to {answer['output']}.")
+
+    if file_format is CSV and answer["rows"] > SPREADSHEET_ROWS:
+        listener.warn(
+            f"Most spreadsheets can load only the first {SPREADSHEET_ROWS:,} of these words. Use "
+            "--limit to write fewer."
+        )
+
+
+def _why_not_final(answer: Counts) -> str:
     """Explain why the counts are not the job's full result, or return "" if they are."""
     job = answer["job"]
     if answer["complete"]:
@@ -169,30 +210,3 @@ def _not_final(answer: Counts) -> str:
         f"Job {job} has not finished, so the exported counts may be partial. Export them again "
         f"when `fab status --job {job}` shows that it is complete."
     )
-
-
-class Format(NamedTuple):
-    """A file's first line, and a function that formats the rows for words that share a count."""
-
-    header: str
-    rows: Callable[[int, list[str]], str]
-
-
-def _csv(count: int, words: list[str]) -> str:
-    """Quote every word, because some spreadsheets also split at semicolons."""
-    end, is_not_text = f'",{count}\n', NOT_TEXT.match
-    cells = [(f"'{word}" if is_not_text(word) else word).replace('"', '""') for word in words]
-    text = '"' + f'{end}"'.join(cells) + end
-    return CONTROL.sub(lambda match: repr(match[0])[1:-1], text)
-
-
-def _json_lines(count: int, words: list[str]) -> str:
-    start, end = '{"word": ', f', "count": {count}}}\n'
-    return start + json.dumps(words, ensure_ascii=False, separators=(end + start, ""))[1:-1] + end
-
-
-TSV = Format("word\tcount\n", tsv_rows)
-# Spreadsheets need the byte order mark to recognize UTF-8.
-CSV = Format('\ufeff"word","count"\n', _csv)
-JSON_LINES = Format("", _json_lines)
-BY_EXTENSION = {".tsv": TSV, ".csv": CSV, ".jsonl": JSON_LINES, ".ndjson": JSON_LINES}

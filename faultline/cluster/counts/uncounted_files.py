@@ -7,7 +7,7 @@ from typing import TypedDict
 
 from faultline.cluster.jobs.plan_files import is_remote
 from faultline.cluster.wc_client.job_hosts import JobHosts
-from faultline.history import verdict as verdicts
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline_common.files.redaction import printable
 from faultline_common.wording import plural
 from provision.connect.hosts import results_or_raise
@@ -36,51 +36,67 @@ def ask(cluster: JobHosts, spec: JobSpec, hosts: Sequence[Host]) -> UncountedFil
     request = FindUncounted(job=spec.tasks.maps if spec.tasks else spec.name)
     if spec.shared and not cluster.call(hosts[0], request)["files"]:
         return grouped({})
-    origins = [host for host in hosts if spec.shared or host.name in spec.origins]
-    replies = results_or_raise(cluster.call_each(origins, request))
-    lists = [reply["files"] for reply in replies.values()]
-    # A host may not know that another one has counted a file that both of them can see.
-    return grouped(
-        {
-            path: kind
-            for files in reversed(lists)
-            for path, kind in files.items()
-            if not (spec.shared or is_remote(path)) or all(path in other for other in lists)
-        }
-    )
+
+    hosts_with_files = [host for host in hosts if spec.shared or host.name in spec.origins]
+    replies = results_or_raise(cluster.call_each(hosts_with_files, request))
+    listings = [reply["files"] for reply in replies.values()]
+    return grouped(_combine(listings, is_input_shared=spec.shared))
+
+
+def _combine(
+    listings: Sequence[Mapping[str, Uncounted]], *, is_input_shared: bool
+) -> dict[str, Uncounted]:
+    """Combine the hosts' lists of uncounted files.
+
+    A host may not know that another host has counted a file that both of them can see. Such a file
+    is therefore only uncounted if every host says so.
+    """
+    files: dict[str, Uncounted] = {}
+    for listing in listings:
+        for path, kind in listing.items():
+            is_visible_to_all = is_input_shared or is_remote(path)
+            if not is_visible_to_all or all(path in other for other in listings):
+                files.setdefault(path, kind)
+    return files
 
 
 def grouped(files: Mapping[str, Uncounted]) -> UncountedFiles:
+    """Sort uncounted files by whether they existed when the job was planned."""
     groups = UncountedFiles(missed=[], later=[], unclear=[])
-    for path in sorted(files):
-        groups[files[path]].append(path)
+    for path, kind in sorted(files.items()):
+        groups[kind].append(path)
     return groups
 
 
-def judge(files: UncountedFiles) -> tuple[str, str]:
-    """Return the verdict, and the reason for it, for a job whose counts are otherwise right."""
+def judge(files: UncountedFiles) -> Verdict:
+    """Return the verdict for a job whose counts are right, apart from these files."""
     if files["missed"]:
-        return verdicts.INVALID, (
-            f"The job missed {_names(files['missed'])} that already existed when it started. Count "
-            "the input again."
+        return Verdict(
+            INVALID,
+            f"The job missed {_describe(files['missed'])} that already existed when it started. "
+            "Count the input again.",
         )
     if files["unclear"]:
-        return verdicts.UNKNOWN, (
-            f"The job did not count {_names(files['unclear'])} that may have existed when it "
-            "started. Count the input again."
+        return Verdict(
+            UNKNOWN,
+            f"The job did not count {_describe(files['unclear'])} that may have existed when it "
+            "started. Count the input again.",
         )
-    return verdicts.VALID, ""
+    return Verdict(VALID, "")
 
 
-def lines(files: UncountedFiles | None) -> list[str]:
+def notes(files: UncountedFiles | None) -> list[str]:
     """Return the notes that follow a verdict."""
     if files is None:
         return ["Did not check for missed files, because an older version ran this job."]
     if later := files["later"]:
-        return [f"Not counted: {_names(later)} that appeared or changed after the job started."]
+        return [f"Not counted: {_describe(later)} that appeared or changed after the job started."]
     return []
 
 
-def _names(paths: list[str]) -> str:
-    shown = [*map(printable, paths[:MAX_LISTED]), *["..."] * (len(paths) > MAX_LISTED)]
-    return f"{plural(len(paths), 'matching file')} ({', '.join(shown)})"
+def _describe(paths: list[str]) -> str:
+    """Return a phrase such as "2 matching files (a.txt, b.txt)"."""
+    examples = [printable(path) for path in paths[:MAX_LISTED]]
+    if len(paths) > MAX_LISTED:
+        examples.append("...")
+    return f"{plural(len(paths), 'matching file')} ({', '.join(examples)})"

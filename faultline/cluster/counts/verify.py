@@ -1,29 +1,35 @@
-"""Verify a job by recounting its input and comparing every word on every replica.
+"""`fab verify`: recount a job's input, and compare every word on every replica with the recount.
 
-The recount runs on the hosts that have the files, and the comparison runs on each replica's host,
-so only the recounted words cross the network. The verdict is "valid" if all counts match, "invalid"
-if any count differs, or "unknown" if the comparison was not possible. Only "valid" passes.
+1. Wait until the replicas have converged and published their counts.
+2. Recount the input on the hosts that have the files (recount_input.py).
+3. Compare the counts on each replica's host, so that only the recounted words cross the network
+   (compare_replicas.py).
+4. Check that the job did not miss any of its files (uncounted_files.py).
+5. Check that the result is saved on disk, because people delete their input once a job is valid.
 
-People delete their input once a job is valid, so that verdict also requires a saved result.
+The verdict is "valid" if every step passes, "invalid" if a count differs or a file was missed, and
+"unknown" if a step was not possible. Only "valid" passes. verify_report.py formats the result.
 """
 
 from __future__ import annotations
 
-import json
-import os
 import time
-from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass, field
-from functools import partial
-from threading import Semaphore
-from typing import Any, Required, TypedDict, cast
-
-import msgspec
+from dataclasses import dataclass
+from typing import cast
 
 from faultline.cluster.counts import uncounted_files
-from faultline.cluster.counts.uncounted_files import UncountedFiles
+from faultline.cluster.counts.compare_replicas import ReplicaComparison
+from faultline.cluster.counts.recount_input import InputRecount
+from faultline.cluster.counts.verify_report import (
+    ComparedReplica,
+    Verification,
+    map_reduce_verdict_line,
+    result_of,
+    verdict_lines,
+    with_uncounted,
+)
 from faultline.cluster.jobs import revise_job, sample_job
 from faultline.cluster.jobs.job_lookup import JobError, all_origins, require
 from faultline.cluster.jobs.mapreduce import job_output
@@ -35,84 +41,27 @@ from faultline.cluster.jobs.progress.job_state import (
     format_wait,
     job_state,
 )
-from faultline.cluster.wc_client.job_hosts import (
-    HostError,
-    HostFile,
-    JobHosts,
-    OutdatedHost,
-    host_file,
-)
-from faultline.history import verdict as verdicts
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
+from faultline.history.verdict import INVALID, UNKNOWN, VALID
 from faultline_common.reporting.exit_codes import CommandError
-from faultline_common.reporting.formats import format_duration, format_list, format_size, quote_word
+from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.waiting import attempts
 from faultline_common.wording import plural, sentence
-from provision.connect.contract import CommandFailed
-from provision.connect.hosts import results_or_raise, split_results
-from provision.inventory.schema import LOCAL, Host, Inventory
+from provision.connect.hosts import split_results
+from provision.inventory.schema import Host, Inventory
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import ComparisonReply, HostState
+from wc.protocol.replies import ComparisonReply, HostState, Outcome
 from wc.requests.replica_requests import ListResults, TakeCheckpoint
-from wc.requests.word_requests import CompareCounts, DigestCounts, Recount
-from wc.verify import count_table
 
-#: How long to wait for the replicas to converge and publish, and how often to poll, in seconds.
-CONVERGENCE_TIMEOUT, POLL_SECONDS = 15.0, 0.3
+__all__ = ["Verdict", "Verification", "verify", "verify_job"]
 
+#: How long to wait for the replicas to converge and publish their counts, in seconds.
+CONVERGENCE_TIMEOUT = 15.0
+POLL_SECONDS = 0.3
+
+#: A function that shows a progress message.
 Report = Callable[[str], None]
-#: Recounted words (see wc/verify/count_table.py), as bytes or in a file that all hosts can read.
-Table = bytes | HostFile
-
-
-class Verification(TypedDict, total=False):
-    """The result of comparing a job's counts or output with an independent recount.
-
-    `verdict`, `job`, `reason` and `differences` are always present. The other keys depend on what
-    was verified:
-
-    - A word count job has `created`, `revision`, `words`, `tokens`, `replicas` and `without`.
-    - A finished map-reduce job has `created`, `revision`, `output` and `parts`.
-    - With `output`, the result has `output`, and also `words`, `tokens` and `parts` if the
-      comparison could be made.
-    """
-
-    #: `valid` if everything matches, `invalid` if anything differs, or `unknown` if the comparison
-    #: was not possible.
-    verdict: Required[str]
-    #: The name of the job. Empty with `output`.
-    job: Required[str]
-    #: What could not be compared and why, or which files were missed. Otherwise, an empty string.
-    reason: Required[str]
-    #: The first differences, each as `[replica, source, word, expected, found]`. The source is
-    #: `merged` (the sum of the splits' counts), `published` (the sorted set) or `extent` (the
-    #: recorded size of that set, with a field name in place of the word), and `counts` for a
-    #: solution. With `output`, each is `[word, expected, found]`. For a map-reduce job, these are
-    #: the names of the files that differ.
-    differences: Required[list[Any]]
-    #: When the job was created, as a Unix time.
-    created: float
-    #: The revision that was verified: 0 if no files were ever updated or retracted, and None if the
-    #: job has not finished.
-    revision: int | None
-    #: The number of distinct words in the recount, or 0 if there was no recount.
-    words: int
-    #: The total number of words in the recount, or 0 if there was no recount.
-    tokens: int
-    #: For each replica that was compared, how many words are in its `merged` counts (None if the
-    #: job keeps no counts per split), how many are `published`, and how many counts are
-    #: `different`.
-    replicas: dict[str, dict[str, Any]]
-    #: The hosts that were left out with the `without` option.
-    without: list[str]
-    #: The directory or URL of the output that was verified.
-    output: str
-    #: The number of output files.
-    parts: int
-    #: The files that match the input but were not counted, or None if the hosts or the output are
-    #: too old to tell. Present if the counts match, except for streams and solutions.
-    uncounted: UncountedFiles | None
-
 
 Verdict = Verification  # the name in earlier releases
 
@@ -125,386 +74,331 @@ def verify(
     with JobHosts(inventory) as cluster, listener.activity() as report:
         report("recounting the input")
         answer = verify_job(cluster, job, limit, report, without)
-        if sample_job.NAME.fullmatch(answer["job"]) and answer["verdict"] != "unknown":
-            # sample jobs run in the background, so no run is recorded yet
-            with suppress(CommandError):
-                run_recording.record_now(cluster, require(cluster, answer["job"]))
+        if answer["verdict"] != UNKNOWN:
+            _record_if_sample_job(cluster, answer["job"])
+
     run_recording.save_verdict(inventory, answer["job"], answer, listener)
-    seconds = time.monotonic() - started
-    lines = [_output_line(answer)] if "parts" in answer else verdict_lines(answer, seconds)
-    return result_of(answer, lines)
 
-
-def result_of(answer: Verification, lines: list[str]) -> Result[Verification]:
-    """Return the command's result, adding any notes about uncounted files to its ``lines``."""
-    notes = uncounted_files.lines(answer["uncounted"]) if "uncounted" in answer else []
-    return verdicts.Verdict(answer["verdict"], answer["reason"]).result(answer, lines + notes)
-
-
-def with_uncounted(answer: Verification, files: UncountedFiles | None) -> Verification:
-    """Return the verdict for a job whose counts match, given the files that it did not count."""
-    verdict, reason = uncounted_files.judge(files) if files else (verdicts.VALID, "")
-    return answer | {"verdict": verdict, "reason": reason, "uncounted": files}
+    is_map_reduce = "parts" in answer
+    if is_map_reduce:
+        return result_of(answer, [map_reduce_verdict_line(answer)])
+    return result_of(answer, verdict_lines(answer, seconds=time.monotonic() - started))
 
 
 def verify_job(
     cluster: JobHosts, name: str, limit: int, report: Report, without: Sequence[str] = ()
 ) -> Verification:
-    """Verify a job and return the verdict.
+    """Verify a job, and return the verdict with up to ``limit`` differences for each replica.
 
-    ``without`` lists hosts that are permanently lost. Another host recounts their files. ``report``
-    is called with progress messages.
+    ``without`` lists hosts that are permanently lost. Another host recounts their files.
 
     Raises JobError if the job cannot be found.
     """
     spec = require(cluster, name)
-    answer: Verification = {
-        "verdict": verdicts.UNKNOWN,
-        "job": spec.name,
-        "words": 0,
-        "tokens": 0,
-        "replicas": {},
-        "differences": [],
-        "reason": "",
-        "without": sorted(without),
-    }
-    hosts = [host for host in cluster.inventory.replicas if host.name not in without]
+    replicas = [host for host in cluster.inventory.replicas if host.name not in without]
+    host_states = _wait_for_convergence(cluster, spec.name, replicas, report)
+    outcomes = _outcomes(spec.name, host_states)
+
+    answer = _undecided(spec, outcomes, without)
+    if reason := _why_not_ready(spec.name, host_states):
+        return answer | {"reason": reason}
+
+    readers = _choose_readers(cluster.inventory, spec, replicas, without)
+    checks = _JobChecks(cluster, spec, replicas, readers, report)
+    if spec.tasks:
+        answer = checks.compare_map_reduce_output(answer)
+    else:
+        answer = checks.compare_counts(answer, _input_bytes(spec, outcomes), limit)
+
+    if answer["verdict"] == VALID:
+        answer = checks.require_all_files(answer)
+    if answer["verdict"] == VALID:
+        answer = checks.require_saved(answer)
+    return answer
+
+
+def _record_if_sample_job(cluster: JobHosts, job: str) -> None:
+    """Record a sample job's run. It ran in the background, so nothing has recorded it yet."""
+    if sample_job.NAME.fullmatch(job):
+        with suppress(CommandError):
+            run_recording.record_now(cluster, require(cluster, job))
+
+
+# Wait for the job to finish.
+
+
+def _wait_for_convergence(
+    cluster: JobHosts, job: str, replicas: Sequence[Host], report: Report
+) -> dict[str, HostState]:
+    """Give a job that is about to finish some time to do so, and return its state on each host."""
     for _ in attempts(CONVERGENCE_TIMEOUT, POLL_SECONDS):
-        replies = ask(cluster, spec.name, hosts)
-        state = job_state(spec.name, replies)
-        if not _is_converging(state, replies):
+        host_states = ask(cluster, job, replicas)
+        if not _is_about_to_finish(job, host_states):
             break
         report("waiting for the replicas to converge and publish their counts")
-    outcomes = {
-        h: job["outcome"] for h, job in facts_of(spec.name, replies).items() if job["outcome"]
-    }
-    revision = max((outcome["revision"] for outcome in outcomes.values()), default=None)
-    version = {"job": spec.name, "created": spec.created, "revision": revision}
-    answer |= cast(Verification, version)
-    if reason := _unfinished(state, replies):
-        return answer | {"reason": reason}
-    # After a change of mode, a host can have input files but no replica.
-    owners = [h for h in cluster.inventory.hosts if h.name in set(spec.origins) - set(without)]
-    readers = hosts if spec.tasks else list(dict.fromkeys([*hosts, *owners]))
-    if spec.tasks:
-        answer = cast(Verification, {**version, **job_output.verify(cluster, spec, report)})
-    else:
-        is_known = outcomes.keys() >= set(spec.origins)
-        size = sum(outcomes[origin]["bytes"] for origin in spec.origins) if is_known else None
-        answer = _Comparison(cluster, spec, hosts, readers, size, limit, report).run(answer)
-    answer = _require_all_files(cluster, spec, answer, readers, report)
-    return _require_saved(cluster, answer, hosts, report)
+    return host_states
 
 
-def _require_all_files(
-    cluster: JobHosts, spec: JobSpec, answer: Verification, hosts: Sequence[Host], report: Report
-) -> Verification:
-    """Check that a valid job has not missed any files. A stream need not send them all."""
-    if answer["verdict"] != verdicts.VALID or spec.stream:
-        return answer
-    report("looking for files that were not counted")
-    try:
-        return with_uncounted(answer, uncounted_files.ask(cluster, spec, hosts))
-    except OutdatedHost:
-        return with_uncounted(answer, None)
-    except HostError as error:
-        reason = f"The counts match, but the input could not be listed again. {error}"
-        return answer | {"verdict": verdicts.UNKNOWN, "reason": reason}
-
-
-def _require_saved(
-    cluster: JobHosts, answer: Verification, hosts: Sequence[Host], report: Report
-) -> Verification:
-    """Save a valid job's result on ``hosts``. If none can, change the verdict to unknown."""
-    job, durability = answer["job"], cluster.inventory.redis.durability
-    if answer["verdict"] != verdicts.VALID or durability == "none":
-        return answer
-
-    def failure(host: Host) -> str:
-        try:
-            found = cluster.call(host, ListResults(save=True, job=job))
-        except OutdatedHost:
-            return "" if durability == "log" else cluster.call(host, TakeCheckpoint())["error"]
-        if found["saved"].get(job, []) >= [answer["revision"] or 0, 0]:
-            return ""
-        return " ".join(found["errors"]) or "The result has changed, or the host does not save it."
-
-    report("saving the result")
-    failures = cluster.on_all(failure, hosts)
-    if not all(failures.values()):
-        return answer
-    reason = (
-        f"The counts match, but a crash could still lose them. {reasons(failures)} Fix the problem"
-        " and run `fab verify` again."
-    )
-    return answer | {"verdict": verdicts.UNKNOWN, "reason": reason}
-
-
-def _is_converging(job: JobState | None, replies: dict[str, HostState]) -> bool:
-    """Return True if verification should wait because the job is about to finish.
+def _is_about_to_finish(job: str, host_states: Mapping[str, HostState]) -> bool:
+    """Return True if a job is worth waiting for.
 
     This is the case while replicas are catching up (for example, after Redis loses its data) or
     while a stream is counting its last files.
     """
-    if job is None:  # every Redis lost the job, and the drivers are about to register it again
-        return all(reply["reachable"] for reply in replies.values())
-    if job.silent or job.ended or job.needs_repair:
+    state = job_state(job, host_states)
+    if state is None:  # every Redis lost the job, and the drivers are about to register it again
+        return all(host["reachable"] for host in host_states.values())
+    if state.silent or state.ended or state.needs_repair:
         return False
-    return job.state in {"converging", "publishing"} or bool(job.stream and job.stream["stopped"])
+    if state.stream and state.stream["stopped"]:
+        return True
+    return state.state in ("converging", "publishing")
 
 
-def _unfinished(job: JobState | None, replies: dict[str, HostState]) -> str:
-    """Return the reason the job cannot be verified yet, or an empty string if it is ready."""
-    if job is None:
-        return reasons({host: r.get("error", "Job not found.") for host, r in replies.items()})
-    if job.ended and job.dead:
-        dot, why = min(job.dead.items())
-        return (
-            f"The job is incomplete because {plural(len(job.dead), 'split')} failed. "
-            f"Split {dot}: {why['error']}"
-        )
-    if job.silent:
-        errors = " ".join(f"{h} is unreachable: {sentence(why)}" for h, why in job.silent.items())
-        return (
-            f"{errors} To skip hosts that are permanently lost, run "
-            f"`fab verify --without {','.join(job.silent)}`."
-        )
-    if job.ended:
-        return ""
-    waiting = "; ".join(format_wait(step).removesuffix(".") for step in job.waits_for)
-    return sentence(f"The job has not finished yet ({job.headline}). It is {waiting}")
+def _why_not_ready(job: str, host_states: Mapping[str, HostState]) -> str:
+    """Return the reason why a job cannot be verified yet, or an empty string if it is ready."""
+    state = job_state(job, host_states)
+    if state is None:
+        errors = {name: host.get("error", "Job not found.") for name, host in host_states.items()}
+        return reasons(errors)
+
+    if state.ended and state.dead:
+        return _explain_failed_splits(state)
+    if state.silent:
+        return _explain_unreachable_hosts(state)
+    if not state.ended:
+        return _explain_remaining_steps(state)
+    return ""
 
 
-@dataclass
-class _Comparison:
-    """Recounts a job's input on ``readers``, and compares it with the replicas on ``hosts``."""
+def _explain_failed_splits(state: JobState) -> str:
+    first_split = min(state.dead)
+    return (
+        f"The job is incomplete because {plural(len(state.dead), 'split')} failed. "
+        f"Split {first_split}: {state.dead[first_split]['error']}"
+    )
+
+
+def _explain_unreachable_hosts(state: JobState) -> str:
+    errors = [f"{host} is unreachable: {sentence(error)}" for host, error in state.silent.items()]
+    return (
+        f"{' '.join(errors)} To skip hosts that are permanently lost, run "
+        f"`fab verify --without {','.join(state.silent)}`."
+    )
+
+
+def _explain_remaining_steps(state: JobState) -> str:
+    steps = "; ".join(format_wait(step).removesuffix(".") for step in state.waits_for)
+    return sentence(f"The job has not finished yet ({state.headline}). It is {steps}")
+
+
+# Prepare the checks.
+
+
+def _outcomes(job: str, host_states: Mapping[str, HostState]) -> dict[str, Outcome]:
+    """Return a job's outcome on each host where it has finished."""
+    facts_by_host = facts_of(job, host_states)
+    return {host: facts["outcome"] for host, facts in facts_by_host.items() if facts["outcome"]}
+
+
+def _undecided(
+    spec: JobSpec, outcomes: Mapping[str, Outcome], without: Sequence[str]
+) -> Verification:
+    """Return the result for a job of which nothing has been compared yet."""
+    revisions = [outcome["revision"] for outcome in outcomes.values()]
+    return Verification(
+        verdict=UNKNOWN,
+        job=spec.name,
+        words=0,
+        tokens=0,
+        replicas={},
+        differences=[],
+        reason="",
+        without=sorted(without),
+        created=spec.created,
+        revision=max(revisions, default=None),
+    )
+
+
+def _choose_readers(
+    inventory: Inventory, spec: JobSpec, replicas: list[Host], without: Sequence[str]
+) -> list[Host]:
+    """Return the hosts that will read the job's input."""
+    if spec.tasks:
+        return replicas
+
+    # After a change of mode, a host can have input files but no replica.
+    origins = set(spec.origins) - set(without)
+    hosts_with_files = [host for host in inventory.hosts if host.name in origins]
+    return replicas + [host for host in hosts_with_files if host not in replicas]
+
+
+def _input_bytes(spec: JobSpec, outcomes: Mapping[str, Outcome]) -> int | None:
+    """Return the size of a job's input, or None if a host has not reported its share."""
+    if any(origin not in outcomes for origin in spec.origins):
+        return None
+    return sum(outcomes[origin]["bytes"] for origin in spec.origins)
+
+
+# Run the checks.
+
+
+@dataclass(frozen=True)
+class _JobChecks:
+    """The checks on a finished job. Each takes the result so far, and returns an updated result.
+
+    The hosts in ``replicas`` have the counts, and those in ``readers`` read the input.
+    """
 
     cluster: JobHosts
     spec: JobSpec
-    hosts: Sequence[Host]
+    replicas: Sequence[Host]
     readers: Sequence[Host]
-    input_bytes: int | None
-    limit: int
     report: Report
-    bytes_read: dict[str, int] = field(default_factory=dict)
 
-    def run(self, answer: Verification) -> Verification:
-        """Return ``answer`` with the verdict, and up to ``limit`` differences for each replica."""
-        cluster, spec = self.cluster, self.spec
-        with ExitStack() as files:
+    def compare_map_reduce_output(self, answer: Verification) -> Verification:
+        """Compare a map-reduce job's output with that of a single-process run."""
+        comparison = job_output.verify(self.cluster, self.spec, self.report)
+        identity = {
+            "job": answer["job"],
+            "created": answer["created"],
+            "revision": answer["revision"],
+        }
+        return cast(Verification, {**identity, **comparison})
+
+    def compare_counts(
+        self, answer: Verification, input_bytes: int | None, limit: int
+    ) -> Verification:
+        """Recount the input, and compare each replica with the recount."""
+        recount = InputRecount(self.cluster, self.spec, self.readers, input_bytes, self.report)
+        with ExitStack() as cleanup:
             try:
-                table, words, tokens = self._recount(files)
+                expected = recount.run(cleanup)
             except (HostError, JobError) as error:
-                return answer | {"reason": _with_working_advice(cluster, spec, str(error))}
-            answer |= {"words": words, "tokens": tokens}
-            names = format_list(host.name for host in self.hosts)
-            self.report(f"comparing {plural(words, 'distinct word')} with the counts on {names}")
-            compared, errors = split_results(self._compare_all(table))
-        for name, result in compared.items():
-            answer["replicas"][name] = {k: result[k] for k in ("merged", "published", "different")}
-            answer["differences"] += [[name, *row] for row in result["differences"]]
-        failures = [str(error) for error in errors.values()]
-        wrong = [name for name, result in compared.items() if result["different"]]
-        alike = len({result["different"] for result in compared.values()}) == 1
-        if wrong and alike and (reason := self._lost_input() or _changed_input(cluster, spec)):
-            wrong, failures = [], [reason]
-        verdict = verdicts.Verdict.of(wrong, failures).verdict
-        return answer | {"verdict": verdict, "reason": " ".join(map(sentence, failures))}
+                return answer | {"reason": self._with_working_advice(str(error))}
 
-    def _recount(self, files: ExitStack) -> tuple[Table, int, int]:
-        """Return the recounted words, the number of distinct words, and their total.
+            words = plural(expected.distinct_words, "distinct word")
+            hosts = format_list(host.name for host in self.replicas)
+            self.report(f"comparing {words} with the counts on {hosts}")
+            comparison = ReplicaComparison(
+                self.cluster, self.spec.name, self.replicas, expected.table, limit
+            )
+            replies, errors = split_results(comparison.run())
 
-        Local hosts share the same files and cores, so the first host does the whole recount. Using
-        more hosts would waste memory, because each would hold its own copy of most words.
+        answer = answer | {"words": expected.distinct_words, "tokens": expected.total_words}
+        answer = _with_comparisons(answer, replies)
+        return self._decide(answer, errors, recount)
+
+    def _decide(
+        self, answer: Verification, errors: Mapping[str, Exception], recount: InputRecount
+    ) -> Verification:
+        """Set the verdict, given the ``errors`` of the replicas that could not be compared."""
+        difference_counts = {replica["different"] for replica in answer["replicas"].values()}
+        has_differences = any(difference_counts)
+
+        # If all replicas are equally wrong, it may be the recount that read the wrong input.
+        if has_differences and len(difference_counts) == 1:
+            input_problem = recount.explain_lost_input() or self._explain_changed_input()
+            if input_problem:
+                return answer | {"verdict": UNKNOWN, "reason": input_problem}
+
+        reason = " ".join(sentence(error) for error in errors.values())
+        if has_differences:
+            return answer | {"verdict": INVALID, "reason": reason}
+        if errors:
+            return answer | {"verdict": UNKNOWN, "reason": reason}
+        return answer | {"verdict": VALID}
+
+    def _with_working_advice(self, reason: str) -> str:
+        """Replace a host's advice to update the job, if the update would be refused."""
+        problem, advice, _ = reason.partition("Run `fab start-job --update")
+        try:
+            all_origins(self.cluster, self.spec)
+        except JobError as refusal:
+            if advice:
+                return f"{problem}{refusal}"
+        return reason
+
+    def _explain_changed_input(self) -> str:
+        """Return a warning if the input may have changed since the job ran, or else "".
+
+        A changed file would make every replica disagree with the recount, even if the job counted
+        correctly.
         """
-        cluster, first = self.cluster, self.readers[0]
-        if cluster.inventory.cluster.connection in LOCAL:
-            table = files.enter_context(host_file(cluster, first, "recount"))
-            # This fails on an outdated host or if a manifest is missing. Fall back to the slower
-            # method below, which also reports real errors.
-            with suppress(HostError):
-                request = Recount(job=self.spec.name, out=table.path, sum=self.spec.origins)
-                reply = cluster.call_with_progress(first, request, partial(self._show, ""))
-                return table, reply["words"], reply["tokens"]
-        counts: Counter[str] = Counter()
-        for shares in results_or_raise(cluster.on_all(self._recount_on, self.readers)).values():
-            for share in shares:
-                counts.update(msgspec.json.decode(share))
-        return b"".join(count_table.lines(counts)), len(counts), counts.total()
-
-    def _recount_on(self, host: Host) -> list[bytes]:
-        """Recount a host's own files as JSON. The first reader also covers any missing origins.
-
-        Raises JobError if only a missing origin had some of the files.
-        """
-        readers, shares = {reader.name: reader for reader in self.readers}, []
-        for origin in [o for o in self.spec.origins if readers.get(o, self.readers[0]) == host]:
-            with host_file(self.cluster, host, "recount") as remote:
-                request = Recount(job=self.spec.name, out=remote.path, origin=origin)
-                try:
-                    self.cluster.call_with_progress(host, request, partial(self._show, origin))
-                except HostError as error:
-                    stands_in = origin != host.name and isinstance(error.__cause__, CommandFailed)
-                    if stands_in and (reason := self._lost_input()):
-                        raise JobError(reason) from error
-                    raise
-                shares.append(remote.get())
-        return shares
-
-    def _show(self, origin: str, done: int, _total: int) -> None:
-        """Note how many bytes have been recounted for one origin, and report the total."""
-        self.bytes_read[origin] = done
-        read = format_size(sum(self.bytes_read.values()))
-        of_total = "" if self.input_bytes is None else f" of {format_size(self.input_bytes)}"
-        self.report(f"recounting the input: {read}{of_total} read")
-
-    def _compare_all(self, table: Table) -> dict[str, ComparisonReply | HostError]:
-        """Compare each replica with the expected counts in ``table``.
-
-        Replicas are normally identical, so only the first is compared word by word. If it is
-        correct, so is any replica that stores the same bytes or, failing that, whose counts add up
-        to the same digest. All remaining replicas are then compared word by word.
-        """
-        # Each request loads a whole replica into memory, so limit how many run on one machine.
-        is_local = self.cluster.inventory.cluster.connection in LOCAL
-        turn = Semaphore(max(2, os.cpu_count() or 1) if is_local else len(self.hosts))
-
-        def compare(host: Host) -> ComparisonReply:
-            with turn:
-                return self._compare(host, table)
-
-        def digest(host: Host, *, as_stored: bool = False) -> str:
-            with turn:
-                request = DigestCounts(job=self.spec.name, as_stored=as_stored)
-                return self.cluster.call(host, request)["digest"]
-
-        first, *others = self.hosts
-        stored_digest = partial(digest, as_stored=True)
-        replies = self.cluster.on_all(
-            lambda host: compare(host) if host == first else stored_digest(host), self.hosts
-        )
-        result = cast(ComparisonReply | HostError, replies[first.name])
-
-        if others and not isinstance(result, HostError) and "digest" in result:
-            # This comes after the comparison, so it cannot describe a fault that was then repaired.
-            with suppress(HostError):  # an outdated host can only add up its counts
-                correct = stored_digest(first)
-                others = [host for host in others if replies[host.name] != correct]
-            digests = self.cluster.on_all(digest, others)
-            others = [host for host in others if digests[host.name] != result["digest"]]
-
-        return dict.fromkeys(replies, result) | self.cluster.on_all(compare, others)
-
-    def _compare(self, host: Host, table: Table) -> ComparisonReply:
-        """Compare one replica. A host that cannot read tables is sent the counts as JSON."""
-        request = partial(CompareCounts, job=self.spec.name, limit=self.limit)
-
-        def send(expected: bytes | HostFile, *, is_table: bool) -> ComparisonReply:
-            if isinstance(expected, HostFile):
-                return self.cluster.call(host, request(expected=expected.path, table=is_table))
-            with host_file(self.cluster, host, "expected") as file:
-                file.put(expected)
-                return send(file, is_table=is_table)
-
-        with suppress(OutdatedHost):
-            return send(table, is_table=True)
-        content = table if isinstance(table, bytes) else table.get()
-        counts = count_table.to_counter(count_table.columns(content.splitlines()))
-        return send(json.dumps(counts).encode(), is_table=False)
-
-    def _lost_input(self) -> str:
-        """Return an explanation if the readers may never have had some of the input, or else ""."""
-        lost = sorted(set(self.spec.origins) - {host.name for host in self.readers})
-        if self.spec.shared or not lost or self.cluster.inventory.cluster.connection in LOCAL:
+        try:
+            paths = revise_job.maybe_replaced(self.cluster, self.spec)
+        except (HostError, JobError):
             return ""
-        listed = {host.name for host in self.cluster.inventory.hosts}
-        why = "was excluded" if lost[0] in listed else "is no longer in the inventory"
+        if not paths:
+            return ""
+
+        files = paths[0]
+        if len(paths) > 1:
+            files += f" and {plural(len(paths) - 1, 'other file')}"
         return (
-            f"The files on {lost[0]} cannot be recounted, because {lost[0]} {why} and"
-            f" {self.readers[0].name} does not have the same files. To count only the files that"
-            " remain, start a new job."
+            f"{files} may have changed since the job ran, even though the size and modification "
+            f"time are the same. Run `fab start-job --update --name {self.spec.name}` to update "
+            "the counts."
         )
 
+    def require_all_files(self, answer: Verification) -> Verification:
+        """Check that a job whose counts match has not missed any files."""
+        if self.spec.stream:  # a stream need not send all of its files
+            return answer
 
-def _with_working_advice(cluster: JobHosts, spec: JobSpec, reason: str) -> str:
-    """Replace a host's advice to update the job, if the update would be refused."""
-    problem, advice, _ = reason.partition("Run `fab start-job --update")
-    try:
-        all_origins(cluster, spec)
-    except JobError as error:
-        return f"{problem}{error}" if advice else reason
-    return reason
+        self.report("looking for files that were not counted")
+        try:
+            files = uncounted_files.ask(self.cluster, self.spec, self.readers)
+        except OutdatedHost:
+            return with_uncounted(answer, None)
+        except HostError as error:
+            reason = f"The counts match, but the input could not be listed again. {error}"
+            return answer | {"verdict": UNKNOWN, "reason": reason}
+        return with_uncounted(answer, files)
 
+    def require_saved(self, answer: Verification) -> Verification:
+        """Save a valid job's result on the replicas. If none can, change the verdict to unknown."""
+        if self.cluster.inventory.redis.durability == "none":
+            return answer
 
-def _changed_input(cluster: JobHosts, spec: JobSpec) -> str:
-    """Return a warning if the input may have changed since the job ran. Otherwise, return "".
+        self.report("saving the result")
+        revision = answer["revision"] or 0
+        errors = self.cluster.on_all(lambda host: self._try_saving(host, revision), self.replicas)
+        is_saved = any(not error for error in errors.values())
+        if is_saved:
+            return answer
 
-    A changed file would make every replica disagree with the recount, even if the job counted
-    correctly.
-    """
-    try:
-        paths = revise_job.maybe_replaced(cluster, spec)
-    except (HostError, JobError):
-        return ""
-    if not paths:
-        return ""
-    more = f" and {plural(len(paths) - 1, 'other file')}" if len(paths) > 1 else ""
-    return (
-        f"{paths[0]}{more} may have changed since the job ran, even though the size and "
-        f"modification time are the same. Run `fab start-job --update --name {spec.name}` to "
-        "update the counts."
-    )
-
-
-def verdict_lines(answer: Verification, seconds: float) -> list[str]:
-    """Format the verdict for a word count job."""
-    job = answer["job"]
-    if answer["verdict"] == "unknown":
-        return [f"unknown: {job} could not be verified. {answer['reason']}"]
-    replicas = answer["replicas"]
-    skipped = [f"not compared: {', '.join(answer['without'])}"] if answer["without"] else []
-    if answer["verdict"] == "valid":
-        published = min(result["published"] for result in replicas.values())
-        sorted_set = "the published sorted set"
-        if published < answer["words"]:
-            sorted_set += f" (top {plural(published, 'word')})"
-        checked = f"both the merged CRDT counts and {sorted_set}"
-        if any(result["merged"] is None for result in replicas.values()):
-            checked = f"{sorted_set}, which holds all of this job's counts"
-        return [
-            f"valid: {job} matches an independent recount on {format_list(replicas)}",
-            f"Compared {plural(answer['words'], 'distinct word')} ({answer['tokens']:,} total) "
-            f"in {format_duration(seconds)}.",
-            f"Checked {checked}.",
-            *skipped,
-        ]
-    if "uncounted" in answer:
-        return [f"invalid: {job} is incomplete. {answer['reason']}", *skipped]
-    if answer["reason"]:
-        skipped.append(f"Some replicas could not be compared. {answer['reason']}")
-    return mismatch_lines(answer) + skipped
-
-
-def mismatch_lines(answer: Verification) -> list[str]:
-    """Format an invalid verdict and its first differences."""
-    mismatches = ", ".join(
-        f"{plural(result['different'], 'difference')} on {name}"
-        for name, result in answer["replicas"].items()
-    )
-    lines = [f"invalid: {answer['job']} does not match an independent recount ({mismatches})"]
-    for replica, form, word, expected, found in answer["differences"]:
-        lines.append(
-            f"  {replica} ({form}): expected {expected:,} for {quote_word(word)}, found {found:,}"
+        reason = (
+            f"The counts match, but a crash could still lose them. {reasons(errors)} Fix the"
+            " problem and run `fab verify` again."
         )
-    return lines
+        return answer | {"verdict": UNKNOWN, "reason": reason}
+
+    def _try_saving(self, host: Host, revision: int) -> str:
+        """Save a revision of the job on a host's disk. Return the error, or "" on success."""
+        try:
+            holdings = self.cluster.call(host, ListResults(save=True, job=self.spec.name))
+        except OutdatedHost:  # it cannot save a single job, so rely on Redis to save everything
+            if self.cluster.inventory.redis.durability == "log":
+                return ""
+            return self.cluster.call(host, TakeCheckpoint())["error"]
+
+        complete_version = [revision, 0]  # this revision, with no failed splits
+        if holdings["saved"].get(self.spec.name, []) >= complete_version:
+            return ""
+
+        errors = " ".join(holdings["errors"])
+        return errors or "The result has changed, or the host does not save it."
 
 
-def _output_line(answer: Verification) -> str:
-    """Format the verdict for a map-reduce job."""
-    if answer["reason"]:
-        problem = "is incomplete" if answer["verdict"] == "invalid" else "could not be verified"
-        return f"{answer['verdict']}: {answer['job']} {problem}. {answer['reason']}"
-    verdict = f"{answer['verdict']}: {answer['job']}: {answer['output']}"
-    if answer["verdict"] == "valid":
-        return f"{verdict} matches a single-process run ({plural(answer['parts'], 'part')})"
-    return f"{verdict} differs from a single-process run in {format_list(answer['differences'])}"
+def _with_comparisons(answer: Verification, replies: Mapping[str, ComparisonReply]) -> Verification:
+    """Add a summary of each replica's comparison to the result, along with its differences."""
+    replicas = {}
+    differences = []
+    for host, reply in replies.items():
+        replicas[host] = ComparedReplica(
+            merged=reply["merged"], published=reply["published"], different=reply["different"]
+        )
+        differences += [[host, *difference] for difference in reply["differences"]]
+
+    return answer | {"replicas": replicas, "differences": differences}

@@ -4,98 +4,129 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Callable
 
 from faultline.cluster.counts.uncounted_files import UncountedFiles, grouped
-from faultline.cluster.counts.verify import Verification, result_of, with_uncounted
-from faultline.history import verdict as verdicts
+from faultline.cluster.counts.verify_report import (
+    Verification,
+    format_difference,
+    result_of,
+    with_uncounted,
+)
+from faultline.history.verdict import INVALID, UNKNOWN
 from faultline_common.files.redaction import printable
 from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import UsageError
-from faultline_common.reporting.formats import format_duration, format_size, quote_word
+from faultline_common.reporting.formats import format_duration, format_size
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
 from wc.inputs import listing, storage
 from wc.mapreduce.formats.counted_input import INPUT_RECORD, CountedInput
 from wc.mapreduce.formats.output_directory import SUCCESS
 from wc.verify import all_cores, uncounted
-from wc.verify.compare_output import MalformedOutput, compare_output
+from wc.verify.compare_output import Comparison, MalformedOutput, compare_output
 
 
-def verify_output(typed: str, limit: int, listener: Listener) -> Result[Verification]:
+def verify_output(location: str, limit: int, listener: Listener) -> Result[Verification]:
     """Recount the files that an output was made from, and compare every row with the recount.
 
-    Each of the ``differences`` in the result is [word, expected, found].
+    ``location`` is the output's directory or URL, as the user typed it. Each of the ``differences``
+    in the result is [word, expected, found].
 
-    Raises UsageError if ``typed`` is not the output of a word count.
+    Raises UsageError if ``location`` is not the output of a word count.
     """
-    output, started = absolute(typed).rstrip("/"), time.monotonic()
-    parts, name = _parts(output), printable(typed)
-    answer = Verification(
-        verdict=verdicts.UNKNOWN, job="", reason="", differences=[], output=output
-    )
+    started = time.monotonic()
+    output = absolute(location).rstrip("/")
+    parts = _list_parts(output)
+    name = printable(location)
+    answer = Verification(verdict=UNKNOWN, job="", reason="", differences=[], output=output)
+
     try:
-        counted = CountedInput.load(output)
-        total = format_size(sum(file.size for file in counted.files))
+        counted_input = CountedInput.load(output)
         with listener.activity() as report:
-            report("reading the output")
-            found = compare_output(
-                counted,
-                parts,
-                limit,
-                lambda read: report(f"recounting the input: {format_size(read)} of {total} read"),
-            )
+            comparison = _compare(counted_input, parts, limit, report)
             report("looking for files that were not counted")
-            others = _uncounted(counted, output)
+            uncounted_input = _find_uncounted(counted_input, output)
     except MalformedOutput as error:
-        answer |= {"verdict": verdicts.INVALID, "reason": str(error)}
-        lines = [f"invalid: {error}"]
+        answer |= {"verdict": INVALID, "reason": str(error)}
+        return result_of(answer, [f"invalid: {error}"])
     except (OSError, ValueError) as error:
-        answer["reason"] = _reason(error)
-        lines = [f"unknown: {name} could not be verified. {answer['reason']}"]
-    else:
-        answer |= {"words": found.words, "tokens": found.tokens, "parts": len(parts)}
-        answer["differences"] = [list(row) for row in found.differences]
-        if found.different:
-            answer["verdict"] = verdicts.INVALID
-            number = plural(found.different, "difference")
-            lines = [f"invalid: {name} does not match an independent recount ({number})"]
-            for word, expected, actual in found.differences:
-                lines.append(f"  expected {expected:,} for {quote_word(word)}, found {actual:,}")
-        elif (answer := with_uncounted(answer, others))["reason"]:
-            lines = [f"{answer['verdict']}: {name}: {answer['reason']}"]
-        else:
-            lines = [
-                f"valid: {name} matches an independent recount",
-                f"Compared {plural(found.words, 'distinct word')} ({found.tokens:,} total) in "
-                f"{format_duration(time.monotonic() - started)}.",
-            ]
-    return result_of(answer, lines)
+        answer["reason"] = _explain(error)
+        return result_of(answer, [f"unknown: {name} could not be verified. {answer['reason']}"])
+
+    answer |= {"words": comparison.words, "tokens": comparison.tokens, "parts": len(parts)}
+    answer["differences"] = [list(difference) for difference in comparison.differences]
+    if comparison.different:
+        return result_of(answer | {"verdict": INVALID}, _mismatch_lines(name, comparison))
+
+    answer = with_uncounted(answer, uncounted_input)
+    return result_of(answer, _match_lines(name, answer, seconds=time.monotonic() - started))
 
 
-def _uncounted(counted: CountedInput, output: str) -> UncountedFiles | None:
-    if not counted.patterns:
-        return None
-    files = uncounted.find(counted.patterns, (file.path for file in counted.files), counted.listed)
-    return grouped({path: files[path] for path in files if not path.startswith(f"{output}/")})
-
-
-def _parts(output: str) -> list[str]:
+def _list_parts(output: str) -> list[str]:
     """Return the files that a reader of the output would take the counts from."""
-    name = f"--output {printable(output)}"
+    option = f"--output {printable(output)}"
     try:
         names = listing.names(output) if storage.is_url(output) else os.listdir(output)
     except OSError as error:
-        raise UsageError(f"Cannot read {name}: {sentence(error.strerror or error)}") from None
+        raise UsageError(f"Cannot read {option}: {sentence(error.strerror or error)}") from None
+
     for required in (SUCCESS, INPUT_RECORD):
         if required not in names:
             raise UsageError(
-                f"{name} has no {required} file. Specify a complete output directory of "
+                f"{option} has no {required} file. Specify a complete output directory of "
                 "`fab start-job --engine`."
             )
-    return [f"{output}/{part}" for part in sorted(names) if not part.startswith((".", "_"))]
+
+    return [f"{output}/{name}" for name in sorted(names) if not name.startswith((".", "_"))]
 
 
-def _reason(error: Exception) -> str:
+def _compare(
+    counted_input: CountedInput, parts: list[str], limit: int, report: Callable[[str], None]
+) -> Comparison:
+    """Compare an output's parts with a recount, calling ``report`` with progress messages."""
+    input_size = format_size(sum(file.size for file in counted_input.files))
+
+    def show_progress(bytes_read: int) -> None:
+        report(f"recounting the input: {format_size(bytes_read)} of {input_size} read")
+
+    report("reading the output")
+    return compare_output(counted_input, parts, limit, show_progress)
+
+
+def _find_uncounted(counted_input: CountedInput, output: str) -> UncountedFiles | None:
+    """Return the input files that were not counted, or None if the output is too old to tell."""
+    if not counted_input.patterns:
+        return None
+
+    counted_paths = (file.path for file in counted_input.files)
+    files = uncounted.find(counted_input.patterns, counted_paths, counted_input.listed)
+    # The patterns may also match the output's own files.
+    inputs = {path: kind for path, kind in files.items() if not path.startswith(f"{output}/")}
+    return grouped(inputs)
+
+
+def _mismatch_lines(name: str, comparison: Comparison) -> list[str]:
+    total = plural(comparison.different, "difference")
+    lines = [f"invalid: {name} does not match an independent recount ({total})"]
+    for word, expected, actual in comparison.differences:
+        lines.append(f"  {format_difference(word, expected, actual)}")
+    return lines
+
+
+def _match_lines(name: str, answer: Verification, seconds: float) -> list[str]:
+    """Format the verdict for an output whose counts match, but which may have missed files."""
+    if answer["reason"]:
+        return [f"{answer['verdict']}: {name}: {answer['reason']}"]
+
+    words = plural(answer["words"], "distinct word")
+    return [
+        f"valid: {name} matches an independent recount",
+        f"Compared {words} ({answer['tokens']:,} total) in {format_duration(seconds)}.",
+    ]
+
+
+def _explain(error: Exception) -> str:
     if isinstance(error, OSError) and error.filename:
         return f"{printable(error.filename)}: {sentence(error.strerror)}"
     return all_cores.reason(error)

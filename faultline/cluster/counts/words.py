@@ -7,10 +7,17 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import groupby
 from operator import eq, itemgetter
-from typing import Any, NotRequired, cast
+from typing import NotRequired, TypedDict, cast
 
 from faultline.cluster.jobs import job_lookup
-from faultline.cluster.jobs.progress.job_state import JobState, ask, format_wait, job_state, latest
+from faultline.cluster.jobs.progress.job_state import (
+    JobState,
+    ask,
+    facts_of,
+    format_wait,
+    job_state,
+    latest,
+)
 from faultline.cluster.jobs.progress.top_words import (
     ask_top,
     counts_of,
@@ -19,7 +26,7 @@ from faultline.cluster.jobs.progress.top_words import (
     table,
 )
 from faultline.cluster.replicas.repair_report import Repair, repair_lines
-from faultline.cluster.wc_client.job_hosts import Answer, HostError, JobHosts
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.cluster.wc_client.replica_reader import ReplicaReader
 from faultline_common.reporting.formats import format_list, quote_word
 from faultline_common.reporting.result import Result, reasons
@@ -27,6 +34,17 @@ from faultline_common.wording import plural
 from provision.inventory.schema import Host, Inventory
 from wc.protocol.replies import HostState, Words
 from wc.requests.word_requests import CountWords
+
+
+class ReplicaWords(TypedDict, total=False):
+    """One replica's own counts. A replica that could not be read only has `error`."""
+
+    #: The number of splits that the counts include.
+    applied: int
+    #: The words, as `[word, count]` pairs. Every replica lists the same words in the same order.
+    words: list[tuple[str, int]]
+    #: Why the replica could not be read.
+    error: str
 
 
 class Counts(Words):
@@ -52,9 +70,8 @@ class Counts(Words):
     needs_repair: NotRequired[bool]
     #: True if the result is saved on a host's disk, or None if the hosts do not report this.
     saved: NotRequired[bool | None]
-    #: Each replica's own `words` and number of `applied` splits, or its `error`, by host. Only
-    #: present with `each`, or with several hosts.
-    replicas: NotRequired[dict[str, dict[str, Any]]]
+    #: Each replica's own counts, by host. Only present with `each`, or with several hosts.
+    replicas: NotRequired[dict[str, ReplicaWords]]
     #: The file that the words were written to. Only present with `output`.
     output: NotRequired[str]
     #: The number of words that were written. Only present with `output`.
@@ -72,7 +89,8 @@ def top(
         name, states = host_states(cluster, job)
         words = ask_top(cluster, name, limit, hosts, repair=repair)
         if repair:
-            states = host_states(cluster, name)[1]
+            _, states = host_states(cluster, name)
+
         answer = with_job_state(words, job_state(name, states))
         if each:
             answer["replicas"] = _top_of_each(cluster, name, limit, hosts)
@@ -86,7 +104,9 @@ def count(
     with ReplicaReader(inventory) as cluster:
         name, states = host_states(cluster, job)
         request = CountWords(job=name, words=list(words))
-        answer = with_job_state(cluster.call_first(hosts, request), job_state(name, states))
+        reply = cluster.call_first(hosts, request)
+
+        answer = with_job_state(reply, job_state(name, states))
         if each:
             answer["replicas"] = _by_replica(cluster.call_each(hosts, request))
     return _result(answer)
@@ -94,29 +114,37 @@ def count(
 
 def _top_of_each(
     cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host]
-) -> dict[str, Answer]:
+) -> dict[str, ReplicaWords]:
     """Return each replica's counts of the words that are among the most frequent on any of them.
 
     With no limit, this needs much more time and memory while the replicas differ.
     """
-    answers = cluster.on_all(lambda host: ask_top(cluster, job, limit, [host]), hosts)
-    lists = [answer["words"] for answer in answers.values() if not isinstance(answer, HostError)]
-    if all(len(other) == len(lists[0]) and all(map(eq, other, lists[0])) for other in lists[1:]):
-        return _by_replica(answers)
-    highest: Counter[str] = Counter()
-    for words in lists:
-        highest |= Counter(dict(words))
-    request = CountWords(job=job, words=[word for word, _ in highest.most_common()])
+    replies = cluster.on_all(lambda host: ask_top(cluster, job, limit, [host]), hosts)
+    top_lists = [reply["words"] for reply in replies.values() if not isinstance(reply, HostError)]
+    if all(_are_equal(words, top_lists[0]) for words in top_lists[1:]):
+        return _by_replica(replies)
+
+    # The lists differ, so look up the words from all of them on every replica.
+    highest_counts: Counter[str] = Counter()
+    for words in top_lists:
+        highest_counts |= Counter(dict(words))
+    request = CountWords(job=job, words=[word for word, _ in highest_counts.most_common()])
     return _by_replica(cluster.call_each(hosts, request))
 
 
-def _by_replica(answers: Mapping[str, Words | HostError]) -> dict[str, Answer]:
-    return {
-        name: {"error": answer.reason}
-        if isinstance(answer, HostError)
-        else {"applied": answer["applied"], "words": answer["words"]}
-        for name, answer in answers.items()
-    }
+def _are_equal(words: list[tuple[str, int]], other_words: list[tuple[str, int]]) -> bool:
+    """Compare two lists pair by pair, because a long list is a WordList and has no `==`."""
+    return len(words) == len(other_words) and all(map(eq, words, other_words))
+
+
+def _by_replica(replies: Mapping[str, Words | HostError]) -> dict[str, ReplicaWords]:
+    replicas = {}
+    for host, reply in replies.items():
+        if isinstance(reply, HostError):
+            replicas[host] = ReplicaWords(error=reply.reason)
+        else:
+            replicas[host] = ReplicaWords(applied=reply["applied"], words=reply["words"])
+    return replicas
 
 
 def host_states(cluster: JobHosts, job: str) -> tuple[str, dict[str, HostState]]:
@@ -127,30 +155,36 @@ def host_states(cluster: JobHosts, job: str) -> tuple[str, dict[str, HostState]]
 
     Raises JobError if the job does not exist, or HostError if the hosts cannot be queried.
     """
-    answers = ask(cluster, job)
-    name = job or latest(answers.values())
-    if any(a["job"] is None or a["job"]["name"] != name for a in answers.values()):
-        # The job is missing from at least one replica. It is new, deleted or nonexistent.
-        name = job_lookup.require(cluster, job).name
-        answers = ask(cluster, name)
-    return name, answers
+    states = ask(cluster, job)
+    name = job or latest(states.values())
+    if facts_of(name, states).keys() == states.keys():
+        return name, states
+
+    # The job is missing from at least one replica. It is new, deleted or nonexistent.
+    name = job_lookup.require(cluster, job).name
+    return name, ask(cluster, name)
 
 
 def with_job_state(words: Words, state: JobState | None) -> Counts:
     """Combine one replica's words with the state of the job across all replicas."""
-    own = {key: value for key, value in words.items() if key != "digest"}
-    if state and state.complete and not words["complete"]:  # the replica has changed since
+    replica_fields = {key: value for key, value in words.items() if key != "digest"}
+    if state is None:
+        unknown = {"state": "unknown", "complete": False, "waits_for": [], "unreachable": {}}
+        return cast(Counts, {**replica_fields, **unknown})
+
+    if state.complete and not words["complete"]:  # the replica changed after the state was read
         reason = f"{words['host']} to catch up"
         state = replace(state, state="converging", waits_for=(reason,))
-    if state:
-        return cast(Counts, {**own, **state.figures()})
-    unknown = {"state": "unknown", "complete": False, "waits_for": [], "unreachable": {}}
-    return cast(Counts, {**own, **unknown})
+    return cast(Counts, {**replica_fields, **state.figures()})
 
 
 def _result(answer: Counts) -> Result[Counts]:
-    errors = {n: one["error"] for n, one in answer.get("replicas", {}).items() if "error" in one}
+    errors = _errors_of(answer.get("replicas", {}))
     return Result(answer, _text(answer), failed=reasons(errors))
+
+
+def _errors_of(replicas: Mapping[str, ReplicaWords]) -> dict[str, str]:
+    return {host: replica["error"] for host, replica in replicas.items() if "error" in replica}
 
 
 def heading(answer: Counts) -> Iterator[str]:
@@ -161,10 +195,12 @@ def heading(answer: Counts) -> Iterator[str]:
 
 
 def _text(answer: Counts) -> Iterator[object]:
+    """Yield the lines and tables that `top` and `count` print."""
     yield from heading(answer)
     if "replicas" in answer:
         yield from replica_lines(answer["replicas"])
         return
+
     yield from table(answer["words"])
     if 0 in counts_of(answer["words"]):
         yield from absence_lines(answer)
@@ -172,16 +208,21 @@ def _text(answer: Counts) -> Iterator[object]:
 
 def title(answer: Counts) -> Iterator[str]:
     """Yield header lines that show the job's state and what it is waiting for."""
-    total = "? splits" if answer["total"] is None else plural(answer["total"], "split")
     state = answer.get("headline", answer["state"])
-    if "replicas" in answer:
+    shows_each_replica = "replicas" in answer
+    if shows_each_replica:
         yield f"{answer['job']}: {state}"
     else:
+        total = "? splits" if answer["total"] is None else plural(answer["total"], "split")
         yield f"{answer['job']} on {answer['host']}: {state}, {answer['applied']}/{total}"
-    yield from (f"  {format_wait(step)}" for step in answer["waits_for"])
+
+    for step in answer["waits_for"]:
+        yield f"  {format_wait(step)}"
+
     # The pending steps and the per-replica table already mention unreachable hosts.
-    if not answer["waits_for"] and "replicas" not in answer:
-        yield from (f"  {h} is unreachable: {why}" for h, why in answer["unreachable"].items())
+    if not answer["waits_for"] and not shows_each_replica:
+        for host, error in answer["unreachable"].items():
+            yield f"  {host} is unreachable: {error}"
 
 
 def absence_lines(answer: Words) -> list[str]:
@@ -189,38 +230,62 @@ def absence_lines(answer: Words) -> list[str]:
 
     If the job converts words to lowercase, suggest searching for the lowercase spelling.
     """
-    absent = [word for word, count in answer["words"] if not count]
-    if not absent:
+    absent_words = [word for word, count in answer["words"] if not count]
+    if not absent_words:
         return []
-    names = format_list(map(quote_word, absent), "or")
+
+    quoted = format_list(map(quote_word, absent_words), "or")
     if answer["complete"]:
-        lines = [f"The completed job found no occurrences of {names}."]
+        lines = [f"The completed job found no occurrences of {quoted}."]
     else:
-        lines = [f"No occurrences of {names} have been counted so far. The job is not complete."]
-    lower = [word.lower() for word in absent if word != word.lower()]
-    if lower and answer.get("tokenizer") == "letters":
-        lines.append(f"This job converts words to lowercase. Try --words '{' '.join(lower)}'.")
+        lines = [f"No occurrences of {quoted} have been counted so far. The job is not complete."]
+
+    suggestion = " ".join(word.lower() for word in absent_words if word != word.lower())
+    if suggestion and answer.get("tokenizer") == "letters":
+        lines.append(f"This job converts words to lowercase. Try --words '{suggestion}'.")
     return lines
 
 
-def replica_lines(replicas: Mapping[str, Answer]) -> Iterator[str]:
+def replica_lines(replicas: Mapping[str, ReplicaWords]) -> Iterator[str]:
     """Format a table with one column per reachable replica, followed by any errors."""
-    if reachable := {name: one for name, one in replicas.items() if "words" in one}:
+    reachable = {host: replica for host, replica in replicas.items() if "words" in replica}
+    if reachable:
         yield from _replica_table(reachable)
-    yield from (f"{n} is unreachable: {r['error']}" for n, r in replicas.items() if "error" in r)
+
+    for host, error in _errors_of(replicas).items():
+        yield f"{host} is unreachable: {error}"
 
 
-def _replica_table(replicas: Mapping[str, Answer]) -> Iterator[str]:
+def _replica_table(replicas: Mapping[str, ReplicaWords]) -> Iterator[str]:
     """Format the counts of replicas that list the same words in the same order."""
-    widths = []
-    for name, one in replicas.items():
-        highest = max([one["applied"], *counts_of(one["words"])])
-        widths.append(max(len(name), len(f"{highest:,}")))
-    cells = "".join(f"{{:>{width},}}  " for width in widths).format
-    yield "  ".join(map(str.rjust, replicas, widths))
-    yield cells(*(one["applied"] for one in replicas.values())) + "(splits)"
-    lists = [one["words"] for one in replicas.values()]
-    counts = zip(*(map(itemgetter(1), words) for words in lists), strict=True)
-    for _, words in groups_of(lists[0]):
-        for numbers, rows in groupby(zip(words, counts, strict=False), itemgetter(1)):
-            yield plain_rows(cells(*numbers), [word for word, _ in rows])
+    widths = {host: _column_width(host, replica) for host, replica in replicas.items()}
+    row_template = "".join(f"{{:>{width},}}  " for width in widths.values())
+    splits = [replica["applied"] for replica in replicas.values()]
+    yield "  ".join(host.rjust(width) for host, width in widths.items())
+    yield row_template.format(*splits) + "(splits)"
+
+    word_lists = [replica["words"] for replica in replicas.values()]
+    for counts, words in _group_by_counts(word_lists):
+        yield plain_rows(row_template.format(*counts), words)
+
+
+def _column_width(host: str, replica: ReplicaWords) -> int:
+    largest_number = max([replica["applied"], *counts_of(replica["words"])])
+    return max(len(host), len(f"{largest_number:,}"))
+
+
+def _group_by_counts(
+    word_lists: Sequence[list[tuple[str, int]]],
+) -> Iterator[tuple[tuple[int, ...], list[str]]]:
+    """Yield each run of consecutive words with the same counts, as (count in each list, words).
+
+    A table can have millions of rows, so it pays to format the counts only once for each run.
+    """
+    count_columns = [map(itemgetter(1), words) for words in word_lists]
+    count_rows = zip(*count_columns, strict=True)
+
+    for _, words in groups_of(word_lists[0]):
+        # This takes only as many rows of counts as there are words in the group.
+        rows = zip(words, count_rows, strict=False)
+        for counts, run in groupby(rows, key=itemgetter(1)):
+            yield counts, [word for word, _ in run]

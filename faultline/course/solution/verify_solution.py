@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
-from faultline.cluster.counts.verify import Verification, mismatch_lines
+from faultline.cluster.counts.verify_report import Verification, mismatch_lines
 from faultline.course.solution import miscounts, solution_jobs
 from faultline.course.solution.drivers import Drivers, SolutionError
 from faultline.course.solution.host.records import File, Plan, checksum

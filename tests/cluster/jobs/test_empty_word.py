@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from faultline.cluster.counts.verify import verdict_lines
+from faultline.cluster.counts.verify_report import verdict_lines
 from faultline.cluster.counts.words import absence_lines, replica_lines
 from faultline.cluster.jobs.progress.stream_results import window_table
 from faultline.cluster.jobs.progress.top_words import word_table

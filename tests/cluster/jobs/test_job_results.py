@@ -9,7 +9,7 @@ import pytest
 from rich.console import Console
 from rich.text import Text
 
-from faultline.cluster.counts.verify import verdict_lines
+from faultline.cluster.counts.verify_report import verdict_lines
 from faultline.cluster.counts.words import absence_lines, title
 from faultline.cluster.jobs.progress import job_progress
 from faultline.cluster.jobs.progress.job_progress import Progress

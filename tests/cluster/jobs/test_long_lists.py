@@ -8,7 +8,7 @@ from collections import Counter
 import pandas as pd
 import pytest
 
-from faultline.cluster.counts.export import CSV, JSON_LINES, TSV
+from faultline.cluster.counts.export_formats import CSV, JSON_LINES, TSV
 from faultline.cluster.counts.words import replica_lines
 from faultline.cluster.jobs.progress.top_words import WordList, ask_top, table, tsv_stream
 from faultline.cluster.wc_client import local_fork_server

@@ -69,4 +69,4 @@ def test_a_file_is_only_missed_if_it_was_in_place_when_planning_began(tmp_path, 
     ],
 )
 def test_the_verdict_is_only_valid_if_every_uncounted_file_came_later(files, verdict):
-    assert uncounted_files.judge(uncounted_files.grouped(files))[0] == verdict
+    assert uncounted_files.judge(uncounted_files.grouped(files)).verdict == verdict

@@ -1,0 +1,126 @@
+"""Compare a job's counts on each replica with a recount, for `fab verify`.
+
+Comparing every word is slow, and replicas are normally identical, so only the first replica is
+always compared word by word. If it is correct, so is any replica that stores the same bytes or,
+failing that, whose counts add up to the same digest. The remaining replicas are then compared word
+by word too.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from threading import Semaphore
+from typing import cast
+
+from faultline.cluster.counts.recount_input import Table
+from faultline.cluster.wc_client.job_hosts import (
+    HostError,
+    HostFile,
+    JobHosts,
+    OutdatedHost,
+    host_file,
+)
+from provision.inventory.schema import LOCAL, Host
+from wc.protocol.replies import ComparisonReply
+from wc.requests.word_requests import CompareCounts, DigestCounts
+from wc.verify import count_table
+
+
+class ReplicaComparison:
+    """Compares replicas with the ``expected`` counts, listing up to ``limit`` differences each."""
+
+    def __init__(
+        self, cluster: JobHosts, job: str, replicas: Sequence[Host], expected: Table, limit: int
+    ) -> None:
+        self._cluster = cluster
+        self._job = job
+        self._replicas = replicas
+        self._expected = expected
+        self._limit = limit
+
+        # Each request loads a whole replica into memory, so limit how many run on one machine.
+        if cluster.inventory.cluster.connection in LOCAL:
+            self._request_slots = Semaphore(max(2, os.cpu_count() or 1))
+        else:
+            self._request_slots = Semaphore(len(replicas))
+
+    def run(self) -> dict[str, ComparisonReply | HostError]:
+        """Return the comparison or the error for each replica, by host name."""
+        first, *unconfirmed = self._replicas
+
+        def compare_first_and_digest_others(host: Host) -> ComparisonReply | str:
+            return self._compare(host) if host == first else self._digest(host, as_stored=True)
+
+        replies = self._cluster.on_all(compare_first_and_digest_others, self._replicas)
+        first_result = cast(ComparisonReply | HostError, replies[first.name])
+
+        # A comparison only includes a digest if the replica is correct.
+        if unconfirmed and not isinstance(first_result, HostError) and "digest" in first_result:
+            unconfirmed = self._with_different_bytes(unconfirmed, replies, correct_replica=first)
+            unconfirmed = self._with_different_counts(unconfirmed, first_result["digest"])
+
+        # The confirmed replicas are identical to the first, so they share its result.
+        results = dict.fromkeys(replies, first_result)
+        results.update(self._cluster.on_all(self._compare, unconfirmed))
+        return results
+
+    def _with_different_bytes(
+        self, hosts: list[Host], stored_digests: Mapping[str, object], correct_replica: Host
+    ) -> list[Host]:
+        """Return the hosts that are not known to store the same bytes as a correct replica."""
+        # This digest is read after the comparison. An earlier one could describe a fault that was
+        # repaired before the comparison saw it.
+        try:
+            correct_digest = self._digest(correct_replica, as_stored=True)
+        except HostError:  # an outdated host can only add up its counts
+            return hosts
+
+        return [host for host in hosts if stored_digests[host.name] != correct_digest]
+
+    def _with_different_counts(self, hosts: list[Host], correct_digest: str) -> list[Host]:
+        """Return the hosts whose counts are not known to add up to the correct digest."""
+        digests = self._cluster.on_all(self._digest, hosts)
+        return [host for host in hosts if digests[host.name] != correct_digest]
+
+    def _digest(self, host: Host, *, as_stored: bool = False) -> str:
+        """Return a digest of a replica's total counts or, with ``as_stored``, of its raw data."""
+        with self._request_slots:
+            reply = self._cluster.call(host, DigestCounts(job=self._job, as_stored=as_stored))
+        return reply["digest"]
+
+    def _compare(self, host: Host) -> ComparisonReply:
+        """Compare one replica word by word."""
+        with self._request_slots:
+            with suppress(OutdatedHost):
+                return self._request_comparison(host, self._expected, is_table=True)
+
+            # An outdated host cannot read tables.
+            return self._request_comparison(host, _as_json(self._expected), is_table=False)
+
+    def _request_comparison(
+        self, host: Host, expected: bytes | HostFile, *, is_table: bool
+    ) -> ComparisonReply:
+        """Ask a host to compare its replica, uploading the ``expected`` counts if necessary."""
+
+        def compare_with(file: HostFile) -> ComparisonReply:
+            request = CompareCounts(
+                job=self._job, limit=self._limit, expected=file.path, table=is_table
+            )
+            return self._cluster.call(host, request)
+
+        if isinstance(expected, HostFile):
+            return compare_with(expected)
+
+        with host_file(self._cluster, host, "expected") as upload:
+            upload.put(expected)
+            return compare_with(upload)
+
+
+def _as_json(table: Table) -> bytes:
+    """Convert a table to a JSON object that maps each word to its count."""
+    content = table if isinstance(table, bytes) else table.get()
+    counts = count_table.to_counter(count_table.columns(content.splitlines()))
+    return json.dumps(counts).encode()
