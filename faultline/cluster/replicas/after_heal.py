@@ -1,6 +1,7 @@
 """The last step of `fab heal`: report how far the replicas diverged during the partition."""
 
 import time
+from collections.abc import Iterator
 
 from faultline.cluster.faults.fault_results import HealResult
 from faultline.cluster.faults.injection import FaultReport
@@ -27,26 +28,36 @@ def report_drift(inventory: Inventory, report: FaultReport[HealResult]) -> None:
     """Report how many of the latest job's splits each replica is missing."""
     if not report.answer.get("reachable") or len(inventory.replicas) < 2 or report.mismatch:
         return
+
     with JobHosts(inventory) as cluster:
         job = settled_job(cluster, has_healed=bool(report.answer["healed"]))
     if job is None:
         return
+
     report.answer |= {"job": job.name, "missing": job.missing, "needs_repair": job.needs_repair}
-    unknown = [host.name for host in inventory.replicas if host.name not in job.missing]
-    if text := missing_text(job.missing):
-        report.say(f"The replicas of {job.name} still differ:\n  {text}")
+    for message in _drift_messages(inventory, job):
+        report.say(message)
+
+
+def _drift_messages(inventory: Inventory, job: JobState) -> Iterator[str]:
+    """Say which replicas are missing splits, and what the user can do about it."""
+    unchecked_hosts = [host.name for host in inventory.replicas if host.name not in job.missing]
+
+    if missing_splits := missing_text(job.missing):
+        yield f"The replicas of {job.name} still differ:\n  {missing_splits}"
         if job.manual_repair:
-            report.say("Run `fab read-repair` to reconcile them.")
+            yield "Run `fab read-repair` to reconcile them."
         else:
-            report.say(
+            yield (
                 "The replicas will converge automatically. Run `fab read-repair` to repair them"
                 " now."
             )
-    elif not unknown:
-        report.say(f"No replica is missing any splits of {job.name}.")
-    if unknown:
-        report.say(
-            f"Could not check {format_list(unknown)} for missing splits. Run"
+    elif not unchecked_hosts:
+        yield f"No replica is missing any splits of {job.name}."
+
+    if unchecked_hosts:
+        yield (
+            f"Could not check {format_list(unchecked_hosts)} for missing splits. Run"
             " `fab read-repair --check` to try again."
         )
 
@@ -57,8 +68,8 @@ def settled_job(cluster: JobHosts, *, has_healed: bool) -> JobState | None:
     With manual repair, such a worker would make the replicas differ again after a read repair.
     """
     may_skip_replicas = has_healed and not _announce_heal(cluster)
-    answers = ask_once(cluster, "", cluster.inventory.replicas)
-    job = job_state(latest(answers.values()), answers)
+    host_states = ask_once(cluster, "", cluster.inventory.replicas)
+    job = job_state(latest(host_states.values()), host_states)
     if job is None:
         return None
 
@@ -66,7 +77,7 @@ def settled_job(cluster: JobHosts, *, has_healed: bool) -> JobState | None:
         time.sleep(PROBE_SECONDS)
         return job_state(job.name, ask(cluster, job.name))
     if any(job.missing.values()):
-        return job_state(job.name, recheck(cluster, answers))
+        return job_state(job.name, recheck(cluster, host_states))
     return job
 
 

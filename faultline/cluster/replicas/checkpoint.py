@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypedDict
+from typing import TypedDict, cast
 
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_checkpoint
 from faultline_common.reporting.result import Result, reasons
 from provision.inventory.schema import Host, Inventory
-from wc.requests.replica_requests import TakeCheckpoint
+from wc.requests.replica_requests import CheckpointReply, TakeCheckpoint
 
 #: What a manual checkpoint achieves under each durability setting.
 MEANING = {
@@ -21,13 +21,28 @@ MEANING = {
 }
 
 
+class SavedCheckpoint(TypedDict):
+    """A checkpoint that one host's Redis has saved."""
+
+    #: The name of the host.
+    host: str
+    #: When the checkpoint started, as a Unix time.
+    at: float
+    #: How long the checkpoint took, in milliseconds.
+    milliseconds: float
+    #: How long Redis was blocked, in milliseconds.
+    fork_milliseconds: float
+    #: The size of the file in bytes, or 0 if it is unknown.
+    bytes: int
+    #: The age of the checkpoint in seconds.
+    seconds_ago: float
+
+
 class Checkpoints(TypedDict):
     """The result of saving Redis's data to disk."""
 
-    #: The checkpoint of each host that saved one. Each has `host`, `at` (its start as a Unix time),
-    #: `seconds_ago`, `milliseconds` (its duration), `fork_milliseconds` (how long Redis was
-    #: blocked) and `bytes` (the file's size, or 0 if unknown).
-    checkpoints: dict[str, dict[str, Any]]
+    #: The checkpoint of each host that saved one.
+    checkpoints: dict[str, SavedCheckpoint]
     #: The error for each host that did not save a checkpoint.
     failed: dict[str, str]
     #: A message that says what the checkpoint protects, given the cluster's `durability`.
@@ -35,25 +50,39 @@ class Checkpoints(TypedDict):
 
 
 def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoints]:
+    """Save a checkpoint on each of the hosts. The command fails if any of them cannot."""
     if inventory.redis.durability not in MEANING:
         raise UsageError(
             f'A cluster with replication = "{inventory.redis.replication}" needs no checkpoints.'
             " Every write is logged on a majority of the nodes before it is acknowledged."
         )
+
     with JobHosts(inventory) as cluster:
-        answers = cluster.call_each(hosts, TakeCheckpoint())
-    taken, failed = {}, {}
-    for name, answer in answers.items():
-        if isinstance(answer, HostError):
-            failed[name] = answer.reason
-        elif answer["error"]:
-            failed[name] = answer["error"]
+        replies = cluster.call_each(hosts, TakeCheckpoint())
+
+    answer = Checkpoints(checkpoints={}, failed={}, meaning=MEANING[inventory.redis.durability])
+    for host, reply in replies.items():
+        if isinstance(reply, HostError):
+            answer["failed"][host] = reply.reason
+        elif reply["error"]:
+            answer["failed"][host] = reply["error"]
         else:
-            taken[name] = {key: value for key, value in answer.items() if key != "error"}
-    meaning = MEANING[inventory.redis.durability]
-    lines = [f"{name}: checkpoint saved ({format_checkpoint(one)})" for name, one in taken.items()]
-    lines += [f"{name}: checkpoint failed: {reason}" for name, reason in failed.items()]
-    if taken:
-        lines.append(meaning)
-    result = Checkpoints(checkpoints=taken, failed=failed, meaning=meaning)
-    return Result(result, lines, reasons(failed))
+            answer["checkpoints"][host] = _without_error(reply)
+
+    return Result(answer, _lines(answer), failed=reasons(answer["failed"]))
+
+
+def _without_error(reply: CheckpointReply) -> SavedCheckpoint:
+    return cast(SavedCheckpoint, {key: value for key, value in reply.items() if key != "error"})
+
+
+def _lines(answer: Checkpoints) -> list[str]:
+    lines = []
+    for host, saved in answer["checkpoints"].items():
+        lines.append(f"{host}: checkpoint saved ({format_checkpoint(saved)})")
+    for host, reason in answer["failed"].items():
+        lines.append(f"{host}: checkpoint failed: {reason}")
+
+    if answer["checkpoints"]:
+        lines.append(answer["meaning"])
+    return lines

@@ -17,6 +17,7 @@ from provision.connect.factory import capabilities
 from provision.host.layout import secret_path
 from provision.inventory.schema import Host, Inventory
 
+#: The Redis user that has read-only access.
 USER = "reader"
 
 
@@ -51,31 +52,40 @@ def connect(inventory: Inventory, target: Host, listener: Listener) -> Result[Co
 
     Raises HostError if the password file or the socket is missing on the host.
     """
-    folder = inventory.folder(target)
-    socket, password_file = f"{folder}/redis/reader.sock", secret_path(folder, USER)
     with ReplicaReader(inventory) as cluster:
-        for test, path in (("-s", password_file), ("-S", socket)):
-            command = f"test {test} {shlex.quote(path)}"
-            if cluster.connector(target).run(command, check=False).exit_code != 0:
-                raise HostError(target.name, f"{path} is missing. Run `fab provision`.")
-        place: ConnectionDetails = {
-            "host": target.name,
-            "socket": socket,
-            "address": target.address,
-            "port": inventory.redis.port,
-            "user": USER,
-            "password_file": password_file,
-            "enter": _enter(inventory, target),
-            "tls": _tls_files(cluster, target, f"{folder}/etc/wc.json"),
-        }
-        job = None
-        if listener.is_person:
-            with suppress(HostError):
-                job = job_lookup.find(cluster)
-    shell = ""
-    if not capabilities(inventory).is_local:
-        shell = place["enter"] + ("" if ssh_config.target(target).user == "root" else " sudo -s")
-    return Result(place, [Verbatim(explain(place, job.name if job else "JOB", shell))])
+        details = _connection_details(cluster, target)
+        job = _example_job(cluster, listener)
+
+    instructions = explain(details, job, _root_shell(inventory, target, details["enter"]))
+    return Result(details, [Verbatim(instructions)])
+
+
+def _connection_details(cluster: JobHosts, host: Host) -> ConnectionDetails:
+    """Collect the details, and check that the files they name exist on the host."""
+    inventory = cluster.inventory
+    folder = inventory.folder(host)
+    socket = f"{folder}/redis/reader.sock"
+    password_file = secret_path(folder, USER)
+    _require_path(cluster, host, password_file, test_option="-s")  # a file that is not empty
+    _require_path(cluster, host, socket, test_option="-S")  # a socket
+
+    return ConnectionDetails(
+        host=host.name,
+        socket=socket,
+        address=host.address,
+        port=inventory.redis.port,
+        user=USER,
+        password_file=password_file,
+        enter=_command_prefix(inventory, host),
+        tls=_tls_files(cluster, host, f"{folder}/etc/wc.json"),
+    )
+
+
+def _require_path(cluster: JobHosts, host: Host, path: str, test_option: str) -> None:
+    """Raise HostError unless the shell's `test` command accepts a path on the host."""
+    result = cluster.connector(host).run(f"test {test_option} {shlex.quote(path)}", check=False)
+    if result.exit_code != 0:
+        raise HostError(host.name, f"{path} is missing. Run `fab provision`.")
 
 
 def _tls_files(cluster: JobHosts, host: Host, config: str) -> dict[str, str] | None:
@@ -87,7 +97,8 @@ def _tls_files(cluster: JobHosts, host: Host, config: str) -> dict[str, str] | N
     return files
 
 
-def _enter(inventory: Inventory, host: Host) -> str:
+def _command_prefix(inventory: Inventory, host: Host) -> str:
+    """Return the prefix that lets a shell command reach a host's Redis."""
     if capabilities(inventory).has_namespace:
         return f"nsenter --net=/run/netns/{inventory.namespace(host)}"
     if capabilities(inventory).is_local:
@@ -95,39 +106,60 @@ def _enter(inventory: Inventory, host: Host) -> str:
     return ssh_config.login_command(host, inventory.cluster.known_hosts, "-t")
 
 
-def explain(place: ConnectionDetails, job: str, shell: str) -> str:
+def _root_shell(inventory: Inventory, host: Host, login_command: str) -> str:
+    """Return the command that opens a root shell on a remote host, or "" for a local host."""
+    if capabilities(inventory).is_local:
+        return ""
+    if ssh_config.target(host).user == "root":
+        return login_command
+    return f"{login_command} sudo -s"
+
+
+def _example_job(cluster: JobHosts, listener: Listener) -> str:
+    """Return the latest job's name, or a placeholder if it is unknown or nobody would read it."""
+    if listener.is_person:
+        with suppress(HostError):
+            if spec := job_lookup.find(cluster):
+                return spec.name
+    return "JOB"
+
+
+def explain(details: ConnectionDetails, job: str, shell: str) -> str:
     """Return connection instructions for redis-cli and Python, using ``job`` as the example.
 
     For a remote host, ``shell`` is the command that opens a root shell there. The examples load the
     password from a file, so it is never printed. They connect through the Unix socket, because the
     host's IP address could belong to a different machine outside the network namespace.
     """
-    first = f"    {shell}\n" if shell else ""
-    tls = _explain_tls(place)
+    login_line = f"    {shell}\n" if shell else ""
+    tls = _explain_tls(details)
     return f"""\
-Redis on {place["host"]}: {place["socket"]}
+Redis on {details["host"]}: {details["socket"]}
 Only root and the user who created the hosts can open this socket.
 The Redis user "{USER}" has read-only access.
 
-{first}    export REDISCLI_AUTH=$(cat {place["password_file"]})
-    redis-cli -s {place["socket"]} --user {USER} hkeys wc:jobs
-    redis-cli -s {place["socket"]} --user {USER} \\
+{login_line}    export REDISCLI_AUTH=$(cat {details["password_file"]})
+    redis-cli -s {details["socket"]} --user {USER} hkeys wc:jobs
+    redis-cli -s {details["socket"]} --user {USER} \\
         zrevrange '{{{job}}}:counts' 0 9 withscores
 
 Or from Python, in the same shell (requires the redis package):
 
     import os, redis
-    r = redis.Redis(unix_socket_path="{place["socket"]}", username="{USER}",
+    r = redis.Redis(unix_socket_path="{details["socket"]}", username="{USER}",
                     password=os.environ["REDISCLI_AUTH"], decode_responses=True)
     print(r.zscore("{{{job}}}:counts", "the"), r.hgetall("{{{job}}}:extent")){tls}"""
 
 
-def _explain_tls(place: ConnectionDetails) -> str:
-    if not (files := place["tls"]):
+def _explain_tls(details: ConnectionDetails) -> str:
+    """Return a paragraph about the TLS options, or "" if the cluster does not use TLS."""
+    files = details["tls"]
+    if not files:
         return ""
+
     return f"""
 
-Port {place["port"]} requires TLS and a client certificate, such as this host's:
+Port {details["port"]} requires TLS and a client certificate, such as this host's:
   --tls --cacert {files["ca"]}
   --cert {files["certificate"]}
   --key {files["key"]}"""

@@ -3,15 +3,15 @@
 The merge itself runs on the hosts. This module uploads and downloads the state file.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, TypedDict, cast
+from typing import TypedDict, cast
 
 from faultline.cluster.jobs import input_guard, job_lookup
 from faultline.cluster.replicas.read_repair_command import repair_replicas
 from faultline.cluster.replicas.repair_report import Repair, unreachable_lines
-from faultline.cluster.wc_client.job_hosts import Answer, HostError, JobHosts, host_file
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, host_file
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.formats import format_list, format_size
@@ -19,10 +19,26 @@ from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.wording import plural
 from provision import user_files
 from provision.inventory.schema import Host, Inventory
+from wc.protocol.replies import ExportReply
 from wc.requests.replica_requests import ExportState, ImportState
 
 #: The maximum number of jobs to list by name.
 SHOWN_JOBS = 10
+
+
+class TargetResult(TypedDict, total=False):
+    """The result of importing a state file into one replica. A failure only has `error`."""
+
+    #: The names of the jobs in the file.
+    jobs: list[str]
+    #: The number of splits that were copied to the replica.
+    copied: int
+    #: The number of splits that could not be merged.
+    left: int
+    #: The digest of the replica's counts afterwards, by job.
+    digests: dict[str, str]
+    #: Why the file could not be imported.
+    error: str
 
 
 class MergeResult(TypedDict, total=False):
@@ -48,82 +64,197 @@ class MergeResult(TypedDict, total=False):
     partial: list[str]
     #: True if every target merged the whole file and the targets now have the same counts.
     agreed: bool
-    #: For each target replica, the file's `jobs`, how many splits were `copied`, how many are
-    #: `left` that could not be merged, and the `digests` of its counts by job. A target that failed
-    #: only has `error`.
-    targets: dict[str, dict[str, Any]]
+    #: The result for each target replica.
+    targets: dict[str, TargetResult]
 
 
 Transfer = MergeResult  # the name in earlier releases
 
 
+# Merge directly between replicas.
+
+
 def merge(
     inventory: Inventory, job: str, sources: Sequence[str], targets: Sequence[str]
 ) -> Result[Repair]:
+    """Copy the splits of one job, or of all jobs, from the source replicas to the targets."""
     with JobHosts(inventory) as cluster:
-        answer = repair_replicas(cluster, job, sources, targets, check=False)
-        if not answer["jobs"] and (name := _stored_name(cluster, job)) != job:
-            answer = repair_replicas(cluster, name, sources, targets, check=False)
-    if job and not answer["jobs"]:
+        repair = repair_replicas(cluster, job, sources, targets, check=False)
+        if not repair["jobs"] and (stored_name := _stored_name(cluster, job)) != job:
+            repair = repair_replicas(cluster, stored_name, sources, targets, check=False)
+
+    if job and not repair["jobs"]:
         raise UsageError(
             f"No reachable replica has a job named {job!r}. Run `fab jobs` to list all jobs."
         )
-    lines = _merge_lines(answer, sources, targets)
-    verdict = UNKNOWN if answer["unreachable"] else VALID if answer["agreed"] else INVALID
-    return Verdict(verdict, "").result(answer, lines)
+
+    if repair["unreachable"]:
+        verdict = UNKNOWN
+    elif repair["agreed"]:
+        verdict = VALID
+    else:
+        verdict = INVALID
+    return Verdict(verdict, "").result(repair, _merge_lines(repair, sources, targets))
+
+
+def _merge_lines(repair: Repair, sources: Sequence[str], targets: Sequence[str]) -> list[str]:
+    """Format the result of a merge between replicas."""
+    source_names = format_list(sources)
+    target_names = format_list(targets)
+    jobs = _describe_jobs(repair["jobs"]) or "no job yet"
+    copied = plural(repair["copied"], "split")
+    size = format_size(repair["bytes"])
+    lines = [f"{jobs}: copied {copied} from {source_names} to {target_names} ({size})"]
+
+    if repair["unreachable"]:
+        lines += unreachable_lines(repair, "merge")
+    elif repair["left"]:
+        lines.append(f"{plural(repair['left'], 'split')} could not be copied. Run the merge again.")
+    else:
+        lines.append(f"Every split on {source_names} is now also on {target_names}.")
+
+    all_names = format_list(dict.fromkeys([*sources, *targets]))
+    if repair["agreed"]:
+        lines.append(f"The counts on {all_names} are identical.")
+    elif not repair["unreachable"]:  # otherwise we cannot tell
+        lines.append(f"The counts on {all_names} differ.")
+    return lines
+
+
+# Export a state file.
 
 
 def export(inventory: Inventory, job: str, source: str, path: Path) -> Result[MergeResult]:
+    """Save the state of one job, or of all jobs, from the replica ``source`` to a local file."""
     if path.is_dir() or not path.parent.is_dir():
         raise UsageError(f"--file must be a file in an existing directory, got {str(path)!r}.")
     user_files.require_regular(path)
+
     host = inventory.host(source)
-    with _with_file(inventory, path) as cluster, host_file(cluster, host, "state") as remote:
-        answer = cluster.call(host, ExportState(job=_stored_name(cluster, job), out=remote.path))
-        input_guard.require_not_input(
-            cluster, [host], answer["jobs"] + answer["without_deltas"], path
-        )
-        if len(content := remote.get()) != answer["bytes"]:
-            reason = (
-                f"Expected a state file of {answer['bytes']} bytes, but received {len(content)}."
+    with (
+        _explaining_file_errors(path),
+        JobHosts(inventory) as cluster,
+        host_file(cluster, host, "state") as state_file,
+    ):
+        request = ExportState(job=_stored_name(cluster, job), out=state_file.path)
+        reply = cluster.call(host, request)
+        all_jobs = reply["jobs"] + reply["without_deltas"]
+        input_guard.require_not_input(cluster, [host], all_jobs, path)
+
+        content = state_file.get()
+        if len(content) != reply["bytes"]:
+            raise HostError(
+                source,
+                f"Expected a state file of {reply['bytes']} bytes, but received {len(content)}.",
             )
-            raise HostError(source, reason)
         user_files.write(path, content)
-    jobs = _job_list(answer["jobs"])
-    lines = [f"{jobs}: exported {plural(answer['dots'], 'split')} from {source} to {path}"]
-    if without := answer["without_deltas"]:
+
+    answer = cast(MergeResult, {**reply, "file": str(path)})
+    return Result(answer, _export_lines(reply, source, path))
+
+
+def _export_lines(reply: ExportReply, source: str, path: Path) -> list[str]:
+    """Format the result of an export, and say what the file leaves out."""
+    splits = plural(reply["dots"], "split")
+    lines = [f"{_describe_jobs(reply['jobs'])}: exported {splits} from {source} to {path}"]
+
+    if skipped_jobs := reply["without_deltas"]:
         lines.append(
-            f"Skipped {format_list(without)}, because jobs without per-split counts cannot be"
+            f"Skipped {format_list(skipped_jobs)}, because jobs without per-split counts cannot be"
             " merged."
         )
-    if answer["partial"]:
+    if partial_jobs := reply["partial"]:
         lines.append(
-            f"The file has only part of the counts for {_job_list(answer['partial'])}. For a full"
+            f"The file has only part of the counts for {_describe_jobs(partial_jobs)}. For a full"
             " backup, let any running jobs finish, run `fab read-repair` and export again."
         )
-    return Result(cast(MergeResult, {**answer, "file": str(path)}), lines)
+    return lines
+
+
+# Import a state file.
 
 
 def merge_file(
     inventory: Inventory, job: str, path: Path, targets: Sequence[str], listener: Listener
 ) -> Result[MergeResult]:
+    """Merge one job, or all jobs, from a local state file into the target replicas."""
     if not path.is_file():
         raise UsageError(f"--import must be an existing file, got {str(path)!r}.")
-    with _with_file(inventory, path) as cluster:
-        job, content = _stored_name(cluster, job), path.read_bytes()
-        hosts = map(cluster.inventory.host, targets)
+
+    with _explaining_file_errors(path), JobHosts(inventory) as cluster:
+        job = _stored_name(cluster, job)
+        content = path.read_bytes()
+        hosts = [cluster.inventory.host(target) for target in targets]
         results = cluster.on_all(lambda host: _import_state(cluster, content, job, host), hosts)
-    good = {n: result for n, result in results.items() if not isinstance(result, HostError)}
-    errors = {n: result.reason for n, result in results.items() if isinstance(result, HostError)}
-    for name, reason in errors.items():
-        listener.warn(f"{name}: {reason}")
-    by_target = good | {name: {"error": reason} for name, reason in errors.items()}
-    agreed, lines = not errors and _agree(good), _file_lines(path, good)
-    answer = MergeResult(file=str(path), agreed=agreed, targets=by_target)
-    return Result(answer, lines, "" if agreed else "\n".join(lines), reasons(errors))
+
+    imported = {}
+    errors = {}
+    for name, result in results.items():
+        if isinstance(result, HostError):
+            errors[name] = result.reason
+            listener.warn(f"{name}: {result.reason}")
+        else:
+            imported[name] = result
+
+    agreed = not errors and _are_complete_and_identical(imported)
+    failed_targets = {name: TargetResult(error=reason) for name, reason in errors.items()}
+    answer = MergeResult(file=str(path), agreed=agreed, targets=imported | failed_targets)
+    lines = _import_lines(path, imported)
+    return Result(answer, lines, failed="" if agreed else "\n".join(lines), unknown=reasons(errors))
 
 
-def _job_list(jobs: Sequence[str]) -> str:
+def _import_state(cluster: JobHosts, content: bytes, job: str, target: Host) -> TargetResult:
+    """Merge the content of a state file into one replica."""
+
+    def merge_from(host: Host) -> TargetResult:
+        with host_file(cluster, host, "state") as state_file:
+            state_file.put(content)
+            request = ImportState(job=job, file=state_file.path, target=[target.name])
+            reply = cluster.call(host, request)
+        return cast(TargetResult, {"jobs": reply["jobs"], **reply["targets"][target.name]})
+
+    result = merge_from(target)
+
+    # The archives on the other hosts may hold the deltas that are needed to merge the rest.
+    for host in cluster.inventory.replicas:
+        if result["left"] and host != target:
+            with suppress(HostError):
+                already_copied = result["copied"]
+                result = merge_from(host)
+                result["copied"] += already_copied
+    return result
+
+
+def _are_complete_and_identical(targets: Mapping[str, TargetResult]) -> bool:
+    """Return True if all targets imported the entire state file and have the same counts."""
+    if any(target["left"] for target in targets.values()):
+        return False
+
+    all_digests = [target["digests"] for target in targets.values()]
+    return all(digests == all_digests[0] for digests in all_digests)
+
+
+def _import_lines(path: Path, targets: Mapping[str, TargetResult]) -> list[str]:
+    """Format the result of importing a state file."""
+    lines = []
+    for name, target in targets.items():
+        jobs = _describe_jobs(target["jobs"])
+        copied = plural(target["copied"], "split")
+        left = f"{target['left']:,} could not be merged" if target["left"] else "none left to merge"
+        lines.append(f"{name}: copied {copied} of {jobs} from {path} ({left})")
+
+    if len(targets) > 1 and not _are_complete_and_identical(targets):
+        lines.append(
+            f"The replicas on {format_list(targets)} differ. Run `fab read-repair` to reconcile"
+            " them."
+        )
+    return lines
+
+
+# Helpers for all three operations.
+
+
+def _describe_jobs(jobs: Sequence[str]) -> str:
     return ", ".join(jobs) if len(jobs) <= SHOWN_JOBS else plural(len(jobs), "job")
 
 
@@ -137,69 +268,9 @@ def _stored_name(cluster: JobHosts, job: str) -> str:
 
 
 @contextmanager
-def _with_file(inventory: Inventory, path: Path) -> Iterator[JobHosts]:
+def _explaining_file_errors(path: Path) -> Iterator[None]:
+    """Convert an OSError to a CommandError that names the file, which is ``path`` by default."""
     try:
-        with JobHosts(inventory) as cluster:
-            yield cluster
+        yield
     except OSError as error:
         raise CommandError(f"{error.filename or path}: {error.strerror}") from error
-
-
-def _merge_lines(answer: Repair, sources: Sequence[str], targets: Sequence[str]) -> list[str]:
-    """Format the result of a merge between replicas."""
-    from_, to = format_list(sources), format_list(targets)
-    jobs = _job_list(answer["jobs"]) or "no job yet"
-    copied = plural(answer["copied"], "split")
-    lines = [f"{jobs}: copied {copied} from {from_} to {to} ({format_size(answer['bytes'])})"]
-    if answer["unreachable"]:
-        lines += unreachable_lines(answer, "merge")
-    elif answer["left"]:
-        lines.append(f"{plural(answer['left'], 'split')} could not be copied. Run the merge again.")
-    else:
-        lines.append(f"Every split on {from_} is now also on {to}.")
-    replicas = format_list(dict.fromkeys([*sources, *targets]))
-    if answer["agreed"]:
-        lines.append(f"The counts on {replicas} are identical.")
-    elif not answer["unreachable"]:  # otherwise we cannot tell
-        lines.append(f"The counts on {replicas} differ.")
-    return lines
-
-
-def _import_state(cluster: JobHosts, content: bytes, job: str, target: Host) -> Answer:
-    """Merge a state file into one replica, and return its entry for `targets` in `MergeResult`."""
-
-    def merge_on(host: Host) -> Answer:
-        with host_file(cluster, host, "state") as remote:
-            remote.put(content)
-            reply = cluster.call(host, ImportState(job=job, file=remote.path, target=[target.name]))
-        return {"jobs": reply["jobs"], **reply["targets"][target.name]}
-
-    answer = merge_on(target)
-    for other in cluster.inventory.replicas:  # its archive may hold the remaining deltas
-        if answer["left"] and other != target:
-            with suppress(HostError):
-                more = merge_on(other)
-                answer = more | {"copied": answer["copied"] + more["copied"]}
-    return answer
-
-
-def _agree(answers: dict[str, Answer]) -> bool:
-    """Return True if all target replicas are identical and imported the entire state file."""
-    states = [answer["digests"] for answer in answers.values()]
-    whole = not any(answer["left"] for answer in answers.values())
-    return whole and all(state == states[0] for state in states)
-
-
-def _file_lines(path: Path, answers: dict[str, Answer]) -> list[str]:
-    """Format the result of importing a state file."""
-    lines = []
-    for name, answer in answers.items():
-        jobs, copied = _job_list(answer["jobs"]), plural(answer["copied"], "split")
-        left = f"{answer['left']:,} could not be merged" if answer["left"] else "none left to merge"
-        lines.append(f"{name}: copied {copied} of {jobs} from {path} ({left})")
-    if not _agree(answers) and len(answers) > 1:
-        lines.append(
-            f"The replicas on {format_list(answers)} differ. Run `fab read-repair` to reconcile"
-            " them."
-        )
-    return lines

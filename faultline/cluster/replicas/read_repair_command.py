@@ -1,18 +1,19 @@
 """`fab read-repair`: compare the replicas and copy any missing splits between them.
 
-The controller finds a host that can reach all replicas, sends it a ReadRepair request, and
-prints the result.
+The repair itself runs on a host (wc/crdt/read_repair.py). The controller sends a ReadRepair request
+to one host after another until the repair is complete, and combines their replies.
+repair_report.py formats the result.
 """
 
 from collections.abc import Iterable, Sequence
 from typing import TypeVar, cast
 
 from faultline.cluster.jobs import job_lookup
-from faultline.cluster.replicas.repair_report import Repair, repair_lines
+from faultline.cluster.replicas.repair_report import Repair, repair_lines, summary_lines
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
-from provision.inventory.schema import Inventory
+from provision.inventory.schema import Host, Inventory
 from wc.protocol.replies import RepairResult
 from wc.requests.replica_requests import AllowAdoption, ReadRepair
 
@@ -30,78 +31,129 @@ def read_repair(
 ) -> Result[Repair]:
     """Repair one job, or all jobs if ``job`` is empty.
 
-    By default, every replica is both a source and a target.
+    By default, every replica is both a source and a target. If ``check`` is true, the replicas are
+    only compared. The command fails unless they are identical afterwards.
     """
     with JobHosts(inventory) as cluster:
         if job:
             job = job_lookup.require(cluster, job).name
         with listener.activity() as report:
             report("comparing the replicas" if check else "comparing and repairing the replicas")
-            answer = repair_replicas(cluster, job, sources, targets, check=check)
-    without_tables = " ".join(map(sentence, repair_lines(answer | {"before": {}}, check=check)))
-    failed = "" if answer["converged"] else without_tables
-    return Result(answer, repair_lines(answer, check=check), failed)
+            repair = repair_replicas(cluster, job, sources, targets, check=check)
+
+    lines = repair_lines(repair, check=check)
+    if repair["converged"]:
+        return Result(repair, lines)
+
+    summary = " ".join(sentence(line) for line in summary_lines(repair, check=check))
+    return Result(repair, lines, failed=summary)
 
 
 def repair_replicas(
     cluster: JobHosts, job: str, sources: Sequence[str], targets: Sequence[str], *, check: bool
 ) -> Repair:
-    """Compare the replicas and copy any missing splits.
+    """Compare the replicas and, unless ``check`` is true, copy any missing splits.
 
-    During a partition, a host can only repair the replicas on its own side. This function therefore
-    tries each host in turn until the repair is complete.
-
-    Raises HostError if the repair command fails on every host.
+    Raises HostError if the repair fails on every host.
     """
     request = ReadRepair(job=job, source=list(sources), target=list(targets), check=check)
-    answers: list[RepairResult] = []
-    asked, errors = [], []
+    replies = _ask_until_complete(cluster, request)
+    repair = _combine(list(replies.values()))
+
+    # Only the splits of hosts that nobody reached may be adopted. A host that is merely behind a
+    # partition still counts its own.
+    if repair["silent"] and not check:
+        repair["adopting"] = _allow_adoption(cluster, list(replies), repair)
+    else:
+        repair["adopting"] = []
+    return repair
+
+
+def _ask_until_complete(cluster: JobHosts, request: ReadRepair) -> dict[Host, RepairResult]:
+    """Run a repair on one host after another, and return the reply of each host that ran it.
+
+    One host is usually enough. During a partition, however, each host can only repair the replicas
+    on its own side. If every host fails, this raises the first HostError.
+    """
+    replies = {}
+    errors = []
     for host in cluster.inventory.replicas:
         try:
-            answers.append(answer := cluster.call(host, request))
+            reply = cluster.call(host, request)
         except HostError as error:
             errors.append(error)
             continue
-        asked.append(host)
-        # If all replicas responded but deltas are still missing, try the next host's archive.
-        if not answer["unreachable"] and (check or not answer["left"]):
+
+        replies[host] = reply
+        # Splits that this host could not copy may be in the next host's archive.
+        has_splits_to_copy = not request.check and reply["left"] > 0
+        if not reply["unreachable"] and not has_splits_to_copy:
             break
-    if not answers:
+
+    if not replies:
         raise errors[0]
-    total: Repair = {**_combine(answers), "adopting": []}
-    if total["silent"] and not check:  # a host behind a partition counts its own splits
-        gone = dict.fromkeys(total["jobs"], total["silent"])
-        told = cluster.call_each(asked, AllowAdoption(origins=gone))
-        jobs = (one["jobs"] for one in told.values() if not isinstance(one, HostError))
-        total["adopting"] = sorted(set().union(*jobs))
-    return total
+    return replies
 
 
-def _combine(answers: list[RepairResult]) -> Repair:
-    """Combine the repair results from several hosts into one."""
-    best = min(reversed(answers), key=lambda one: len(one["unreachable"]))
-    total = cast(Repair, {**best})
-    for key in ("missing", "copied", "bytes", "rounds", "lost"):
-        total[key] = sum(answer[key] for answer in answers)
-    total["seconds"] = sum(answer["seconds"] for answer in answers)
-    total["copies"] = [row for answer in answers for row in answer["copies"]]
-    total["before"] = _merged(answer["before"] for answer in reversed(answers))
-    total["dots_before"] = _merged(answer["dots_before"] for answer in reversed(answers))
-    # The verdict is the best host's, so its rows take precedence.
-    total["after"] = _merged(answer["after"] for answer in [*answers, best])
-    total["dots_after"] = _merged(answer["dots_after"] for answer in [*answers, best])
-    groups = {frozenset(answer["reached"]) for answer in answers if answer["reached"]}
-    total["sides"] = sorted(sorted(one) for one in groups if not any(one < g for g in groups))
-    total["silent"] = sorted(set(total["unreachable"]).difference(*groups))
-    return total
+def _allow_adoption(cluster: JobHosts, hosts: Sequence[Host], repair: Repair) -> list[str]:
+    """Let ``hosts`` take over the splits of the hosts that a repair could not reach at all.
+
+    Return the names of the jobs that this affects.
+    """
+    silent_hosts_by_job = dict.fromkeys(repair["jobs"], repair["silent"])
+    replies = cluster.call_each(hosts, AllowAdoption(origins=silent_hosts_by_job))
+
+    jobs = set()
+    for reply in replies.values():
+        if not isinstance(reply, HostError):
+            jobs.update(reply["jobs"])
+    return sorted(jobs)
 
 
-def _merged(readings: Iterable[dict[str, dict[str, T]]]) -> dict[str, dict[str, T]]:
-    """Merge several reports of the replicas' state.
+def _combine(replies: list[RepairResult]) -> Repair:
+    """Combine the results of the repairs that several hosts ran, in the order that they ran."""
+    # The verdict comes from the host that reached the most replicas, or the latest of several.
+    newest_first = replies[::-1]
+    best = min(newest_first, key=lambda reply: len(reply["unreachable"]))
+    repair = cast(Repair, best.copy())
 
-    If more than one report covers the same job and replica, the last one wins.
+    for total in ("missing", "copied", "bytes", "rounds", "lost"):
+        repair[total] = sum(reply[total] for reply in replies)
+    repair["seconds"] = sum(reply["seconds"] for reply in replies)
+    repair["copies"] = [copy for reply in replies for copy in reply["copies"]]
+
+    # Show each replica as it was first seen, and then as the verdict describes it.
+    best_last = [*replies, best]
+    repair["before"] = _overlay(reply["before"] for reply in newest_first)
+    repair["dots_before"] = _overlay(reply["dots_before"] for reply in newest_first)
+    repair["after"] = _overlay(reply["after"] for reply in best_last)
+    repair["dots_after"] = _overlay(reply["dots_after"] for reply in best_last)
+
+    reached = {name for reply in replies for name in reply["reached"]}
+    repair["sides"] = _partition_sides(replies)
+    repair["silent"] = sorted(set(best["unreachable"]) - reached)
+    return repair
+
+
+def _overlay(readings: Iterable[dict[str, dict[str, T]]]) -> dict[str, dict[str, T]]:
+    """Merge several readings of the form {job: {replica: state}}.
+
+    If more than one reading covers the same job and replica, the last one wins.
     """
     merged: dict[str, dict[str, T]] = {}
     for reading in readings:
-        merged |= {job: merged.get(job, {}) | replicas for job, replicas in reading.items()}
+        for job, replicas in reading.items():
+            merged.setdefault(job, {}).update(replicas)
     return merged
+
+
+def _partition_sides(replies: list[RepairResult]) -> list[list[str]]:
+    """Return the groups of replicas that were compared with each other, in alphabetical order."""
+    groups = {frozenset(reply["reached"]) for reply in replies if reply["reached"]}
+
+    sides = []
+    for group in groups:
+        is_part_of_larger_group = any(group < other for other in groups)
+        if not is_part_of_larger_group:
+            sides.append(sorted(group))
+    return sorted(sides)

@@ -1,24 +1,17 @@
-"""The result of a read repair, and the text and tables that describe it."""
+"""The result of a read repair, and the text that describes it."""
 
 from typing import NotRequired
 
-from faultline.cluster.wc_client import split_rows
+from faultline.cluster.replicas.repair_table import table_lines
 from faultline.cluster.wc_client.replica_drift import copies_text
 from faultline_common.reporting.formats import (
-    columns,
     format_duration,
     format_inputs,
     format_list,
     format_size,
-    printable,
-    short_digest,
 )
-from faultline_common.reporting.result import Verbatim
 from faultline_common.wording import plural
 from wc.protocol.replies import RepairResult
-
-#: The width of the table in columns, and the fewest boxes that are worth drawing.
-WIDTH, FEWEST_BOXES = 80, 15
 
 
 class Repair(RepairResult):
@@ -42,127 +35,157 @@ class Repair(RepairResult):
     adopting: NotRequired[list[str]]
 
 
-def repair_lines(answer: Repair, *, check: bool) -> list[str]:
-    """Format the result of a read repair."""
-    names, seconds, lines = answer["jobs"], answer["seconds"], []
-    jobs = plural(len(names), "job") if len(names) > 1 else "".join(names) or "no jobs yet"
-    for job in answer["before"]:
-        lines += _table(answer, job, check=check)
-    if copies := answer["copies"]:
-        lines.append(f"Copied {copies_text(copies)}.")
-    did = f"copied {answer['copied']:,} ({format_size(answer['bytes'])})"
-    if check:  # splits that every replica has lost cannot be copied
-        did = f"would copy {'up to ' if answer['lost'] else ''}{answer['missing']:,}"
-    elif answer["converged"] and (arrived := answer["missing"] - answer["copied"]) > 0:
-        did += f", and {arrived:,} arrived in the meantime"
-    took = format_duration(seconds) if seconds >= 1 else f"{1000 * seconds:.0f} ms"
-    compared = f"compared {plural(answer['compared'], 'split')}"
-    if len(answer.get("sides", ())) > 1:
+def repair_lines(repair: Repair, *, check: bool) -> list[str]:
+    """Format the result of a read repair as a table for each job, followed by a summary."""
+    lines = []
+    for job in repair["before"]:
+        lines += table_lines(repair, job, check=check)
+    return lines + summary_lines(repair, check=check)
+
+
+def summary_lines(repair: Repair, *, check: bool) -> list[str]:
+    """Say what a repair did, what it could not fix, and whether the replicas are identical."""
+    lines = []
+    if repair["copies"]:
+        lines.append(f"Copied {copies_text(repair['copies'])}.")
+    lines.append(_totals_line(repair, check=check))
+
+    lines += unreachable_lines(repair, "repair")
+    lines += [f"replica {name}: {error}" for name, error in repair["refused"].items()]
+    lines += _damaged_split_lines(repair)
+
+    if verdict := _verdict(repair):
+        lines.append(verdict)
+    return lines
+
+
+def _totals_line(repair: Repair, *, check: bool) -> str:
+    """Say how many splits were compared, found missing and copied."""
+    compared = plural(repair["compared"], "split")
+    if len(repair.get("sides", ())) > 1:
         compared += " (each side separately)"
-    lines.append(f"{jobs}: {compared} in {took}, found {answer['missing']:,} missing, {did}")
-    lines += unreachable_lines(answer, "repair")
-    lines += (f"replica {name}: {why}" for name, why in answer["refused"].items())
-    if lost := answer["lost"]:
-        lines.append(f"The replicas lost the counts for {plural(lost, 'split')}.")
-    if uncounted := answer["uncounted"]:
+
+    seconds = repair["seconds"]
+    duration = format_duration(seconds) if seconds >= 1 else f"{1000 * seconds:.0f} ms"
+    action = _describe_needed_copies(repair) if check else _describe_copies(repair)
+    return (
+        f"{_describe_jobs(repair['jobs'])}: compared {compared} in {duration},"
+        f" found {repair['missing']:,} missing, {action}"
+    )
+
+
+def _describe_jobs(jobs: list[str]) -> str:
+    if not jobs:
+        return "no jobs yet"
+    return jobs[0] if len(jobs) == 1 else plural(len(jobs), "job")
+
+
+def _describe_needed_copies(repair: Repair) -> str:
+    if repair["lost"]:  # splits that every replica has lost cannot be copied
+        return f"would copy up to {repair['missing']:,}"
+    return f"would copy {repair['missing']:,}"
+
+
+def _describe_copies(repair: Repair) -> str:
+    text = f"copied {repair['copied']:,} ({format_size(repair['bytes'])})"
+    not_copied = repair["missing"] - repair["copied"]
+    if repair["converged"] and not_copied > 0:
+        text += f", and {not_copied:,} arrived in the meantime"
+    return text
+
+
+def unreachable_lines(repair: Repair, action: str) -> list[str]:
+    """Describe any partition or unreachable replicas. ``action`` is "repair" or "merge"."""
+    lines = []
+    sides = repair.get("sides", ())
+    if len(sides) > 1:
+        groups = " | ".join(", ".join(side) for side in sides)
+        lines.append(f"The network is partitioned ({groups}). Run `fab heal`, then {action} again.")
+
+    unreachable = repair.get("silent", repair["unreachable"])
+    hosts = format_list(unreachable)
+    if len(unreachable) == 1:
+        lines.append(f"{hosts} is unreachable. Retry the {action} when it is back.")
+    elif unreachable:
+        lines.append(f"{hosts} are unreachable. Retry the {action} when they are back.")
+
+    if jobs := ", ".join(repair.get("adopting", ())):
+        lines.append(f"{jobs}: another host can now adopt the splits assigned to {hosts}")
+    return lines
+
+
+def _damaged_split_lines(repair: Repair) -> list[str]:
+    """Describe the splits that copying cannot fix, because their counts are absent or disputed."""
+    lines = []
+    if repair["lost"]:
+        lines.append(f"The replicas lost the counts for {plural(repair['lost'], 'split')}.")
+
+    if repair["uncounted"]:
         lines.append(
-            f"No reachable replica has the counts for {plural(uncounted, 'split')} yet."
+            f"No reachable replica has the counts for {plural(repair['uncounted'], 'split')} yet."
             " Run `fab status` to check the job's progress."
         )
-    if disputed := answer["disputed"]:
+
+    if disputed_splits := ", ".join(repair["disputed"]):
         lines.append(
-            f"The replicas have different counts for the same splits ({', '.join(disputed)})."
+            f"The replicas have different counts for the same splits ({disputed_splits})."
             " These splits will be recounted automatically."
         )
-    for base in answer["disputed_bases"]:
+
+    for base in repair["disputed_bases"]:
         lines.append(
             f"The replicas disagree about splits from {base['origin']} that were already"
             " compacted. There is no way to tell which counts are correct, so restart the job with"
             f" `fab start-job --replace --name {base['job']} {format_inputs(base['input'])}`."
         )
-    return lines + _verdict(answer)
-
-
-def _verdict(answer: Repair) -> list[str]:
-    """Say whether the replicas are identical, in terms that agree with the table."""
-    tables = [rows.values() for rows in answer["after"].values()]
-    digests_differ = any(len({row["digest"] for row in rows}) > 1 for rows in tables)
-    counts_differ = any(len({row["count"] for row in rows} - {None}) > 1 for rows in tables)
-    if not answer["converged"]:
-        if answer["unreachable"]:  # we cannot tell
-            return []
-        if counts_differ and not digests_differ:
-            return [
-                "The replicas have the same splits, but their published counts differ. Run"
-                " `fab verify` to find out which are wrong."
-            ]
-        return ["The replicas are incomplete." if answer["uncounted"] else "The replicas differ."]
-    if digests_differ or counts_differ:
-        return [
-            "The replicas were identical when they were compared, but the hosts run an older"
-            " version that reads the table at other moments. Run `fab provision` to upgrade them."
-        ]
-    if newer := answer["newer"]:
-        return [
-            f"All replicas are identical, apart from {plural(newer, 'split')} counted while this"
-            " command ran, which the comparison leaves out."
-        ]
-    return ["All replicas are identical."]
-
-
-def unreachable_lines(answer: Repair, verb: str) -> list[str]:
-    """Return messages that describe any partition or unreachable replicas."""
-    lines = []
-    if len(sides := answer.get("sides", ())) > 1:
-        named = " | ".join(", ".join(side) for side in sides)
-        lines.append(f"The network is partitioned ({named}). Run `fab heal`, then {verb} again.")
-    if silent := answer.get("silent", answer["unreachable"]):
-        is_, it = ("is", "it") if len(silent) == 1 else ("are", "they")
-        lines.append(
-            f"{format_list(silent)} {is_} unreachable. Retry the {verb} when {it} {is_} back."
-        )
-    if jobs := ", ".join(answer.get("adopting", ())):
-        lines.append(
-            f"{jobs}: another host can now adopt the splits assigned to {format_list(silent)}"
-        )
     return lines
 
 
-def _table(answer: RepairResult, job: str, *, check: bool) -> list[str]:
-    """Format one job's table. If ``check`` is true, it shows only the current state."""
-    moments = {
-        "before": (answer["before"][job], answer["dots_before"].get(job, {})),
-        "after": (answer["after"][job], answer["dots_after"].get(job, {})),
-    }
-    if check or not answer["after"][job]:
-        moments = {"now": moments["after" if check else "before"]}
-    words = [side["word"] for sides, _ in reversed(moments.values()) for side in sides.values()]
-    if not words:
-        return []
-    word = next((word for word in words if word is not None), None)
-    label = "" if word is None else printable(word)
-    table = [[job, "replica", "splits", f'"{label}"' if word else label, "digest"]]
-    shown = [(moment, name) for moment, (sides, _) in moments.items() for name in sorted(sides)]
-    for moment, name in shown:
-        row = (sides := moments[moment][0])[name]
-        is_known = word is not None and row["count"] is not None and row["word"] in (word, None)
-        figures = f"{row['splits']:,}", f"{row['count']:,}" if is_known else "-"
-        table.append([moment * (name == min(sides)), name, *figures, short_digest(row["digest"])])
+def _verdict(repair: Repair) -> str:
+    """Say whether the replicas are identical, in terms that agree with the tables.
 
-    dots = {moment: {n: {"dots": d} for n, d in by.items()} for moment, (_, by) in moments.items()}
-    everything = {f"{m} {name}": one for m, by in dots.items() for name, one in by.items()}
-    origins = sorted({key for one in everything.values() for key in one["dots"] if "/" not in key})
-    room = WIDTH - max(map(len, columns(table, "<<>><"))) - len(origins) - 1
-    # All moments use the same scale, so that a hole lines up with the splits that fill it.
-    totals = split_rows.highest(origins, everything)
-    layout = split_rows.SplitRows(max(FEWEST_BOXES, room))
-    rows = {moment: layout.of(job, totals, replicas) for moment, replicas in dots.items()}
-    drawn = [rows[moment]["replicas"].get(name, {}) for moment, name in shown]
-    scale = rows[shown[0][0]]
-    pictures = [split_rows.heading(scale), *map(split_rows.text, drawn)]
-    lines = columns([[*row, text] for row, text in zip(table, pictures, strict=True)], "<<>><<")
-    notes = [split_rows.key(drawn, scale["per_box"])]
-    first, last = (split_rows.totals_of(rows[m]["union"]).total() for m, _ in (shown[0], shown[-1]))
-    if first and last > first:  # otherwise the extra splits would look like double counting
-        notes.append(f'"after" includes {plural(last - first, "split")} counted during the repair.')
-    return [*map(Verbatim, lines), *filter(None, notes)]
+    Return an empty string if there is no way to tell.
+    """
+    if not repair["converged"]:
+        return "" if repair["unreachable"] else _explain_difference(repair)
+
+    if _digests_differ(repair) or _sample_counts_differ(repair):
+        return (
+            "The replicas were identical when they were compared, but the hosts run an older"
+            " version that reads the table at other moments. Run `fab provision` to upgrade them."
+        )
+    if repair["newer"]:
+        return (
+            f"All replicas are identical, apart from {plural(repair['newer'], 'split')} counted"
+            " while this command ran, which the comparison leaves out."
+        )
+    return "All replicas are identical."
+
+
+def _explain_difference(repair: Repair) -> str:
+    if _sample_counts_differ(repair) and not _digests_differ(repair):
+        return (
+            "The replicas have the same splits, but their published counts differ. Run"
+            " `fab verify` to find out which are wrong."
+        )
+    if repair["uncounted"]:
+        return "The replicas are incomplete."
+    return "The replicas differ."
+
+
+def _digests_differ(repair: Repair) -> bool:
+    """Return True if any job's table shows different digests after the repair."""
+    for replicas in repair["after"].values():
+        digests = {replica["digest"] for replica in replicas.values()}
+        if len(digests) > 1:
+            return True
+    return False
+
+
+def _sample_counts_differ(repair: Repair) -> bool:
+    """Return True if any job's table shows different counts of its sample word after the repair."""
+    for replicas in repair["after"].values():
+        counts = {replica["count"] for replica in replicas.values() if replica["count"] is not None}
+        if len(counts) > 1:
+            return True
+    return False
