@@ -8,36 +8,64 @@ import gc
 import os
 import sys
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
-from faultline.testing.clients.globals_snapshot import attributes, origin_of
+from faultline.testing.clients.introspection import Key, attributes, origin_of
 
 
-def patched_keys() -> dict[int, set[Any]]:
+class _Patch(NamedTuple):
+    """An object, and the name of its patched attribute or the key of its patched item."""
+
+    target: object
+    key: Key
+
+
+def patched_keys() -> dict[int, set[Key]]:
     """Map the `id()` of each patched object to the attribute names or keys that are patched."""
-    patched: dict[int, set[Any]] = {}
-    for target, key in _patches():
-        if not _is_process_state(target):
-            patched.setdefault(id(target), set()).add(key)
-    return patched
+    keys_by_id: dict[int, set[Key]] = {}
+    for patch in _find_patches():
+        if not _is_process_state(patch.target):
+            keys_by_id.setdefault(id(patch.target), set()).add(patch.key)
+    return keys_by_id
 
 
 def _is_process_state(target: object) -> bool:
     """Return True if a patched object belongs to the interpreter or to pytest."""
-    is_pytest = origin_of(target).split()[-1].startswith("_pytest")
-    return is_pytest or any(target is one for one in (sys, sys.modules, os.environ))
+    dotted_name = origin_of(target).split()[-1]
+    if dotted_name.startswith("_pytest"):
+        return True
+    return target is sys or target is sys.modules or target is os.environ
 
 
-def _patches() -> Iterator[tuple[object, Any]]:
-    pytest, mock = (attributes(sys.modules.get(name)) for name in ("pytest", "unittest.mock"))
-    for one in gc.get_objects():
-        if type(one) is pytest.get("MonkeyPatch"):
-            yield from (patch[:2] for patch in one._setattr + one._setitem)
-        elif type(one) is mock.get("_patch") and hasattr(one, "target"):
-            yield one.target, one.attribute
-        elif type(one) is mock.get("_patch_dict") and one._original is not None:
-            before, now = one._original, {key: one.in_dict[key] for key in list(one.in_dict)}
-            changed = (
-                key for key in {*before, *now} if before.get(key, ...) is not now.get(key, ...)
-            )
-            yield from ((one.in_dict, key) for key in {*one.values, *changed})
+def _find_patches() -> Iterator[_Patch]:
+    """Yield every patch that is currently applied."""
+    monkeypatch_class = _class_if_imported("pytest", "MonkeyPatch")
+    mock_patch_class = _class_if_imported("unittest.mock", "_patch")
+    mock_patch_dict_class = _class_if_imported("unittest.mock", "_patch_dict")
+
+    for patcher in gc.get_objects():
+        if type(patcher) is monkeypatch_class:
+            for target, key, _old_value in patcher._setattr + patcher._setitem:
+                yield _Patch(target, key)
+        elif type(patcher) is mock_patch_class and hasattr(patcher, "target"):
+            yield _Patch(patcher.target, patcher.attribute)
+        elif type(patcher) is mock_patch_dict_class and patcher._original is not None:
+            for key in _keys_changed_by(patcher):
+                yield _Patch(patcher.in_dict, key)
+
+
+def _class_if_imported(module: str, name: str) -> object:
+    """Return a class, or None if the test has not imported its module and so cannot be using it."""
+    return attributes(sys.modules.get(module)).get(name)
+
+
+def _keys_changed_by(patcher: Any) -> set[Key]:
+    """Return the keys that a `mock.patch.dict` has set, and any that have changed since."""
+    original = patcher._original
+    current = {key: patcher.in_dict[key] for key in list(patcher.in_dict)}
+
+    keys = set(patcher.values)
+    for key in {*original, *current}:
+        if original.get(key, ...) is not current.get(key, ...):
+            keys.add(key)
+    return keys

@@ -1,8 +1,8 @@
 """The process that runs a client function on a host.
 
-The client reports each stage that it reaches (AT_LOOP, ONE_ROUND and LEFT_LOOP) over a socket. The
-controller announces each of its stages (GO, STOP and ALL_LEFT) by writing to a separate pipe.
-Clients never drain these pipes, so a restarted client finds out which stages it has missed.
+The client reports each `Stage` that it reaches over a socket. The test makes each `Announcement` by
+writing to a separate pipe. Clients never drain these pipes, so a restarted client finds out which
+announcements it has missed.
 """
 
 from __future__ import annotations
@@ -21,20 +21,40 @@ import time
 import traceback
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from enum import IntEnum
 from functools import partial
 from typing import NoReturn
 
 from faultline.history.journal import Journal
 from faultline.history.recording import History, NoAnswer, clock
 from faultline.testing.clients.channel import call
-from faultline.testing.clients.globals_snapshot import install_import_hook
+from faultline.testing.clients.restore_globals import install_import_hook
 from provision.agent.programs.process_tree import KILL_PROGRAM
 from provision.agent.programs.reaper import adopt_orphans, exit_with
 
-AT_LOOP, ONE_ROUND, LEFT_LOOP = 1, 2, 3
-GO, STOP, ALL_LEFT = 1, 2, 3
 #: The error recorded for an operation that was in progress when its client was killed.
 KILLED = "the client was killed"
+#: Makes a client print its stack. Its whole process group gets this signal, which does nothing by
+#: default.
+STACK_TRACE_SIGNAL = signal.SIGURG
+
+
+class Stage(IntEnum):
+    """How far a client has got in its loop over `history.values()`."""
+
+    STARTING = 0
+    AT_LOOP = 1
+    ITERATED_ONCE = 2
+    LEFT_LOOP = 3
+    ENDED = 4  # a client reaches this stage by exiting
+
+
+class Announcement(IntEnum):
+    """What the test tells all of its clients, in this order."""
+
+    GO = 1  # enter the loop
+    STOP = 2  # leave the loop
+    ALL_LEFT = 3  # every client has left its loop, so the final reads can begin
 
 
 @dataclass(frozen=True)
@@ -50,42 +70,76 @@ class Host:
 
 
 @dataclass(frozen=True)
-class Shared:
+class SharedSettings:
     """Settings shared by all clients in a `cluster.clients()` block.
 
     - ``work``: the client function and the `no_answer` exception types, pickled together.
-    - ``path``: the controller's `sys.path`.
-    - ``modules``: the file path of each module that the controller has imported.
-    - ``copied``: the modules whose values are copied from the controller.
-    - ``journal``, ``channel`` and ``stages``: inherited file descriptors.
+    - ``rate``: the maximum number of iterations per second.
+    - ``clock_zero``: the reading of `clock` that the history's times count from.
+    - ``module_files``: the file path of each module that the test has imported.
+    - ``copied_modules``: the modules whose values are copied from the test.
+    - ``journal``, ``channel`` and ``announcement_pipes``: inherited file descriptors.
     """
 
     work: bytes
     rate: float
+    clock_zero: float
+    working_directory: str
+    sys_path: list[str]
+    module_files: dict[str, str | None]
+    copied_modules: set[str]
     journal: int
-    zero: float
-    folder: str
-    path: list[str]
-    modules: dict[str, str | None]
-    copied: set[str]
     channel: int
-    stages: dict[int, int]
+    announcement_pipes: dict[Announcement, int]
+
+
+@dataclass(frozen=True)
+class ClientSettings:
+    """Everything that one client needs. It reports its stages to the socket ``control``."""
+
+    name: str
+    host: Host
+    control: int
+    shared: SharedSettings
+
+    @property
+    def inherited_descriptors(self) -> list[int]:
+        shared = self.shared
+        return [shared.journal, shared.channel, *shared.announcement_pipes.values(), self.control]
+
+
+class _ValueCounter:
+    """Numbers a client's values. The count is in shared memory, so it survives a restart."""
+
+    def __init__(self) -> None:
+        self._count = memoryview(mmap.mmap(-1, 8)).cast("Q")  # one 64-bit integer
+        self._lock = threading.Lock()
+
+    def next_number(self) -> int:
+        with self._lock:
+            number = self._count[0]
+            self._count[0] += 1
+        return number
 
 
 class ClientHistory(History):
     """The history object that is passed to a client function."""
 
     def __init__(
-        self, name: str, control: int, shared: Shared, no_answer: NoAnswer, counter: memoryview
+        self, settings: ClientSettings, no_answer: NoAnswer, counter: _ValueCounter
     ) -> None:
         super().__init__(no_answer=no_answer)
-        self._journal, self._zero = Journal(shared.journal), shared.zero
-        self._name, self._shared = name, shared
-        self._counter, self._counter_lock = counter, threading.Lock()
-        self._control = socket.socket(fileno=control)
+        self._name = settings.name
+        self._shared = settings.shared
+        self._journal = Journal(settings.shared.journal)
+        self._zero = settings.shared.clock_zero
+        self._counter = counter
+
+        self._control = socket.socket(fileno=settings.control)
         self._control.setblocking(True)
-        self._sent = 0
-        self._stages = {stage: threading.Event() for stage in (GO, STOP, ALL_LEFT)}
+        self._reported_stage = Stage.STARTING
+
+        self._announced = {announcement: threading.Event() for announcement in Announcement}
         threading.Thread(target=self._listen, name="faultline", daemon=True).start()
 
     def values(self) -> Iterator[str]:
@@ -94,20 +148,20 @@ class ClientHistory(History):
         The clients wait for each other before the first value and after the last, so it is safe to
         perform final reads after the loop.
         """
-        self._reached(AT_LOOP)
-        self._stages[GO].wait()
+        self._report(Stage.AT_LOOP)
+        self._announced[Announcement.GO].wait()
+
+        stop = self._announced[Announcement.STOP]
+        next_due = 0.0
         try:
-            due = 0.0
-            while not self._stages[STOP].wait(due - time.monotonic()):
-                due = time.monotonic() + 1 / self._shared.rate  # do not catch up after a stall
-                with self._counter_lock:
-                    number = self._counter[0]
-                    self._counter[0] += 1
-                yield f"{self._name}-{number}"
-                self._reached(ONE_ROUND)
+            while not stop.wait(next_due - time.monotonic()):
+                next_due = time.monotonic() + 1 / self._shared.rate  # do not catch up after a stall
+                yield f"{self._name}-{self._counter.next_number()}"
+                self._report(Stage.ITERATED_ONCE)
         finally:
-            self._reached(LEFT_LOOP)
-        self._stages[ALL_LEFT].wait()
+            self._report(Stage.LEFT_LOOP)
+
+        self._announced[Announcement.ALL_LEFT].wait()
 
     def pause(self, seconds: float) -> None:
         """Pause this client at this exact point, as a long garbage collection would.
@@ -117,26 +171,31 @@ class ClientHistory(History):
         """
         call(self._shared.channel, "pause", self._name, seconds)
 
-    def _reached(self, stage: int) -> None:
-        if stage > self._sent:
-            self._sent = stage
+    def _report(self, stage: Stage) -> None:
+        """Tell the test that this client has reached a stage, unless it knows already."""
+        if stage > self._reported_stage:
+            self._reported_stage = stage
             self._control.sendall(bytes([stage]))
 
     def _listen(self) -> None:
-        """Listen for the controller's start and stop messages.
-
-        When the controller disconnects, kill this client's process group.
-        """
+        """Pass on the test's announcements, and kill this process group when the test is gone."""
         try:
-            for stage, pipe in self._shared.stages.items():
-                poller = select.poll()
-                poller.register(pipe, select.POLLIN)
-                if poller.poll()[0][1] & select.POLLHUP:
+            for announcement, pipe in self._shared.announcement_pipes.items():
+                if not _wait_for_announcement(pipe):
                     return
-                self._stages[stage].set()
-            self._control.recv(1)
+                self._announced[announcement].set()
+
+            self._control.recv(1)  # the test sends nothing, so this waits until it disconnects
         finally:
             os.killpg(0, signal.SIGKILL)
+
+
+def _wait_for_announcement(pipe: int) -> bool:
+    """Wait until a pipe has data, without reading it. Return False if the test has closed it."""
+    poller = select.poll()
+    poller.register(pipe, select.POLLIN)
+    _, events = poller.poll()[0]
+    return not events & select.POLLHUP
 
 
 def main() -> None:
@@ -147,45 +206,65 @@ def main() -> None:
     """
     signal.pthread_sigmask(signal.SIG_BLOCK, {KILL_PROGRAM})
     adopt_orphans()
-    name, host, control, shared = pickle.load(sys.stdin.buffer)  # noqa: S301 - trusted input
-    journal = Journal(os.dup(shared.journal))
-    counter = memoryview(mmap.mmap(-1, 8)).cast("Q")  # shared memory, which survives a restart
-    while client := os.fork():
-        while (ended := os.wait())[0] != client:
-            pass
-        code = os.waitstatus_to_exitcode(ended[1])
-        if not (signal.sigtimedwait({KILL_PROGRAM}, 0) and code == -signal.SIGKILL):
-            exit_with(code)
-        journal.end_running(f"{name}:", round(clock() - shared.zero, 6), KILLED)
+    settings: ClientSettings = pickle.load(sys.stdin.buffer)  # noqa: S301 - trusted input
+    journal = Journal(os.dup(settings.shared.journal))
+    counter = _ValueCounter()
+
+    while client_pid := os.fork():  # only the child leaves this loop
+        exit_code = _wait_for_exit(client_pid)
+        has_fault_signaled = signal.sigtimedwait({KILL_PROGRAM}, 0) is not None
+        was_killed_by_fault = has_fault_signaled and exit_code == -signal.SIGKILL
+        if not was_killed_by_fault:
+            exit_with(exit_code)
+
+        now = round(clock() - settings.shared.clock_zero, 6)
+        journal.end_running(f"{settings.name}:", now, KILLED)
         os.write(2, b"faultline: restarting the client after a kill\n")
+
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {KILL_PROGRAM})
-    _run(name, host, control, shared, counter)
+    _run_client(settings, counter)
 
 
-def _run(name: str, host: Host, control: int, shared: Shared, counter: memoryview) -> NoReturn:
-    """Run a client and exit. If it fails, print the traceback and exit with code 1.
+def _wait_for_exit(client_pid: int) -> int:
+    """Return the client's exit code, reaping any adopted orphans that exit in the meantime."""
+    while True:
+        pid, status = os.wait()
+        if pid == client_pid:
+            return os.waitstatus_to_exitcode(status)
 
-    ``counter`` holds the number of values that the client has used so far.
-    """
-    faulthandler.enable()
-    # The whole process group gets this signal, which does nothing by default.
-    faulthandler.register(signal.SIGURG, all_threads=False)
-    os.register_at_fork(after_in_child=lambda: faulthandler.unregister(signal.SIGURG))
-    code = 1
+
+def _run_client(settings: ClientSettings, counter: _ValueCounter) -> NoReturn:
+    """Run the client function and exit. If it fails, print the traceback and exit with code 1."""
+    _enable_stack_traces()
+
+    exit_code = 1
     try:
-        os.chdir(shared.folder)
-        sys.path[:] = shared.path
-        install_import_hook(
-            shared.modules, shared.copied, partial(call, shared.channel, "snapshot")
-        )
-        function, no_answer = pickle.loads(shared.work)  # noqa: S301
-        result = function(ClientHistory(name, control, shared, no_answer, counter), host)
+        _mirror_the_test(settings.shared)
+        function, no_answer = pickle.loads(settings.shared.work)  # noqa: S301 - trusted input
+        result = function(ClientHistory(settings, no_answer, counter), settings.host)
         if inspect.iscoroutine(result):
-            import asyncio  # noqa: PLC0415 - slow
+            import asyncio  # noqa: PLC0415 - slow to import
 
             asyncio.run(result)
-        code = 0
+        exit_code = 0
     except BaseException as error:
-        traceback.print_exception(error.with_traceback(error.__traceback__.tb_next))  # type: ignore[union-attr]
+        # Leave out this function's frame, so that the traceback starts in the user's code.
+        user_frames = error.__traceback__.tb_next if error.__traceback__ else None
+        traceback.print_exception(error.with_traceback(user_frames))
     finally:
-        os._exit(code)  # do not wait for threads that libraries left running
+        os._exit(exit_code)  # do not wait for threads that libraries left running
+
+
+def _enable_stack_traces() -> None:
+    """Print the stack after a crash, or on request. Forked children ignore such requests."""
+    faulthandler.enable()
+    faulthandler.register(STACK_TRACE_SIGNAL, all_threads=False)
+    os.register_at_fork(after_in_child=lambda: faulthandler.unregister(STACK_TRACE_SIGNAL))
+
+
+def _mirror_the_test(shared: SharedSettings) -> None:
+    """Give this process the test's working directory, import path and global values."""
+    os.chdir(shared.working_directory)
+    sys.path[:] = shared.sys_path
+    fetch_snapshot = partial(call, shared.channel, "snapshot")
+    install_import_hook(shared.module_files, shared.copied_modules, fetch_snapshot)

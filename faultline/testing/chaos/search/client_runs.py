@@ -35,7 +35,8 @@ from faultline.testing.chaos.search.leaders import (
     watching,
 )
 from faultline.testing.chaos.search.search_rules import ClientRun, judge_run
-from faultline.testing.clients.block import Client, ClientError, ClientPlan, Clients, run_clients
+from faultline.testing.clients.block import ClientPlan, Clients, run_clients
+from faultline.testing.clients.client_handle import Client, ClientError
 from faultline.testing.clients.client_process import ClientHistory, Host
 from faultline.testing.fixture_environment import current_test
 from faultline.testing.saved_runs import read_logs, run_name
