@@ -18,12 +18,16 @@ import pytest
 
 if TYPE_CHECKING:
     from faultline.api import Cluster
-    from faultline.testing.session_cluster import Clusters, SessionCluster  # noqa: F401 - in USED
+    from faultline.testing.session_cluster import Clusters, SessionCluster  # noqa: F401
 
-FIXTURE, INVENTORY = "faultline_cluster", "faultline_inventory"
+FIXTURE = "faultline_cluster"
+#: The name of both the marker and the ini option that select an inventory.
+INVENTORY = "faultline_inventory"
 REPLAY = "--faultline-replay"
-USED = pytest.StashKey["SessionCluster"]()
-SHOWN_EXITS = 5
+#: Where a test item keeps the cluster that it uses.
+SESSION_KEY = pytest.StashKey["SessionCluster"]()
+#: How many program exits or faults to list in one warning.
+MAX_WARNING_LINES = 5
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -50,10 +54,12 @@ def pytest_report_header(config: pytest.Config) -> str | None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Group the cluster tests so that `pytest --dist loadgroup` runs them in one process."""
-    if config.pluginmanager.hasplugin("xdist"):
-        for item in items:
-            if FIXTURE in getattr(item, "fixturenames", ()):
-                item.add_marker(pytest.mark.xdist_group(FIXTURE))
+    if not config.pluginmanager.hasplugin("xdist"):
+        return
+
+    for item in items:
+        if FIXTURE in getattr(item, "fixturenames", ()):
+            item.add_marker(pytest.mark.xdist_group(FIXTURE))
 
 
 @pytest.fixture(scope="session")
@@ -62,6 +68,7 @@ def _faultline_clusters(pytestconfig: pytest.Config) -> Iterator[Clusters]:
     from faultline.testing.session_cluster import Clusters  # noqa: PLC0415
 
     def say(text: str) -> None:
+        """Show a message at once, even while pytest is capturing the output."""
         capture = pytestconfig.pluginmanager.getplugin("capturemanager")
         with capture.global_and_fixture_disabled() if capture else nullcontext():
             sys.stderr.write(f"\n{text}\n")
@@ -80,38 +87,61 @@ def faultline_cluster(
     faults are healed and your programs are restarted with empty directories. After the test, a
     warning is issued if any of your programs exited unexpectedly, or if a fault disappeared.
     """
-    request.node.stash[USED] = session = _faultline_clusters.of(_inventory(request))
-    name = "::".join([os.path.relpath(request.path), *request.node.nodeid.split("::", 1)[1:]])
-    name = name.removesuffix(f"@{FIXTURE}")  # added by pytest-xdist
-    with session.test(name, request.config.getoption(REPLAY)) as cluster:
+    session = _faultline_clusters.of(_inventory_path(request))
+    request.node.stash[SESSION_KEY] = session
+
+    with session.test(_test_name(request), request.config.getoption(REPLAY)) as cluster:
         yield cast("Cluster", cluster)
-    for heading, found in session.surprises().items():
-        if not found:
-            continue
-        text = "\n".join([heading, *found[:SHOWN_EXITS]])
-        if len(found) > SHOWN_EXITS:
-            text += f"\nand {len(found) - SHOWN_EXITS:,} more"
-        line = (request.node.location[1] or 0) + 1
-        warnings.warn_explicit(text, UserWarning, str(request.path), line)
+
+    for heading, lines in session.report.surprises().items():
+        if lines:
+            _warn_at_test(request, heading, lines)
 
 
-def _inventory(request: pytest.FixtureRequest) -> Path | None:
+def _test_name(request: pytest.FixtureRequest) -> str:
+    """Return the argument that makes pytest run this test from the working directory."""
+    _, separator, name_in_file = request.node.nodeid.partition("::")
+    name = f"{os.path.relpath(request.path)}{separator}{name_in_file}"
+    return name.removesuffix(f"@{FIXTURE}")  # added by pytest-xdist
+
+
+def _warn_at_test(request: pytest.FixtureRequest, heading: str, lines: list[str]) -> None:
+    """Issue a warning that points at the test's definition instead of at this plugin."""
+    message = "\n".join([heading, *lines[:MAX_WARNING_LINES]])
+    if len(lines) > MAX_WARNING_LINES:
+        message += f"\nand {len(lines) - MAX_WARNING_LINES:,} more"
+
+    _, line_index, _ = request.node.location
+    line_number = (line_index or 0) + 1
+    warnings.warn_explicit(message, UserWarning, str(request.path), line_number)
+
+
+def _inventory_path(request: pytest.FixtureRequest) -> Path | None:
     """Return the inventory path from the test's marker, falling back to pytest's configuration."""
     config = request.config
     if marker := request.node.get_closest_marker(INVENTORY):
-        if len(marker.args) != 1 or not isinstance(marker.args[0], str | os.PathLike):
-            example = f'@pytest.mark.{INVENTORY}("store.toml")'
-            pytest.fail(
-                f"The {INVENTORY} marker takes exactly one path, as in {example}.", pytrace=False
-            )
-        name, folder = marker.args[0], request.path.parent
+        name = _marker_argument(marker)
+        folder = request.path.parent
     else:
         name = config.getini(INVENTORY)
         folder = config.inipath.parent if config.inipath else config.rootpath
-    path = Path(os.path.normpath(folder / os.path.expanduser(name))) if name else None
-    if path and not path.exists():
+
+    if not name:
+        return None
+
+    path = Path(os.path.normpath(folder / os.path.expanduser(name)))
+    if not path.exists():
         pytest.fail(f"{INVENTORY} is set to {name}, but {path} does not exist.", pytrace=False)
     return path
+
+
+def _marker_argument(marker: pytest.Mark) -> str | os.PathLike[str]:
+    """Return the path in an inventory marker, or fail the test if the marker is malformed."""
+    if len(marker.args) == 1 and isinstance(marker.args[0], str | os.PathLike):
+        return marker.args[0]
+
+    example = f'@pytest.mark.{INVENTORY}("store.toml")'
+    pytest.fail(f"The {INVENTORY} marker takes exactly one path, as in {example}.", pytrace=False)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -120,7 +150,7 @@ def pytest_runtest_makereport(
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
     """Add the verdict, faults and program logs to the report of a failed test."""
     report = yield
-    session = item.stash.get(USED, None)
+    session = item.stash.get(SESSION_KEY, None)
     if session and report.failed and report.when != "teardown":
-        report.sections[:0] = session.report()
+        report.sections[:0] = session.report.sections()
     return report

@@ -22,26 +22,30 @@ from provision.connect.local_connectors import NAMESPACES
 #: The audit events whose arguments are a socket and a destination. `connect_ex` raises the first.
 EVENTS = frozenset({"socket.connect", "socket.sendto", "socket.sendmsg"})
 
-_checks: list[Callable[[socket.socket, Any], None]] = []
+#: The check of each active guard, which takes a socket and its destination.
+_checks: list[Callable[[socket.socket, object], None]] = []
 
 
 @contextmanager
-def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> Iterator[None]:
+def guarded(
+    reasons: Mapping[str, str], on_refusal: Callable[[str], object] | None = None
+) -> Iterator[None]:
     """Raise OSError whenever a socket outside the cluster connects or sends to a blocked address.
 
     ``reasons`` maps each blocked address to an error message. Because clients often swallow
-    exceptions, the message is also passed to the ``tell`` callback. Even `connect_ex` raises the
-    error, because a test could mistake an error code for the effect of a partition.
+    exceptions, the message is also passed to ``on_refusal``. Even `connect_ex` raises the error,
+    because a test could mistake an error code for the effect of a partition.
     """
-    home = os.stat("/proc/self/ns/net").st_ino
-    if home in (path.stat().st_ino for path in NAMESPACES.glob("fl-*")):
-        yield  # this program runs on a host
+    process_network = os.stat("/proc/self/ns/net").st_ino
+    if _is_host_network(process_network):  # this whole program runs on a host
+        yield
         return
 
-    def check(sender: socket.socket, destination: Any) -> None:
-        for address in _addresses(sender.family, destination):
-            if address in reasons and socket_network(sender) in (None, home):
-                tell(reasons[address])
+    def check(sender: socket.socket, destination: object) -> None:
+        for address in _ip_addresses(sender.family, destination):
+            if address in reasons and socket_network(sender) in (None, process_network):
+                if on_refusal:
+                    on_refusal(reasons[address])
                 raise OSError(errno.ENETUNREACH, reasons[address])
 
     _install_hook()
@@ -50,6 +54,11 @@ def guarded(reasons: Mapping[str, str], tell: Callable[[str], object] = str) -> 
         yield
     finally:
         _checks.remove(check)
+
+
+def _is_host_network(inode: int) -> bool:
+    """Return True if a network namespace belongs to a host of any cluster."""
+    return any(path.stat().st_ino == inode for path in NAMESPACES.glob("fl-*"))
 
 
 @cache  # audit hooks cannot be removed, so all guards share one
@@ -62,15 +71,21 @@ def _install_hook() -> None:
     sys.addaudithook(hook)
 
 
-def _addresses(family: int, destination: Any) -> list[str]:
+def _ip_addresses(family: int, destination: Any) -> list[str]:
     """Return a destination's IP addresses in standard form, however its host is written."""
     if family not in (socket.AF_INET, socket.AF_INET6) or destination is None:
         return []
-    host = destination[0] if isinstance(destination[0], str) else bytes(destination[0])
+
+    host = destination[0]
+    if not isinstance(host, str):
+        host = bytes(host)  # sockets also accept a bytearray, but getaddrinfo does not
     if host in ("", "<broadcast>"):
         return []
+
     try:
-        found = socket.getaddrinfo(host, None, family, socket.SOCK_STREAM)
+        results = socket.getaddrinfo(host, None, family, socket.SOCK_STREAM)
     except (socket.gaierror, UnicodeError):
         return []
-    return [str(address[0]).removeprefix("::ffff:") for *_, address in found]
+
+    addresses = [str(socket_address[0]) for *_, socket_address in results]
+    return [address.removeprefix("::ffff:") for address in addresses]  # IPv4 mapped into IPv6

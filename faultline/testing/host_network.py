@@ -10,10 +10,12 @@ from contextlib import contextmanager
 from fcntl import ioctl
 from functools import wraps
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from provision import own_namespaces
 from provision.connect.local_connectors import enter
+
+T = TypeVar("T")
 
 #: The ioctl that returns a file descriptor for a socket's network namespace.
 SIOCGSKNS = 0x894C
@@ -28,84 +30,98 @@ def inside(namespace: Path) -> Iterator[None]:
     ``namespace`` is the path to the namespace. Raises OSError if it does not exist or permission is
     denied.
     """
-    os.stat(namespace)
+    os.stat(namespace)  # fail now, rather than when the first socket is created
     if own_namespaces.is_only_user():
-        with _python_sockets(namespace):
+        with _redirecting_python_sockets(namespace):
             yield
         return
-    with open("/proc/thread-self/ns/net", "rb") as before:
+
+    with open("/proc/thread-self/ns/net", "rb") as previous_namespace:
         enter(namespace)
         try:
             yield
         finally:
-            enter(Path(f"/proc/self/fd/{before.fileno()}"))
+            enter(Path(f"/proc/self/fd/{previous_namespace.fileno()}"))
 
 
-class _Thread(threading.local):
+class _ThreadState(threading.local):
+    #: Where this thread's sockets are created, if it cannot enter that namespace itself.
     namespace: Path | None = None
 
 
-_thread = _Thread()
-_init, _start = socket.socket.__init__, threading.Thread.start
+_thread = _ThreadState()
+_original_socket_init = socket.socket.__init__
+_original_thread_start = threading.Thread.start
 
 
 @contextmanager
-def _python_sockets(namespace: Path) -> Iterator[None]:
+def _redirecting_python_sockets(namespace: Path) -> Iterator[None]:
     """Use short-lived helper threads to create sockets in a network namespace.
 
     The calling thread cannot enter the namespace itself, because without root it could not switch
     back to the machine's network.
     """
-    socket.socket.__init__ = _init_inside  # type: ignore[method-assign]
-    threading.Thread.start = _start_inside  # type: ignore[method-assign]
-    before, _thread.namespace = _thread.namespace, namespace
+    socket.socket.__init__ = _init_socket_inside  # type: ignore[method-assign]
+    threading.Thread.start = _start_thread_inside  # type: ignore[method-assign]
+
+    previous_namespace = _thread.namespace
+    _thread.namespace = namespace
     try:
         yield
     finally:
-        _thread.namespace = before
+        _thread.namespace = previous_namespace
 
 
-def _start_inside(self: threading.Thread) -> None:
+def _start_thread_inside(self: threading.Thread) -> None:
     """Start a thread that creates its sockets in the calling thread's network namespace.
 
     New threads only inherit the namespace automatically when faultline runs as root. This function
     emulates that behavior for unprivileged users.
     """
     if namespace := _thread.namespace:
-        run = self.run
+        original_run = self.run
 
         def run_inside() -> None:
             _thread.namespace = namespace
-            run()
+            original_run()
 
         self.run = run_inside  # type: ignore[method-assign]
-    _start(self)
+
+    _original_thread_start(self)
 
 
-def _init_inside(
+def _init_socket_inside(
     self: socket.socket,
     family: int = -1,
     type: int = -1,
     proto: int = -1,
     fileno: int | None = None,
 ) -> None:
-    if fileno is None and (namespace := _thread.namespace):
-        made: list[Any] = []
+    """Like `socket.__init__`, but create the socket in the calling thread's chosen namespace."""
+    if fileno is None and _thread.namespace:
+        fileno = _create_socket_in(_thread.namespace, family, type, proto)
+    _original_socket_init(self, family, type, proto, fileno)
 
-        def make() -> None:
-            try:
-                enter(namespace)
-                made.append(socket.socket(family, type, proto).detach())
-            except OSError as error:
-                made.append(error)
 
-        thread = threading.Thread(target=make)
-        _start(thread)
-        thread.join()
-        if isinstance(made[0], OSError):
-            raise made[0]
-        fileno = made[0]
-    _init(self, family, type, proto, fileno)
+def _create_socket_in(namespace: Path, family: int, type: int, proto: int) -> int:
+    """Have a helper thread enter a namespace and create a socket there. Return its descriptor."""
+    outcomes: list[int | OSError] = []
+
+    def create_socket() -> None:
+        try:
+            enter(namespace)
+            outcomes.append(socket.socket(family, type, proto).detach())
+        except OSError as error:
+            outcomes.append(error)
+
+    helper = threading.Thread(target=create_socket)
+    _original_thread_start(helper)
+    helper.join()
+
+    outcome = outcomes[0]
+    if isinstance(outcome, OSError):
+        raise outcome
+    return outcome
 
 
 def _thread_network() -> int:
@@ -122,6 +138,7 @@ def socket_network(connection: socket.socket) -> int | None:
         namespace = ioctl(connection, SIOCGSKNS)
     except OSError:
         return None
+
     try:
         return os.fstat(namespace).st_ino
     finally:
@@ -133,32 +150,44 @@ def register_names(addresses: Mapping[str, str]) -> None:
 
     Such threads still see the machine's /etc/hosts, so we translate names in the `socket` module.
     """
-    if not _addresses:
-        for name in ("getaddrinfo", "gethostbyname", "gethostbyname_ex"):
-            setattr(socket, name, _wrap_lookup(getattr(socket, name)))
-        for name in ("bind", "connect", "connect_ex", "sendto", "sendmsg"):
-            setattr(socket.socket, name, _wrap_method(getattr(socket.socket, name)))
+    if not _addresses:  # this is the first call
+        _patch_socket_module()
+
     for name, address in addresses.items():
         _addresses.setdefault(name, {})[_thread_network()] = address
 
 
+def _patch_socket_module() -> None:
+    """Make every function and method that accepts a host's name translate it first."""
+    for name in ("getaddrinfo", "gethostbyname", "gethostbyname_ex"):
+        setattr(socket, name, _wrap_lookup(getattr(socket, name)))
+    for name in ("bind", "connect", "connect_ex", "sendto", "sendmsg"):
+        setattr(socket.socket, name, _wrap_method(getattr(socket.socket, name)))
+
+
 def _translate(host: object) -> object:
+    """Return a host's address if its name is registered in this network, or else ``host``."""
     name = host.decode("latin-1") if isinstance(host, bytes) else host
-    by_network = _addresses.get(name) if isinstance(name, str) else None
-    return by_network.get(_thread_network(), host) if by_network else host
+    if not isinstance(name, str) or not _addresses.get(name):
+        return host
+    return _addresses[name].get(_thread_network(), host)
 
 
-def _wrap_lookup(function: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_lookup(function: Callable[..., T]) -> Callable[..., T]:
+    """Wrap a function whose first argument is a host."""
+
     @wraps(function)
-    def lookup(host: object, *arguments: Any, **options: Any) -> Any:
+    def lookup(host: object, *arguments: object, **options: object) -> T:
         return function(_translate(host), *arguments, **options)
 
     return lookup
 
 
-def _wrap_method(method: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_method(method: Callable[..., T]) -> Callable[..., T]:
+    """Wrap a socket method whose last argument may be a (host, port) pair."""
+
     @wraps(method)
-    def call(*arguments: Any) -> Any:
+    def call(*arguments: Any) -> T:
         match arguments:
             case (sender, *others, (host, int(port))) if sender.family == socket.AF_INET:
                 return method(sender, *others, (_translate(host), port))

@@ -18,32 +18,51 @@ from faultline.testing.fixture_environment import look_back
 from faultline_common.reporting.exit_codes import CommandError
 from provision.agent.programs.supervisord import short_name
 from provision.host.layout import program_names
-from provision.inventory.schema import Inventory
+from provision.inventory.schema import Host, Inventory
+
+#: The end of PYTEST_CURRENT_TEST, as in "test_lock.py::test_leases[5-short]@group (call)".
+CURRENT_TEST = re.compile(r"::(?P<name>\w+)(?P<parameters>\[.*\])?(@\S+)? \(\w+\)$")
+#: How many characters of a test's name and parameters to use in the name of a run.
+NAME_LENGTH = 60
+PARAMETERS_LENGTH = 50
 
 
 def save_run(
-    cluster: CoreCluster, inventory: Inventory, file: Path, since: float, of: History | None = None
+    cluster: CoreCluster,
+    inventory: Inventory,
+    file: Path,
+    since: float,
+    history: History | None = None,
 ) -> Path | None:
-    """Save a history file as a run, and plot its timeline. ``of`` is the history, if it is at hand.
+    """Save a history file as a run, plot its timeline, and return the run's directory.
 
-    The run includes the logs next to the file, and the programs' logs from the Unix time ``since``.
-    Errors are logged rather than raised, so that they cannot hide the test's verdict.
+    Pass the ``history`` that wrote the file, if it is at hand. The run includes the logs next to
+    the file, and the programs' logs from the Unix time ``since``. Errors are logged rather than
+    raised, so that they cannot hide the test's verdict.
     """
-    if not file.stat().st_size:
+    if file.stat().st_size == 0:
         return None
+
     copy_logs(cluster, inventory, file.parent, since)
     try:
-        if of is None:
+        if history is None:
             run = cluster.record_history(file, logs=file.parent)["run"]
         else:
-            logs = {log.name: log.read_text(errors="replace") for log in file.parent.glob("*.log")}
-            operations = read(of.lines())
-            verdict = judge(operations, **vars(of._circumstances(operations)))
-            run = keep_history(inventory, file.stem, operations, verdict, logs).name
-        return Path(cluster.timeline(run=run)["html"]).parent
+            run = _judge_and_save(inventory, history, file)
+        timeline = cluster.timeline(run=run)
     except (CommandError, Error) as error:
         LOG.warning("could not finish saving the run: %s", error)
         return None
+
+    return Path(timeline["html"]).parent
+
+
+def _judge_and_save(inventory: Inventory, history: History, file: Path) -> str:
+    """Save a history with its verdict and the logs next to its file, and return the run's name."""
+    logs = {log.name: log.read_text(errors="replace") for log in file.parent.glob("*.log")}
+    operations = read(history.lines())
+    verdict = judge(operations, **vars(history._circumstances(operations)))
+    return keep_history(inventory, file.stem, operations, verdict, logs).name
 
 
 def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path, since: float) -> None:
@@ -55,26 +74,43 @@ def copy_logs(cluster: CoreCluster, inventory: Inventory, folder: Path, since: f
 def read_logs(
     cluster: CoreCluster, inventory: Inventory, since: float, *, word_count: bool = False
 ) -> dict[str, str]:
-    """Return the programs' logs and unexpected exits from the Unix time ``since``, by file name."""
+    """Return the programs' logs and unexpected exits from the Unix time ``since``, by file name.
+
+    The word count's own programs are only included if ``word_count`` is true.
+    """
     logs = {}
     for host in inventory.hosts:
-        names = [program.name for program in inventory.programs_of(host)]
-        for name in map(short_name, program_names(inventory, host) if word_count else names):
-            try:
-                log = cluster.logs(host=host.name, process=name, lines=KEPT_LINES)
-                text = saved_log(map(Line, log["times"], log["lines"]), since)
-            except Error as error:
-                text = unread_log(error)
-            logs[f"{host.name}-{name}.log"] = text
-    past = cluster.run("faults", "--last", look_back(since), codes=(0, 1, 2))
-    ended = [*past.get("exits", ()), *past.get("exits_while_full", ())]
-    return logs | {EXITS: saved_log(sorted(map(exit_line, ended)), since)}
+        user_programs = [program.name for program in inventory.programs_of(host)]
+        programs = program_names(inventory, host) if word_count else user_programs
+        for program in map(short_name, programs):
+            logs[f"{host.name}-{program}.log"] = _read_log(cluster, host, program, since)
+
+    logs[EXITS] = _read_exits(cluster, since)
+    return logs
+
+
+def _read_log(cluster: CoreCluster, host: Host, program: str, since: float) -> str:
+    """Return a program's log from the Unix time ``since``, or a note on why it cannot be read."""
+    try:
+        log = cluster.logs(host=host.name, process=program, lines=KEPT_LINES)
+    except Error as error:
+        return unread_log(error)
+    return saved_log(map(Line, log["times"], log["lines"]), since)
+
+
+def _read_exits(cluster: CoreCluster, since: float) -> str:
+    """Return the unexpected program exits from the Unix time ``since``, in the form of a log."""
+    answer = cluster.run("faults", "--last", look_back(since), codes=(0, 1, 2))
+    exits = [*answer.get("exits", ()), *answer.get("exits_while_full", ())]
+    return saved_log(sorted(map(exit_line, exits)), since)
 
 
 def run_name(function: object) -> str:
     """Name a run after the current test and its parameters, or else after the client function."""
-    test = re.search(r"::(\w+)(\[.*\])?(@\S+)? \(\w+\)$", os.environ.get("PYTEST_CURRENT_TEST", ""))
+    test = CURRENT_TEST.search(os.environ.get("PYTEST_CURRENT_TEST", ""))
     if not test:
-        return str(getattr(function, "__name__", "clients")).strip("<>")[:60]
-    parameters = re.sub(r"[^A-Za-z0-9_.]+", "-", test[2] or "")
-    return test[1][:60] + parameters[:50].rstrip("-")
+        function_name = str(getattr(function, "__name__", "clients"))
+        return function_name.strip("<>")[:NAME_LENGTH]  # "<lambda>" becomes "lambda"
+
+    parameters = re.sub(r"[^A-Za-z0-9_.]+", "-", test["parameters"] or "")
+    return test["name"][:NAME_LENGTH] + parameters[:PARAMETERS_LENGTH].rstrip("-")

@@ -15,7 +15,8 @@ from typing import Any
 import pytest
 
 import faultline
-from faultline.testing.reservation import Reservation, lock_path, obstacle, try_lock
+from faultline.testing.reservation import Reservation, obstacle_to_copying
+from faultline.testing.reservation_lock import lock_path, try_lock
 from faultline.testing.session_cluster import Clusters
 from faultline_common.reporting.exit_codes import CommandError
 from provision.connect.hosts import Hosts
@@ -195,7 +196,7 @@ def test_a_cluster_cannot_be_copied_if_it_uses_fixed_paths_or_addresses(
     tmp_path: Path, command: str, subnet: str, reason: str
 ) -> None:
     cluster = project(tmp_path, {"command": command}, connection="loopback", subnet=subnet)
-    assert obstacle(cluster.inventory) == reason
+    assert obstacle_to_copying(cluster.inventory) == reason
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,223 @@
+"""Explain what happened on the cluster during a test, in pytest's report and in its warnings."""
+
+from __future__ import annotations
+
+import logging
+import math
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from faultline.cluster.commands.command import Error
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.cluster.faults import past_faults
+from faultline.cluster.faults.past_faults import WHILE_FULL, Exit, Faults, exit_lines
+from faultline.cluster.runs.run_folders import Run, RunError
+from faultline.cluster.runs.violation_context import last_lines, moment
+from faultline.history.recording import LOG, wall_clock
+from faultline.history.verdict import INVALID, Verdict
+from faultline.testing.fixture_environment import FixtureEnvironment, JudgedHistory, look_back
+from faultline.testing.saved_runs import copy_logs, run_name, save_run
+from provision.inventory.schema import Inventory
+
+#: A run and a history are the same if their start times differ by no more than this many seconds.
+SAME_START_SECONDS = 1e-5
+
+#: The title and text of a section, as pytest expects them.
+Section = tuple[str, str]
+
+
+@dataclass(frozen=True)
+class _FailedCheck:
+    """A verdict that was not valid, and the history that it is about."""
+
+    verdict: Verdict
+    history: JudgedHistory
+
+    @property
+    def start(self) -> float:
+        """The Unix time of the history's first operation."""
+        return self.verdict.start + self.history.epoch
+
+
+class PytestReport:
+    """Collects one test's verdicts, and combines them with the cluster's faults and logs."""
+
+    def __init__(
+        self, cluster: CoreCluster, inventory: Inventory, environment: FixtureEnvironment
+    ) -> None:
+        self.environment = environment
+        self._cluster = cluster
+        self._inventory = inventory
+        self._test_began = wall_clock()
+        self._failed_checks: list[_FailedCheck] = []
+
+    @contextmanager
+    def collecting(self) -> Iterator[None]:
+        """Collect the verdicts that are logged during the block, which runs the test."""
+        self._test_began = wall_clock()
+        LOG.addFilter(self._intercept_verdicts)
+        try:
+            yield
+        finally:
+            LOG.removeFilter(self._intercept_verdicts)
+
+    def _intercept_verdicts(self, record: logging.LogRecord) -> bool:
+        """Filter verdicts out of the log, and save them for the test report instead.
+
+        This prevents pytest from showing the same verdict twice.
+        """
+        verdicts = [argument for argument in record.args or () if isinstance(argument, Verdict)]
+        for verdict in verdicts:
+            self._failed_checks.append(_FailedCheck(verdict, self.environment.judged))
+        return not verdicts
+
+    def surprises(self) -> dict[str, list[str]]:
+        """Describe the unexpected program exits and vanished faults of the test, by heading."""
+        events = self._faults_and_exits()
+        format_time = _relative_to(self._time_zero())
+        vanished_faults = [fault for fault in events["faults"] if "vanished" in fault]
+
+        # Users match the first three words in warning filters, so they must not change.
+        return {
+            "A program ended unexpectedly:": exit_lines(events["exits"], format_time),
+            "A fault ended early:": past_faults.lines(vanished_faults, format_time),
+        }
+
+    def sections(self) -> Iterator[Section]:
+        """Yield the sections for a failed test's verdicts, faults and logs."""
+        for text in self.environment.chaos_reports:
+            yield "chaos", text
+        if self.environment.chaos_reports and not self._failed_checks:
+            return  # the faults and logs of the other runs would only be a distraction
+
+        for check in self._failed_checks:
+            yield "verdict (times are from the first operation)", str(check.verdict)
+
+        time_zero = self._time_zero()
+        try:
+            yield self._fault_section(time_zero)
+            self._save_violations()
+            yield from self._log_sections(time_zero)
+        except RunError as error:
+            yield "the run cannot be read", str(error)
+        except Error as error:
+            yield "the cluster is not responding", str(error)
+
+    def _time_zero(self) -> float:
+        """Return the Unix time that the report counts from.
+
+        This is the start of the last history that failed, or else of the latest history. In a test
+        without any history, it is the start of the test.
+        """
+        for check in reversed(self._failed_checks):
+            if check.history.operations:
+                return check.start
+
+        starts = [float(run.facts["start"]) for run in self._saved_runs()]
+        last_history = self.environment.judged
+        if last_history.operations:
+            first_began = min(operation.began for operation in last_history.operations)
+            starts.append(last_history.epoch + first_began)
+        return max(starts, default=self._test_began)
+
+    def _saved_runs(self) -> list[Run]:
+        runs = [Run.load(path) for path in self.environment.runs]
+        return [run for run in runs if run]
+
+    def _faults_and_exits(self) -> Faults:
+        """Return the faults and program exits since the test started, plus any lookup errors."""
+        began = self._test_began
+        answer = self._cluster.run("faults", "--last", look_back(began), codes=(0, 1, 2))
+        if "errors" in answer:
+            errors = answer["errors"]
+        else:  # the whole command failed
+            errors = {"all hosts": answer["error"]["message"]}
+
+        faults = answer.get("faults", ())
+        return Faults(
+            faults=[fault for fault in faults if _lasted_until(fault["ended"], began)],
+            exits=_exits_since(answer.get("exits", ()), began),
+            exits_while_full=_exits_since(answer.get("exits_while_full", ()), began),
+            errors=errors,
+        )
+
+    def _fault_section(self, time_zero: float) -> Section:
+        events = self._faults_and_exits()
+        last_reset = self.environment.reset  # each chaos run resets the cluster
+        faults = [fault for fault in events["faults"] if _lasted_until(fault["ended"], last_reset)]
+
+        format_time = _relative_to(time_zero)
+        lines = past_faults.lines(faults, format_time)
+        lines += exit_lines(events["exits"], format_time)
+        lines += exit_lines(events["exits_while_full"], format_time, WHILE_FULL)
+        lines += [f"could not query {host}: {error}" for host, error in events["errors"].items()]
+
+        origin = "the start of the test" if time_zero == self._test_began else "the first operation"
+        return f"faults during the test (times are from {origin})", "\n".join(lines) or "none"
+
+    def _save_violations(self) -> None:
+        """Save a run for each invalid history that has none, because it did not use `clients`."""
+        for check in reversed(self._failed_checks):
+            if check.verdict.verdict != INVALID or self._has_run_starting_at(check.start):
+                continue
+
+            with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
+                file = Path(folder, f"{run_name(None)}.jsonl")
+                file.write_text(_lines_with_unix_times(check.history))
+                if run := save_run(self._cluster, self._inventory, file, self.environment.reset):
+                    self.environment.runs.append(run)
+
+    def _has_run_starting_at(self, start: float) -> bool:
+        return any(
+            math.isclose(run.facts["start"], start, rel_tol=0, abs_tol=SAME_START_SECONDS)
+            for run in self._saved_runs()
+        )
+
+    def _log_sections(self, time_zero: float) -> Iterator[Section]:
+        """Yield the log lines around each violation, or else the last lines, and then the runs."""
+        excerpts = [moment(run) for run in self._saved_runs()]
+        for excerpt in excerpts:
+            if excerpt:
+                yield "the moment of failure", "\n".join(excerpt)
+
+        if not any(excerpts) and (lines := self._last_log_lines(time_zero)):
+            yield "the end of the logs", "\n".join(lines)
+
+        for run in self.environment.runs:
+            yield "history, logs and timeline", str(run)
+
+    def _last_log_lines(self, time_zero: float) -> list[str]:
+        """Merge the most recent lines of the programs, and of the last `clients` block."""
+        runs = self.environment.runs
+        client_logs = list(runs[-1].glob("client-*.log")) if runs else []
+
+        with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
+            copy_logs(self._cluster, self._inventory, Path(folder), self.environment.reset)
+            return last_lines([*Path(folder).iterdir(), *client_logs], time_zero)
+
+
+def _relative_to(time_zero: float) -> Callable[[float], str]:
+    """Return a function that formats a Unix time as the number of seconds since ``time_zero``."""
+    return lambda at: f"{at - time_zero:.3f} s"
+
+
+def _lasted_until(ended: float | None, at: float) -> bool:
+    """Return True if a fault is still active, or ended no earlier than the Unix time ``at``."""
+    return not ended or ended >= at
+
+
+def _exits_since(exits: Iterable[Exit], since: float) -> list[Exit]:
+    return [program_exit for program_exit in exits if program_exit["at"] >= since]
+
+
+def _lines_with_unix_times(history: JudgedHistory) -> str:
+    """Return a history as JSON Lines, with times that count from the Unix epoch."""
+    lines = []
+    for operation in history.operations:
+        began = operation.began + history.epoch
+        ended = operation.ended + history.epoch
+        lines.append(replace(operation, began=began, ended=ended).line() + "\n")
+    return "".join(lines)
