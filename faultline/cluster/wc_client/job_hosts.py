@@ -12,14 +12,14 @@ import shlex
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack, cast
 
 from faultline.cluster.wc_client import local_fork_server, old_hosts
 from faultline.cluster.wc_client.local_fork_server import NoServer
 from provision.agent.protocol import OUTDATED, Request
 from provision.connect.agent import NO_PYTHON, NOT_PROVISIONED
 from provision.connect.contract import CommandFailed, Connector, ConnectorError, ShellResult, run_as
-from provision.connect.hosts import Hosts, results_or_raise
+from provision.connect.hosts import CallOptions, Hosts, results_or_raise
 from provision.inventory.schema import Host, Inventory
 from provision.named_inventory import require_counting
 from wc.protocol.versions import FORMAT
@@ -42,7 +42,8 @@ class HostError(ConnectorError):
     """A host is unreachable, or a command failed on it."""
 
     def __init__(self, host: str, reason: object) -> None:
-        self.host, self.reason = host, str(reason).removeprefix(f"{host}: ")
+        self.host = host
+        self.reason = str(reason).removeprefix(f"{host}: ")
         super().__init__(f"{host}: {self.reason}")
 
 
@@ -62,31 +63,38 @@ class JobHosts(Hosts):
             require_counting(inventory)
         super().__init__(inventory)
 
-    def call(self, host: Host, request: Request[T] | WordCountRequest[T], **options: Any) -> T:
+    def call(
+        self, host: Host, request: Request[T] | WordCountRequest[T], **options: Unpack[CallOptions]
+    ) -> T:
         """Send a request to a host's word count or agent, and return the reply.
 
         Raises HostError if a request to the word count fails, or if the host is unreachable.
         """
         if isinstance(request, Request):
             return super().call(host, request, **options)
+
         for version in old_hosts.versions_of(request):
             result = self._run(host, version)
             if result.exit_code != UNKNOWN_COMMAND:
                 break
         if result.exit_code != 0:
-            raise _failure(host, result)
-        reply: T = old_hosts.upgrade(request.command, json.loads(result.stdout.splitlines()[-1]))
+            raise _command_error(host, result)
+
+        last_line = result.stdout.splitlines()[-1]
+        reply: T = old_hosts.upgrade(request.command, json.loads(last_line))
         return reply
 
     def call_with_progress(
         self, host: Host, request: WordCountRequest[T], report: Callable[[int, int], None]
     ) -> T:
         """Like `call`, but call ``report(done, total)`` during the request. The total may be 0."""
-        for line in self.follow(host, cast(WordCountRequest[Iterator[Any]], request)):
-            if "done" not in line:
-                reply: T = line
+        # The host sends any number of progress messages before its reply.
+        streaming_request = cast(WordCountRequest[Iterator[Any]], request)
+        for message in self.follow(host, streaming_request):
+            if "done" in message:
+                report(message["done"], message.get("of", 0))
             else:
-                report(line["done"], line.get("of", 0))
+                reply: T = message
         return reply
 
     def follow(
@@ -100,28 +108,11 @@ class JobHosts(Hosts):
         ``local`` is sent instead of ``request`` to a local fork server, which can reply with bytes.
         Raises HostError if the host is unreachable or the request fails.
         """
-        connector = self.connector(host)
-
-        def lines() -> Iterator[str | bytes]:
-            try:
-                words, _ = (local or request).command_line()
-                yield from local_fork_server.stream(self.inventory, connector, words)
-            except NoServer:
-                words, _ = request.command_line()
-                yield from connector.stream(self._command(host, *words))
-
+        output = self._stream(self.connector(host), request, local or request)
         try:
-            for line in (output := lines()):
-                if isinstance(line, bytes):
-                    yield cast(T, line)
-                elif line.startswith("{"):
-                    try:
-                        yield old_hosts.upgrade(request.command, json.loads(line))
-                    except json.JSONDecodeError:
-                        next(output, None)  # if the command has died, this raises the reason
-                        raise HostError(host.name, "The response was cut short.") from None
+            yield from _decode_stream(host, request.command, output)
         except CommandFailed as error:
-            raise _failure(host, error.result) from error
+            raise _command_error(host, error.result) from error
         except ConnectorError as error:
             raise HostError(host.name, error) from error
 
@@ -134,13 +125,15 @@ class JobHosts(Hosts):
         propagates.
         """
         results: dict[str, T | HostError] = {}
-        for name, result in self.each(work, hosts).items():
-            if not isinstance(result, Exception):
-                results[name] = result
-            elif isinstance(result, ConnectorError):
-                results[name] = result if isinstance(result, HostError) else HostError(name, result)
+        for name, outcome in self.each(work, hosts).items():
+            if isinstance(outcome, HostError):
+                results[name] = outcome
+            elif isinstance(outcome, ConnectorError):
+                results[name] = HostError(name, outcome)
+            elif isinstance(outcome, Exception):
+                raise outcome
             else:
-                raise result
+                results[name] = outcome
         return results
 
     def call_each(
@@ -155,7 +148,7 @@ class JobHosts(Hosts):
         """Like `call_each`, but raise HostError if the request fails on every host."""
         results = self.call_each(hosts, request)
         if all(isinstance(result, HostError) for result in results.values()):
-            results_or_raise(results)
+            results_or_raise(results)  # raises the first host's error
         return results
 
     def call_first(self, hosts: Iterable[Host], request: WordCountRequest[T]) -> T:
@@ -180,38 +173,78 @@ class JobHosts(Hosts):
                 errors.append(error)
         raise errors[0]
 
-    def _run(self, host: Host, request: WordCountRequest[Any]) -> ShellResult:
-        connector, (words, stdin) = self.connector(host), request.command_line()
+    def _run(self, host: Host, request: WordCountRequest[T]) -> ShellResult:
+        """Run a request through the host's fork server if possible, or else through a shell."""
+        connector = self.connector(host)
+        words, stdin = request.command_line()
+        timeout = request.timeout
+
         try:
             with suppress(NoServer):
-                return local_fork_server.run(
-                    self.inventory, connector, words, stdin, request.timeout
-                )
-            command = self._command(host, *words)
-            return connector.run(command, stdin=stdin, check=False, timeout=request.timeout)
+                return local_fork_server.run(self.inventory, connector, words, stdin, timeout)
+
+            command = self._shell_command(host, words)
+            return connector.run(command, stdin=stdin, check=False, timeout=timeout)
         except ConnectorError as error:
             raise HostError(host.name, error) from error
 
-    def _command(self, host: Host, *words: str) -> str:
+    def _stream(
+        self, connector: Connector, request: WordCountRequest[T], local: WordCountRequest[T]
+    ) -> Iterator[str | bytes]:
+        """Yield the output of `local` from a fork server, or else of `request` from a shell."""
+        try:
+            words, _ = local.command_line()
+            yield from local_fork_server.stream(self.inventory, connector, words)
+        except NoServer:
+            words, _ = request.command_line()
+            yield from connector.stream(self._shell_command(connector.host, words))
+
+    def _shell_command(self, host: Host, words: list[str]) -> str:
+        """Return the shell command that runs `python -m wc WORDS` on a host as the worker user.
+
+        If that fails because the host is not provisioned, the exit code is NO_PYTHON.
+        """
         folder = self.inventory.folder(host)
-        program = [f"{folder}/env/bin/python", "-P", "-m", "wc", words[0]]
-        line = shlex.join([*program, "--config", f"{folder}/etc/wc.json", *words[1:]])
         user = self.inventory.worker_user
-        is_provisioned = f"[ -x {program[0]} ] && id {shlex.quote(user)} >/dev/null 2>&1"
-        failed = f"code=$?; {is_provisioned} || code={NO_PYTHON}; exit $code"
-        return f"FAULTLINE_FORMAT={FORMAT} {run_as(user)}{line} || {{ {failed}; }}"
+        python = f"{folder}/env/bin/python"
+
+        command, *options = words
+        arguments = [python, "-P", "-m", "wc", command, "--config", f"{folder}/etc/wc.json"]
+        run_wc = f"FAULTLINE_FORMAT={FORMAT} {run_as(user)}{shlex.join(arguments + options)}"
+
+        is_provisioned = f"[ -x {python} ] && id {shlex.quote(user)} >/dev/null 2>&1"
+        on_failure = f"code=$?; {is_provisioned} || code={NO_PYTHON}; exit $code"
+        return f"{run_wc} || {{ {on_failure}; }}"
 
 
-def _failure(host: Host, result: ShellResult) -> HostError:
+def _decode_stream(host: Host, command: str, output: Iterator[str | bytes]) -> Iterator[Any]:
+    """Yield the JSON objects and blocks of bytes in a command's output, and skip any other text."""
+    for part in output:
+        if isinstance(part, bytes):
+            yield part
+        elif part.startswith("{"):
+            try:
+                message = json.loads(part)
+            except json.JSONDecodeError:
+                next(output, None)  # if the command has died, this raises the reason
+                raise HostError(host.name, "The response was cut short.") from None
+            yield old_hosts.upgrade(command, message)
+
+
+def _command_error(host: Host, result: ShellResult) -> HostError:
     """Build the HostError for a failed command, suggesting a fix if the cause is known."""
     if result.exit_code == UNKNOWN_COMMAND:
         return OutdatedHost(host.name, OUTDATED)
-    text = result.stderr.strip()
-    if not text or text.startswith('{"'):  # a stream's last line may be data rather than an error
-        text = f"The command failed with exit code {result.exit_code}."
-    if text.startswith("Traceback"):  # only the last line is useful to the user
-        text = text.splitlines()[-1]
-    return HostError(host.name, NOT_PROVISIONED if result.exit_code == NO_PYTHON else text)
+    if result.exit_code == NO_PYTHON:
+        return HostError(host.name, NOT_PROVISIONED)
+
+    message = result.stderr.strip()
+    is_data = message.startswith('{"')  # a stream's last line may be data rather than an error
+    if not message or is_data:
+        message = f"The command failed with exit code {result.exit_code}."
+    elif message.startswith("Traceback"):  # only the last line is useful to the user
+        message = message.splitlines()[-1]
+    return HostError(host.name, message)
 
 
 @dataclass(frozen=True)

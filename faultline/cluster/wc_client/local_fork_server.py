@@ -13,8 +13,7 @@ import re
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from functools import partial
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 from provision.connect.contract import CommandFailed, CommandTimedOut, Connector, ShellResult
 from provision.connect.local_connectors import LoopbackConnector
@@ -24,13 +23,28 @@ from wc.cli import fork_client
 
 #: The commands that start and follow a job. They leave no state behind, so they can share a
 #: process. Most of them take less time than a fork.
-SHARING = ("plan", "prepare", "activate", "watch", "work")
+PROCESS_SHARING_COMMANDS = ("plan", "prepare", "activate", "watch", "work")
 #: The line that announces a block of bytes (see wc/requests/word_count_request.py).
-BLOCK = re.compile(rb"\0(\d+)\n")
+BLOCK_HEADER = re.compile(rb"\0(?P<size>\d+)\n")
 
 
 class NoServer(Exception):
     """The command was not started, because no compatible local fork server is available."""
+
+
+class _Streams(NamedTuple):
+    """The files that a command gets as its standard streams."""
+
+    stdin: BinaryIO
+    stdout: BinaryIO
+    stderr: BinaryIO
+
+
+class _ExitStatus(NamedTuple):
+    """How a command ended. `message` is empty unless the command was killed."""
+
+    code: int
+    message: str = ""
 
 
 def run(
@@ -45,16 +59,20 @@ def run(
     Raises NoServer if no compatible fork server is available, CommandTimedOut if the command times
     out, or ConnectionFailed if the connection is lost.
     """
-    content = (stdin or "").encode()
-    with unnamed_file(content) as source, unnamed_file() as output, unnamed_file() as errors:
-        with _started(inventory, connector, words, source, output, errors) as server:
+    input_bytes = (stdin or "").encode()
+    with unnamed_file(input_bytes) as source, unnamed_file() as output, unnamed_file() as errors:
+        streams = _Streams(stdin=source, stdout=output, stderr=errors)
+        with _running_command(inventory, connector, words, streams) as server:
             server.settimeout(timeout)
             try:
-                code, reason = _end(server)
+                status = _wait_for_exit(server)
             except TimeoutError:
                 command = " ".join(words)
                 raise CommandTimedOut(connector.host.name, command, timeout or 0) from None
-        return ShellResult(words[0], code, _text(output), _text(errors) + reason)
+
+        stdout = _read_text(output)
+        stderr = _read_text(errors) + status.message
+        return ShellResult(words[0], status.code, stdout, stderr)
 
 
 def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iterator[str | bytes]:
@@ -63,66 +81,92 @@ def stream(inventory: Inventory, connector: Connector, words: list[str]) -> Iter
     Raises NoServer if no compatible fork server is available, CommandFailed if the exit code is
     nonzero, or ConnectionFailed if the connection is lost.
     """
-    reading, writing = os.pipe()
+    read_end, write_end = os.pipe()
     with ExitStack() as stack:
-        lines = stack.enter_context(open(reading, "rb"))
-        with open(writing, "wb") as output, unnamed_file() as source:
-            begun = _started(inventory, connector, words, source, output, output)
-            server = stack.enter_context(begun)
-        last = ""
-        for line in lines:
-            if not (size := BLOCK.fullmatch(line)):
-                last = line.decode("utf-8", "replace").rstrip("\n")
-                yield last
-            elif len(block := lines.read(int(size[1]))) == int(size[1]):  # unless the command died
-                yield block
-        code, reason = _end(server)
-        if code != 0:
-            result = ShellResult(words[0], code, "", reason or last)
+        pipe = stack.enter_context(open(read_end, "rb"))
+        # Close our copy of the write end once the command has its own, or the pipe would never end.
+        with open(write_end, "wb") as output, unnamed_file() as empty_input:
+            streams = _Streams(stdin=empty_input, stdout=output, stderr=output)
+            server = stack.enter_context(_running_command(inventory, connector, words, streams))
+
+        last_line = ""
+        for part in _lines_and_blocks(pipe):
+            if isinstance(part, str):
+                last_line = part
+            yield part
+
+        status = _wait_for_exit(server)
+        if status.code != 0:
+            result = ShellResult(words[0], status.code, "", status.message or last_line)
             raise CommandFailed(connector.host.name, result)
 
 
+def _lines_and_blocks(pipe: BinaryIO) -> Iterator[str | bytes]:
+    """Split a command's output into lines of text and blocks of bytes."""
+    for line in pipe:
+        header = BLOCK_HEADER.fullmatch(line)
+        if not header:
+            yield line.decode("utf-8", "replace").rstrip("\n")
+            continue
+
+        size = int(header["size"])
+        block = pipe.read(size)
+        if len(block) == size:  # the block is incomplete if the command died
+            yield block
+
+
 @contextmanager
-def _started(
-    inventory: Inventory, connector: Connector, words: list[str], *files: BinaryIO
+def _running_command(
+    inventory: Inventory, connector: Connector, words: list[str], streams: _Streams
 ) -> Iterator[socket.socket]:
     """Start a command and yield the socket connected to the fork server.
 
-    `files` are the command's stdin, stdout and stderr. The command is killed when the context exits
-    or the connector is closed.
+    The command is killed when the context exits or the connector is closed.
     """
     if not isinstance(connector, LoopbackConnector):
         raise NoServer
+
     folder = inventory.folder(connector.host)
-    try:
-        name = inventory.worker_user
-        user = os.getuid() if name == "root" else pwd.getpwnam(name).pw_uid
-    except KeyError:
-        raise NoServer from None
-    line = [words[0], "--config", f"{folder}/etc/wc.json", *words[1:]]
-    identity = fork_client.identity(user, f"{folder}/env")
-    begin = partial(fork_client.begin, line, [file.fileno() for file in files], identity)
-    shares = words[0] in SHARING
-    used = connector.take_idle() if shares else None
-    if (server := (used and begin(used)) or begin()) is None:
+    identity = fork_client.identity(_worker_uid(inventory), f"{folder}/env")
+    command, *options = words
+    arguments = [command, "--config", f"{folder}/etc/wc.json", *options]
+    descriptors = [file.fileno() for file in streams]
+
+    # Try the idle process of an earlier command first, which saves a fork.
+    can_share_process = command in PROCESS_SHARING_COMMANDS
+    server = None
+    if can_share_process and (idle_server := connector.take_idle()):
+        server = fork_client.begin(arguments, descriptors, identity, idle_server)
+    if server is None:
+        server = fork_client.begin(arguments, descriptors, identity)
+    if server is None:
         raise NoServer
+
     with connector.connected(server):
         yield server
-        if shares:
+        if can_share_process:
             connector.keep_idle(server)
 
 
-def _end(server: socket.socket) -> tuple[int, str]:
-    """Wait for a command to finish, and return its exit code and an error message.
+def _worker_uid(inventory: Inventory) -> int:
+    """Return the ID of the user that runs the fork server. Raises NoServer if there is none."""
+    if inventory.worker_user == "root":  # on a rootless host, that is our own user
+        return os.getuid()
 
-    The message is empty unless the command was killed.
-    """
+    try:
+        return pwd.getpwnam(inventory.worker_user).pw_uid
+    except KeyError:
+        raise NoServer from None
+
+
+def _wait_for_exit(server: socket.socket) -> _ExitStatus:
+    """Wait for a command to finish. The fork server sends its exit code as a single byte."""
     with suppress(ConnectionError):
-        if code := server.recv(1):
-            return code[0], ""
-    return 1, "The command was killed."
+        if reply := server.recv(1):
+            return _ExitStatus(code=reply[0])
+    return _ExitStatus(code=1, message="The command was killed.")
 
 
-def _text(file: BinaryIO) -> str:
+def _read_text(file: BinaryIO) -> str:
     file.seek(0)
     return file.read().decode("utf-8", "replace")

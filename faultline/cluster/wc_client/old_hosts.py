@@ -9,13 +9,17 @@ from __future__ import annotations
 
 import re
 from copy import deepcopy
-from typing import Any
+from typing import Any, TypeVar
 
 from wc.protocol.replies import blank_state
 from wc.requests.word_count_request import WordCountRequest
 
+T = TypeVar("T")
+#: A reply, or a record inside one, that may still lack some of the keys that its type requires.
+RawRecord = dict[str, Any]
+
 #: Defaults for the keys that old hosts leave out of their replies, by command.
-ADDED_KEYS: dict[str, dict[str, Any]] = {
+REPLY_DEFAULTS: dict[str, RawRecord] = {
     "state": dict(blank_state()),
     "top": {"digest": None},
     "work": {"recorded": None},
@@ -26,37 +30,66 @@ ADDED_KEYS: dict[str, dict[str, Any]] = {
     "check-app": {"combines": False, "escapes": True},
     "export": {"without_deltas": [], "partial": []},
     "repair": {
-        **{"newer": 0, "lost": 0, "uncounted": 0, "refused": {}, "copies": []},
-        **{"disputed": [], "disputed_bases": []},
-        **{"before": {}, "after": {}, "dots_before": {}, "dots_after": {}},
+        "newer": 0,
+        "lost": 0,
+        "uncounted": 0,
+        "refused": {},
+        "copies": [],
+        "disputed": [],
+        "disputed_bases": [],
+        "before": {},
+        "after": {},
+        "dots_before": {},
+        "dots_after": {},
     },
 }
-#: The same for the records inside replies: OriginFacts, a job's outcome, and JobFacts.
-ORIGIN_KEYS = {"revision": 0, "retracted": 0, "retracted_unapplied": 0, "digest": ""}
-OUTCOME_KEYS = {"revision": 0, "published": None, "losses": {"recounted": 0, "copied": 0}}
-JOB_KEYS = {
-    **{"outcome": None, "has_ever_ended": False, "manual_repair": False, "shared": False},
-    **{"stream": None, "extent": None, "troubles": {}, "losses": OUTCOME_KEYS["losses"]},
+
+# Defaults for the records inside replies: OriginFacts, a job's outcome, and JobFacts.
+NO_LOSSES = {"recounted": 0, "copied": 0}
+ORIGIN_DEFAULTS = {"revision": 0, "retracted": 0, "retracted_unapplied": 0, "digest": ""}
+OUTCOME_DEFAULTS = {"revision": 0, "published": None, "losses": NO_LOSSES}
+JOB_DEFAULTS = {
+    "outcome": None,
+    "has_ever_ended": False,
+    "manual_repair": False,
+    "shared": False,
+    "stream": None,
+    "extent": None,
+    "troubles": {},
+    "losses": NO_LOSSES,
     "saved": None,
 }
 
 
-def versions_of(request: WordCountRequest[Any]) -> list[WordCountRequest[Any]]:
+def versions_of(request: WordCountRequest[T]) -> list[WordCountRequest[T]]:
     """Return the forms of a request to try, in order, until the host understands one."""
     if request.command == "platform":
         return [request, request.replace(tasks=False)]
+
     if request.command == "plan":
-        # Versions 1 to 3 of a tokenizer are planned alike, and old hosts only know the plain name.
-        # Later versions are sent with --column, which makes those hosts ask for an upgrade.
-        tokenizer = re.sub("-[23]$", "", vars(request)["tokenizer"])
-        column = vars(request)["column"] if tokenizer[-1].isdigit() else None
-        return [request.replace(tokenizer=tokenizer, column=column)]
+        return [_compatible_plan_request(request)]
+
     if "publishes" in request.fields:  # old hosts require it, even where it has no effect
-        return [request.replace(publishes=vars(request).get("publishes", False))]
+        publishes = vars(request).get("publishes", False)
+        return [request.replace(publishes=publishes)]
+
     return [request]
 
 
-def upgrade(command: str, reply: dict[str, Any]) -> Any:
+def _compatible_plan_request(request: WordCountRequest[T]) -> WordCountRequest[T]:
+    """Return a form of a `plan` request that an old host either handles correctly or rejects."""
+    arguments = vars(request)
+
+    # Versions 1 to 3 of a tokenizer are planned alike, and old hosts only know the plain name.
+    tokenizer = re.sub("-[23]$", "", arguments["tokenizer"])
+
+    # Later versions are sent with --column, which makes those hosts ask for an upgrade.
+    is_later_version = tokenizer[-1].isdigit()
+    column = arguments["column"] if is_later_version else None
+    return request.replace(tokenizer=tokenizer, column=column)
+
+
+def upgrade(command: str, reply: RawRecord) -> Any:
     """Add the keys that an old host leaves out of its reply to a command."""
     if command == "top" and "repair" in reply:
         reply["repair"] = upgrade("repair", reply["repair"])
@@ -66,25 +99,35 @@ def upgrade(command: str, reply: dict[str, Any]) -> Any:
         reply["jobs"] = [_upgrade_job(job) for job in reply["jobs"]]
     elif command == "watch" and "outcome" in reply:
         reply["outcome"] = _upgrade_outcome(reply["outcome"])
-    return _with_defaults(reply, ADDED_KEYS.get(command, {}))
+
+    return _with_defaults(reply, REPLY_DEFAULTS.get(command, {}))
 
 
-def _upgrade_job(job: dict[str, Any]) -> dict[str, Any]:
-    job = _with_defaults(job, JOB_KEYS)
-    job["outcome"] = job["outcome"] and _upgrade_outcome(job["outcome"])
-    job["origins"] = {
-        name: {**ORIGIN_KEYS, "retracted_total": origin.get("retracted", 0), **origin}
-        for name, origin in job["origins"].items()
-    }
+def _upgrade_job(job: RawRecord) -> RawRecord:
+    job = _with_defaults(job, JOB_DEFAULTS)
+    if job["outcome"]:
+        job["outcome"] = _upgrade_outcome(job["outcome"])
+    job["origins"] = {name: _upgrade_origin(origin) for name, origin in job["origins"].items()}
     return job
 
 
-def _upgrade_outcome(outcome: dict[str, Any]) -> dict[str, Any]:
+def _upgrade_origin(origin: RawRecord) -> RawRecord:
+    defaults = ORIGIN_DEFAULTS | {"retracted_total": origin.get("retracted", 0)}
+    return defaults | origin
+
+
+def _upgrade_outcome(outcome: RawRecord) -> RawRecord:
     """Upgrade an outcome. Even an upgraded host sends old ones, for jobs that finished earlier."""
-    outcome = _with_defaults(outcome, OUTCOME_KEYS | {"counted": outcome["ended"]})
-    first = outcome.get("first", outcome)  # old drivers only kept the latest completion
-    return outcome | {"first": first and {"counted": first["ended"], **first}}
+    outcome = _with_defaults(outcome, OUTCOME_DEFAULTS | {"counted": outcome["ended"]})
+
+    # Old drivers only kept the latest completion, so it has to stand in for the first.
+    first_completion = outcome.get("first", outcome)
+    if first_completion:  # it is empty if the job was restored
+        first_completion = {"counted": first_completion["ended"]} | first_completion
+    return outcome | {"first": first_completion}
 
 
-def _with_defaults(record: dict[str, Any], defaults: dict[str, Any]) -> dict[str, Any]:
-    return record | {key: deepcopy(value) for key, value in defaults.items() if key not in record}
+def _with_defaults(record: RawRecord, defaults: RawRecord) -> RawRecord:
+    """Return a copy of a record, with the defaults for any missing keys added at the end."""
+    missing = {key: deepcopy(value) for key, value in defaults.items() if key not in record}
+    return record | missing

@@ -7,11 +7,11 @@ first host is preferred, because it runs the driver and therefore knows the most
 from __future__ import annotations
 
 from collections.abc import Container, Generator, Iterator, Mapping
-from typing import Any, TypeVar
+from typing import TypeVar, Unpack
 
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from provision.agent.protocol import Request
-from provision.connect.hosts import split_results
+from provision.connect.hosts import CallOptions, split_results
 from provision.inventory.schema import Host
 from wc.protocol.replies import HostState, has_sentinel_majority
 from wc.requests.job_requests import ListJobNames, ListJobs, ReadSpec, ReadState
@@ -22,7 +22,7 @@ from wc.requests.word_requests import CountWords, ReadTop, StreamTop, StreamTsv
 T = TypeVar("T")
 
 #: The requests that can be answered without the driver's files.
-READS = (
+READ_REQUESTS = (
     CountWords,
     ListJobNames,
     ListJobs,
@@ -40,15 +40,19 @@ def best_reader(states: Mapping[str, HostState], late: Container[str] = ()) -> s
 
     ``late`` has the hosts whose states may be out of date.
     """
-    connected = [host for host, state in states.items() if _reaches_majority(state)]
-    punctual = [host for host in connected if host not in late]
-    readable = [host for host, state in states.items() if state["reachable"]]
-    return (punctual or connected or readable or list(states))[0]
+    with_majority = [host for host, state in states.items() if _reaches_majority(state)]
+    up_to_date = [host for host in with_majority if host not in late]
+    reaching_redis = [host for host, state in states.items() if state["reachable"]]
+
+    best_hosts = up_to_date or with_majority or reaching_redis or list(states)
+    return best_hosts[0]
 
 
 def _reaches_majority(state: HostState) -> bool:
+    """Return True if a host reads from a Redis server that is in touch with most of the others."""
     if not state["reachable"] or state.get("error"):
         return False
+
     # A Raft leader only answers if it has a majority, but a deposed primary keeps serving reads.
     uses_sentinel = bool(state["servers"])
     return not uses_sentinel or has_sentinel_majority(state["servers"])
@@ -60,7 +64,9 @@ class ReplicaReader(JobHosts):
     #: The host that reads a shared replica. Unless it is set, the first read chooses one.
     reader: Host | None = None
 
-    def call(self, host: Host, request: Request[T] | WordCountRequest[T], **options: Any) -> T:
+    def call(
+        self, host: Host, request: Request[T] | WordCountRequest[T], **options: Unpack[CallOptions]
+    ) -> T:
         return super().call(self._recipient(host, request), request, **options)
 
     def follow(
@@ -72,13 +78,16 @@ class ReplicaReader(JobHosts):
         return super().follow(self._recipient(host, request), request, local)
 
     def _recipient(self, host: Host, request: object) -> Host:
-        if not (self.inventory.has_shared_replica and isinstance(request, READS)):
+        """Return the host that should answer a request that was addressed to `host`."""
+        if not self.inventory.has_shared_replica or not isinstance(request, READ_REQUESTS):
             return host
+
         if self.reader is None:
             self.reader = self._choose_reader()
         return self.reader
 
     def _choose_reader(self) -> Host:
+        """Return the first host if it is healthy, and otherwise the best of all the hosts."""
         first, *others = self.inventory.redis_hosts
         states = self._read_states([first])
         if states and _reaches_majority(states[first.name]):
@@ -91,6 +100,7 @@ class ReplicaReader(JobHosts):
 
     def _read_states(self, hosts: list[Host]) -> dict[str, HostState]:
         """Return the state of each of the hosts that responds."""
-        call_directly = super().call
-        states, _ = split_results(self.on_all(lambda host: call_directly(host, ReadState()), hosts))
+        call_directly = super().call  # our own `call` would redirect the request to the reader
+        outcomes = self.on_all(lambda host: call_directly(host, ReadState()), hosts)
+        states, _ = split_results(outcomes)
         return states
