@@ -1,6 +1,7 @@
 """Select fault targets and send the faults to their hosts. Runs on the controller.
 
-Each kind of fault is defined in kinds/ and registered in registry.py. The agent on the host
+Each kind of fault is defined in kinds/ and listed in registry.py. Its command picks the targets
+(targets.py) and sends each target's host a request (injection.py). The agent on the host
 (provision/agent/faults/) injects the fault and heals it at the deadline, even if the controller
-dies.
+dies. To heal a fault before then, see heal.py and end_early.py.
 """

@@ -97,6 +97,8 @@ class Answer(TypedDict, total=False):
 
 
 class Seeded(Answer, total=False):
+    """What the results of all commands that can pick random targets have in common."""
+
     #: The seed that repeats the choice of targets. Only present if they were chosen at random.
     seed: int
 
@@ -126,6 +128,8 @@ Wiped = WipeResult  # the name in earlier releases
 
 
 class Injected(Seeded):
+    """What the results of all commands that inject a timed fault have in common."""
+
     #: The injected faults, one for each affected process or host.
     faults: list[Lasting]
     #: True if the command only showed what it would do.
@@ -236,9 +240,18 @@ Healed = HealResult  # the name in earlier releases
 
 
 def targets_hit(answer: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Extract the affected targets from a fault command's result."""
+    """Return the targets that a fault command affected without an error, given its result."""
     if answer.get("dry_run"):
         return []
-    failed = {error["target"] for error in answer.get("errors", ())}
+
+    # Depending on the command, the targets are listed under one of these keys.
     hits = answer.get("faults") or answer.get("killed") or answer.get("wiped", ())
-    return [hit for hit in hits if not failed & {hit["host"], f"{hit['host']} {hit['target']}"}]
+    failed_targets = {error["target"] for error in answer.get("errors", ())}
+
+    successful_hits = []
+    for hit in hits:
+        host_failed = hit["host"] in failed_targets
+        process_failed = f"{hit['host']} {hit['target']}" in failed_targets
+        if not host_failed and not process_failed:
+            successful_hits.append(hit)
+    return successful_hits

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
+from faultline.cluster.faults.end_early import report_vanished_faults
+from faultline.cluster.faults.fault_report import FaultReport, NoEffectError
 from faultline.cluster.faults.fault_results import Gone, HealResult
-from faultline.cluster.faults.injection import FaultReport, NoEffectError, report_vanished
-from faultline.cluster.faults.kind import LINKS
+from faultline.cluster.faults.kinds.partition import PARTITION
 from faultline.cluster.faults.network import reachability
 from faultline.cluster.faults.registry import KINDS
 from faultline_common.reporting.exit_codes import UsageError
@@ -17,94 +20,160 @@ from provision.agent.protocol import Request
 from provision.connect.factory import capabilities
 from provision.inventory.schema import Inventory
 
-CUTS = {name: kind for name, kind in KINDS.items() if kind.program == LINKS}
+HealReport = FaultReport[HealResult]
+#: The faults that each host has healed and those that it still has, by host name. A host is missing
+#: if the request failed there.
+Endings = Mapping[str, Ending]
 
 
-def heal(
-    inventory: Inventory, listener: Listener, ids: list[str], *, every: bool
-) -> FaultReport[HealResult]:
+def heal(inventory: Inventory, listener: Listener, ids: list[str], *, every: bool) -> HealReport:
     """Heal the faults with the given IDs, or all partitions if no IDs are given.
 
     Set ``every`` to heal all active faults instead.
     """
-    for name in ids:
-        if not any(kind.owns(name) for kind in KINDS.values()):
-            raise UsageError(
-                f"--only must be a fault ID such as partition-1a2b3c, got {name!r}. Run"
-                " `fab status` to list the active faults."
-            )
-    if ids and every:
-        raise UsageError("--only and --all cannot be used together.")
+    _validate_options(ids, every=every)
+    request = _healing_request(inventory, ids, every=every)
+
     report = FaultReport(listener, HealResult(healed=[]))
-    request = _request(inventory, ids, every=every)
     with report.connect(inventory, may_differ=True):
-        by_host = report.end_faults_everywhere(request)
-        inventory = report.hosts.inventory
-        report_vanished(report, by_host)
-        ended = [(host, fault) for host, ending in by_host.items() for fault in ending["ended"]]
-        for host, fault in ended:
-            report.answer["healed"].append(Gone(id=fault["id"], host=host))
-            report.say(f"{host}: healed {fault['id']} ({fault['text']})")
-        if failed := [host.name for host in inventory.hosts if host.name not in by_host]:
-            report.answer["not_healed"] = failed
-        if by_host and not ended:
-            if ids:
-                state = f"{format_list(ids)} {'is' if len(ids) == 1 else 'are'} not active"
-            else:
-                state = "No fault is active" if every else "No partition is active"
-            if failed:
-                report.say(f"{state} on {format_list(by_host, 'or')}.")
-                report.say(f"Faults may still be active on {format_list(failed)}.")
-            else:
-                report.say(f"{state}, so there is nothing to heal.")
-        _warn_about_restored_rules(report, by_host)
-        if not ids or any(kind.owns(name) for kind in CUTS.values() for name in ids):
-            ports = {port for _, f in ended for port in f["ports"]}
-            ports |= {inventory.redis.port} if ports else set()  # without any, use the defaults
-            _check_connectivity(report, sorted(ports), by_host)
+        endings = report.end_faults_everywhere(request)
+
+        report_vanished_faults(report, endings)
+        _record_healed_faults(report, endings)
+        if endings and not report.answer["healed"]:
+            _explain_nothing_healed(report, endings, ids, every=every)
+        _warn_about_restored_rules(report, endings)
+
+        includes_partitions = not ids or any(PARTITION.matches_id(fault_id) for fault_id in ids)
+        if includes_partitions:
+            _check_connectivity(report, endings)
     return report
 
 
-def _request(inventory: Inventory, ids: list[str], *, every: bool) -> Request[Ending]:
+def _validate_options(ids: list[str], *, every: bool) -> None:
+    """Raise UsageError if --only has something other than fault IDs, or is used with --all."""
+    for fault_id in ids:
+        if not any(kind.matches_id(fault_id) for kind in KINDS.values()):
+            raise UsageError(
+                f"--only must be a fault ID such as partition-1a2b3c, got {fault_id!r}. Run"
+                " `fab status` to list the active faults."
+            )
+
+    if ids and every:
+        raise UsageError("--only and --all cannot be used together.")
+
+
+def _healing_request(inventory: Inventory, ids: list[str], *, every: bool) -> Request[Ending]:
+    """Return the request that tells a host's agent which faults to heal."""
     if ids:
         return EndFaults(ids=ids)
-    kinds = None if every else list(CUTS)
+
+    kinds = None if every else [PARTITION.name]  # None selects every kind
     if capabilities(inventory).has_firewall:
         return EndFaultsAndRestoredRules(kinds=kinds, cluster=inventory.cluster.name)
     return EndFaults(kinds=kinds)
 
 
-def _warn_about_restored_rules(report: FaultReport[HealResult], endings: dict[str, Ending]) -> None:
-    for host, ending in endings.items():
+def _record_healed_faults(report: HealReport, endings: Endings) -> None:
+    """Add the healed faults to the result, along with the hosts on which healing failed."""
+    for host_name, ending in endings.items():
+        for fault in ending["ended"]:
+            report.answer["healed"].append(Gone(id=fault["id"], host=host_name))
+            report.say(f"{host_name}: healed {fault['id']} ({fault['text']})")
+
+    failed_hosts = [host.name for host in report.hosts.inventory.hosts if host.name not in endings]
+    if failed_hosts:
+        report.answer["not_healed"] = failed_hosts
+
+
+def _explain_nothing_healed(
+    report: HealReport, endings: Endings, ids: list[str], *, every: bool
+) -> None:
+    """Say that none of the requested faults was active, as far as the hosts could tell us."""
+    if ids:
+        verb = "is" if len(ids) == 1 else "are"
+        summary = f"{format_list(ids)} {verb} not active"
+    elif every:
+        summary = "No fault is active"
+    else:
+        summary = "No partition is active"
+
+    if failed_hosts := report.answer.get("not_healed"):
+        report.say(f"{summary} on {format_list(endings.keys(), 'or')}.")
+        report.say(f"Faults may still be active on {format_list(failed_hosts)}.")
+    else:
+        report.say(f"{summary}, so there is nothing to heal.")
+
+
+def _warn_about_restored_rules(report: HealReport, endings: Endings) -> None:
+    for host_name, ending in endings.items():
         if chains := ending.get("restored_chains"):
-            report.listener.warn(
-                f"{host}: Removed the rules of an earlier partition, which a saved firewall ruleset"
-                f" had restored. Delete {format_list(chains)} from that ruleset."
+            report.warn(
+                f"{host_name}: Removed the rules of an earlier partition, which a saved firewall"
+                f" ruleset had restored. Delete {format_list(chains)} from that ruleset."
             )
 
 
-def _check_connectivity(
-    report: FaultReport[HealResult], ports: list[int], endings: dict[str, Ending]
-) -> None:
-    """Check connectivity, without waiting for links that are down because of other faults."""
-    active = [(host, fault) for host, ending in endings.items() for fault in ending["left"]]
-    stopped = {host for host, fault in active if fault["keeps_down"] in ("redis", ALL_PROGRAMS)}
-    if left := sorted({fault["id"] for _, fault in active if fault["fault"] in CUTS}):
-        rows, failed = reachability.matrix(report.hosts, ports=ports)
+def _check_connectivity(report: HealReport, endings: Endings) -> None:
+    """Show which hosts can reach each other, and record an error for each link that is down."""
+    ports = _ports_to_check(report.hosts.inventory, endings)
+    remaining_partitions = _remaining_partition_ids(endings)
+    if remaining_partitions:  # some links are meant to be down, so there is no point in waiting
+        matrix = reachability.measure(report.hosts, ports=ports)
     else:
-        rows, failed = reachability.await_connectivity(report.hosts, ports, stopped)
-    report.succeeded(failed)
-    report.answer["reachability"] = reachability.reached_by_host(rows)
-    for line in reachability.matrix_lines(rows):
+        stopped_hosts = _hosts_with_stopped_redis(endings)
+        matrix = reachability.await_connectivity(report.hosts, ports, stopped_hosts)
+
+    report.fail_each(matrix.errors)
+    report.answer["reachability"] = reachability.reached_by_host(matrix.rows)
+    for line in reachability.matrix_lines(matrix.rows):
         report.say(line)
-    missing = reachability.missing(rows)
-    for host, destination, reason in missing:
-        report.fail(host, NoEffectError(f"Cannot reach {destination}: {reason}"))
-    report.answer["reachable"] = not (missing or failed)
-    is_blocked = any(reason != reachability.REDIS_DOWN for _, _, reason in missing)
-    if left:
-        report.say(f"Still active: {', '.join(left)}")
-    elif is_blocked and not (failed or active or "not_healed" in report.answer):
+
+    for link in matrix.broken_links:
+        report.fail(link.source, NoEffectError(f"Cannot reach {link.destination}: {link.reason}"))
+    report.answer["reachable"] = not matrix.broken_links and not matrix.errors
+
+    if remaining_partitions:
+        report.say(f"Still active: {', '.join(remaining_partitions)}")
+    elif _firewall_is_suspect(report, endings, matrix):
         report.say("No partition remains. Check whether a firewall blocks these links.")
     if report.answer["reachable"]:
         report.say("All hosts can reach each other.")
+
+
+def _ports_to_check(inventory: Inventory, endings: Endings) -> list[int]:
+    """Return the ports that the healed partitions were limited to, along with the Redis port.
+
+    If no partition was limited to specific ports, return an empty list, which selects the defaults.
+    """
+    ports: set[int] = set()
+    for ending in endings.values():
+        for fault in ending["ended"]:
+            ports.update(fault["ports"])
+
+    if ports:
+        ports.add(inventory.redis.port)
+    return sorted(ports)
+
+
+def _remaining_partition_ids(endings: Endings) -> list[str]:
+    """Return the IDs of the partitions that are still active on any host."""
+    remaining_faults = [fault for ending in endings.values() for fault in ending["left"]]
+    return sorted({fault["id"] for fault in remaining_faults if fault["fault"] == PARTITION.name})
+
+
+def _hosts_with_stopped_redis(endings: Endings) -> set[str]:
+    """Return the names of the hosts on which an active fault keeps Redis down."""
+    return {
+        host_name
+        for host_name, ending in endings.items()
+        if any(fault["keeps_down"] in ("redis", ALL_PROGRAMS) for fault in ending["left"])
+    }
+
+
+def _firewall_is_suspect(report: HealReport, endings: Endings, matrix: reachability.Matrix) -> bool:
+    """Return True if a link is blocked, although every host is known to be free of faults."""
+    all_hosts_responded = not matrix.errors and "not_healed" not in report.answer
+    has_active_faults = any(ending["left"] for ending in endings.values())
+    has_blocked_link = any(link.reason != reachability.REDIS_DOWN for link in matrix.broken_links)
+    return has_blocked_link and all_hosts_responded and not has_active_faults

@@ -1,223 +1,233 @@
-"""Inject timed and one-shot faults, heal them, and collect the result target by target."""
+"""Inject a timed or one-shot fault into the targets that a command selects."""
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import Any, Generic, Self, TypeVar
+from collections.abc import Callable, Collection, Mapping
+from typing import Any, TypeVar
 
-from faultline.cluster.faults import fault_results
+from faultline.cluster.faults.end_early import end
 from faultline.cluster.faults.fault_call import FaultCall
+from faultline.cluster.faults.fault_report import FaultReport
+from faultline.cluster.faults.fault_results import KillResult, Lasting, Seeded, StartedFault
 from faultline.cluster.faults.kind import ANY, HOST, FaultPlan, Kind
-from faultline.cluster.faults.targets import Target, select
-from faultline_common.reporting.exit_codes import Interrupted, UsageError
-from faultline_common.reporting.formats import format_list
-from faultline_common.reporting.result import Listener, Result
-from faultline_common.wording import sentence
-from provision.agent.faults.engine import ActiveFault, EndFaults, Ending, StartFault
-from provision.agent.programs.lifecycle import ALL_PROGRAMS
-from provision.agent.protocol import Request
-from provision.connect import rosters
-from provision.connect.agent import AgentError, ignore_unprovisioned
-from provision.connect.contract import CommandFailed
+from faultline.cluster.faults.targets import Target, hosts_of, select
+from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Result
+from provision.agent.faults.engine import StartFault
 from provision.connect.hosts import Hosts, split_results
-from provision.inventory.schema import Host, Inventory
-from provision.named_inventory import named_hosts
+from provision.inventory.schema import Host
 
-A = TypeVar("A", bound=fault_results.Answer)
-S = TypeVar("S", bound=fault_results.Seeded)
+__all__ = [
+    "FaultReport",
+    "Injection",
+    "TimedInjection",
+    "end",
+    "heal_hint",
+    "inject_once",
+    "inject_timed",
+    "job_may_be_running",
+    "new_tag",
+    "result_entry",
+]
+
+S = TypeVar("S", bound=Seeded)
 T = TypeVar("T")
-PlanOf = Callable[[Target], FaultPlan]
+#: A function that returns the fault to inject into a target.
+Planner = Callable[[Target], FaultPlan]
+
+#: The length of the random part of a fault's ID. Each byte becomes two hexadecimal digits.
+TAG_BYTES = 3
+#: A shell command that lists the running jobs in a host's jobs/ directory. Changing a job's files
+#: reopens it, which makes its manifest newer than its outcome.
+LIST_RUNNING_JOBS = (
+    'for job in */; do [ -e "$job/spec.json" ] &&'
+    ' [ ! "$job/outcome.json" -nt "$job/manifest.jsonl" ] && echo "$job"; done; :'
+)
 
 
-class NoEffectError(Exception):
-    """A fault did not have the expected effect."""
+def inject_timed(call: FaultCall, kind: Kind, plan_for: Planner) -> Result[StartedFault]:
+    """Inject a fault into each target, to be healed automatically when --for expires."""
+    with TimedInjection(call, kind) as injection:
+        injection.start({target: plan_for(target) for target in injection.targets})
+        return injection.finish()
 
 
-class FaultReport(Generic[A]):
-    """Collects results and errors, so that one failing target does not stop the others.
+def inject_once(call: FaultCall, kind: Kind, plan_for: Planner) -> Result[KillResult]:
+    """Inject a one-shot fault, such as a kill, into each target.
 
-    To talk to the hosts, call `connect` and use the report as a context manager, which closes the
-    connections.
+    The fault's `prepare` method must return the target's PID and start time.
     """
+    answer = KillResult(killed=[], dry_run=call.dry_run)
+    with Injection(call, kind, answer) as injection:
+        requests = {
+            target: injection.build_request(target, plan_for(target), seconds=0.0)
+            for target in injection.targets
+        }
+        if call.dry_run:
+            for target, request in requests.items():
+                injection.say(f"{target.label}: would be {request.text}")
+            return injection.result()
 
-    def __init__(self, listener: Listener, answer: A) -> None:
-        self.listener, self.say, self.answer = listener, listener.say, answer
-        self.errors: list[fault_results.Failure] = []
-        self.sent: list[str] = []  # the IDs of the faults that may be active
-        self.mismatch = ""  # how the inventory differed from the hosts when faults were healed
-        self._is_unknown = False
+        killed_processes = injection.send(requests)
+        for target, (pid, _start_time) in killed_processes.items():
+            answer["killed"].append(target.hit(pid))
+            injection.say(f"{target.label}: process {pid} {requests[target].text}, restarting")
 
-    def connect(self, inventory: Inventory, *, may_differ: bool = False) -> Self:
-        self.hosts = Hosts(inventory, may_differ=may_differ)
-        return self
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        self.hosts.close()
-        if isinstance(error, KeyboardInterrupt) and self.sent:
-            raise Interrupted(
-                "Interrupted. The fault may stay active until its deadline. Run `fab heal --only"
-                f" {','.join(dict.fromkeys(self.sent))}` to end it now."
-            ) from None
-
-    def fail(self, where: str, error: Exception) -> None:
-        """Record an error for a target.
-
-        If the error was reported by the target's host, the command has definitely failed. After any
-        other error, such as a lost connection, the command's outcome is unknown.
-        """
-        host = where.partition(" ")[0]  # `where` is "h1" or "h1 redis"
-        reason = str(error).removeprefix(f"{host}: ")
-        if isinstance(error, AgentError):
-            reason = error.reason
-        elif not isinstance(error, CommandFailed | NoEffectError):
-            self._is_unknown = True
-        failure = fault_results.Failure(target=where, error=reason)
-        if failure not in self.errors:  # an unreachable host fails at every step
-            self.errors.append(failure)
-            self.answer["errors"] = self.errors
-            self.listener.warn(f"{where}: {reason}")
-
-    def succeeded(self, by_host: Mapping[str, T | Exception]) -> dict[str, T]:
-        """Record the errors in `by_host`, and return the successful results."""
-        results, failed = split_results(by_host)
-        for name, error in failed.items():
-            self.fail(name, error)
-        return results
-
-    def ask(self, hosts: Iterable[Host], request: Request[T], default: T) -> dict[str, T]:
-        """Return the hosts' replies and record any errors. Unprovisioned hosts get `default`."""
-
-        def call(host: Host) -> T:
-            with ignore_unprovisioned():
-                return self.hosts.call(host, request)
-            return default
-
-        return self.succeeded(self.hosts.each(call, hosts))
-
-    def end_faults(self, hosts: Iterable[Host], request: Request[Ending]) -> dict[str, Ending]:
-        return self.ask(hosts, request, Ending(ended=[], left=[]))
-
-    def end_faults_everywhere(self, request: Request[Ending]) -> dict[str, Ending]:
-        """End faults on all of the cluster's hosts, including any that the inventory lacks.
-
-        It must always be possible to heal a fault, so a difference only causes a warning. Connect
-        with `may_differ` first. Afterward, `hosts` includes the additional hosts.
-        """
-        inventory = self.hosts.inventory
-        endings = self.end_faults(inventory.hosts, request)
-        self.mismatch = self.hosts.mismatch()
-        if self.mismatch:
-            self.listener.warn(f"warning: {self.mismatch}")
-        host_rosters = rosters.current(inventory, self.hosts.rosters).values()
-        members = (host for roster in host_rosters for host in roster.members)
-        if unlisted := rosters.unlisted(inventory, members):
-            self.hosts.close()
-            self.connect(inventory.with_hosts(unlisted), may_differ=True)
-            endings |= self.end_faults(unlisted, request)
-        return endings
-
-    def result(self) -> Result[A]:
-        reason = " ".join(f"{e['target']}: {sentence(e['error'])}" for e in self.errors)
-        return Result(self.answer, (), reason, reason if self._is_unknown else "")
+        if killed_processes:
+            injection.show_worker_hint()
+        return injection.result()
 
 
 class Injection(FaultReport[S]):
-    """Injects a fault into the targets that a command selects.
+    """Injects a fault into the targets that a command selects. Use it as a context manager.
 
     Raises UsageError if the options are invalid or the cluster does not support the fault.
     """
 
-    def __init__(self, request: FaultCall, kind: Kind, answer: S) -> None:
-        super().__init__(request.listener, answer)
-        if reason := kind.refusal(request.inventory):
+    def __init__(self, call: FaultCall, kind: Kind, answer: S) -> None:
+        super().__init__(call.listener, answer)
+        if reason := kind.refusal(call.inventory):
             raise UsageError(f"{kind.name}: {reason}")
-        self.targets, seed = select(request, kind.program)
-        if self.targets[0].is_client and not kind.targets_clients:
+
+        self.targets, seed = select(call, kind.program)
+        first_target = self.targets[0]  # the targets are all of the same type
+        if first_target.is_client and not kind.targets_clients:
             raise UsageError(f"`{kind.name}` cannot target a client. Use `pause` or `kill`.")
+
         # If word counting is disabled, a program named redis belongs to the user.
-        self.kind = kind.on(self.targets[0].program) if request.inventory.has_word_count else kind
-        self.connect(request.inventory)
-        self.shared_id = self.kind.id(secrets.token_hex(3))  # for a fault that affects whole hosts
+        if call.inventory.has_word_count:
+            kind = kind.variant_for(first_target.program)
+        self.kind = kind
+        #: The ID of a fault that affects whole hosts, which is the same on all of them.
+        self.shared_id = kind.id(new_tag())
+
+        self.connect(call.inventory)
         if seed is not None:
             answer["seed"] = seed
             self.say(f"Picked a random target. Use --random --seed {seed} to pick it again.")
 
-    def order(self, target: Target, plan: FaultPlan, seconds: float) -> StartFault:
+    def build_request(self, target: Target, plan: FaultPlan, seconds: float) -> StartFault:
+        """Return the request that injects a planned fault into a target for `seconds`."""
         if self.kind.program == HOST:
             # The fault's unique ID is used as its target name. Otherwise, it would replace any
             # earlier fault that has the same target.
-            return plan.request(self.kind, self.shared_id, self.shared_id, seconds)
-        fault_id = self.kind.id(target.name, secrets.token_hex(3))
-        return plan.request(self.kind, fault_id, target.name, seconds)
+            fault_id = self.shared_id
+            target_name = self.shared_id
+        else:
+            fault_id = self.kind.id(target.name, new_tag())
+            target_name = target.name
+        return plan.to_request(self.kind, fault_id, target_name, seconds)
 
-    def send(self, orders: Mapping[Target, StartFault]) -> dict[Target, Any]:
-        """Send the fault requests, and return the result for each target that succeeded."""
-        self.sent += [order.id for order in orders.values() if order.seconds]
-        return self.each(lambda target: self.hosts.call(target.host, orders[target]), orders)
+    def send(self, requests: Mapping[Target, StartFault]) -> dict[Target, Any]:
+        """Send each target's request to its host, and return the replies of those that succeeded.
 
-    def each(self, work: Callable[[Target], T], targets: Collection[Target]) -> dict[Target, T]:
+        A reply is whatever the fault's `prepare` method returned on the host.
+        """
+
+        def send_to(target: Target) -> object:
+            return self.hosts.call(target.host, requests[target])
+
+        self.sent_fault_ids += [request.id for request in requests.values() if request.seconds]
+        return self.for_each(send_to, requests)
+
+    def for_each(self, work: Callable[[Target], T], targets: Collection[Target]) -> dict[Target, T]:
         """Call `work` for each target, recording errors and returning the successful results.
 
         Hosts are handled in parallel. Targets on the same host are handled one at a time.
         """
-        outcomes: dict[Target, T | Exception] = {}
+        results: dict[Target, T] = {}
+        errors: dict[Target, Exception] = {}
 
-        def attempt(host: Host) -> None:
-            for target in (one for one in targets if one.host == host):
+        def work_on_host(host: Host) -> None:
+            targets_on_host = [target for target in targets if target.host == host]
+            for target in targets_on_host:
                 try:
-                    outcomes[target] = work(target)
+                    results[target] = work(target)
                 except Exception as error:
-                    outcomes[target] = error
+                    errors[target] = error
 
-        self.hosts.each(attempt, dict.fromkeys(target.host for target in targets))
-        results = self.succeeded({target.label: outcomes[target] for target in targets})
-        return {target: results[target.label] for target in targets if target.label in results}
+        self.hosts.each(work_on_host, hosts_of(targets))
+
+        # The threads finish in any order, so go back to the order of `targets`.
+        self.fail_each({target.label: errors[target] for target in targets if target in errors})
+        return {target: results[target] for target in targets if target not in errors}
 
     def show_worker_hint(self) -> None:
         """Tell a human reader how to see the fault's effect, or that the workers are idle."""
         target = self.targets[0]
-        if not self.listener.is_person or target.is_own or target.program != "worker":
+        is_word_count_worker = target.program == "worker" and not target.is_user_program
+        if not self.listener.is_person or not is_word_count_worker:
             return
+
         if job_may_be_running(self.hosts):
             self.say("Run `fab status` to see each worker's throughput.")
         else:
             self.say("No job is running, so the workers are idle. Start one with `fab start-job`.")
 
 
-class LastingInjection(Injection[fault_results.StartedFault]):
-    """Injects a fault that stays active until a deadline."""
+class TimedInjection(Injection[StartedFault]):
+    """Injects a fault that stays active until a deadline. Call `start`, and then `finish`."""
 
-    def __init__(self, request: FaultCall, kind: Kind) -> None:
-        super().__init__(
-            request, kind, fault_results.StartedFault(faults=[], dry_run=request.dry_run)
-        )
-        self.seconds = request.seconds
-        self.begun: dict[Target, Any] = {}  # the return value of `prepare` for each target
+    def __init__(self, call: FaultCall, kind: Kind) -> None:
+        super().__init__(call, kind, StartedFault(faults=[], dry_run=call.dry_run))
+        self.seconds = call.seconds
+        self.dry_run = call.dry_run
+        #: The targets on which the fault is active, each with its host's reply (see `send`).
+        self.active: dict[Target, Any] = {}
 
-    def begin(self, plans: Mapping[Target, FaultPlan]) -> None:
-        orders = {target: self.order(target, one, self.seconds) for target, one in plans.items()}
-        if not (dry_run := self.answer["dry_run"]):
-            self.begun = self.send(orders)
-        for target in orders if dry_run else self.begun:
-            order = orders[target]
-            self.answer["faults"].append(entry(order, target.host.name))
-            state = f"would be {order.text}" if dry_run else order.text
-            preposition = "within" if self.kind.firings else "for"
-            self.say(f"{target.label}: {state} {preposition} {self.seconds:g} s")
+    def start(self, plans: Mapping[Target, FaultPlan]) -> None:
+        """Inject each target's fault, or only describe it in a dry run."""
+        requests = {
+            target: self.build_request(target, plan, self.seconds) for target, plan in plans.items()
+        }
+        if not self.dry_run:
+            self.active = self.send(requests)
 
-    def finish(self) -> Result[fault_results.StartedFault]:
-        """Print how to heal the fault early, and return the result."""
-        if self.begun:
-            first, *more = self.begun
-            process = f" --process {first.program}" if self.kind.program == ANY else ""
-            options = "" if more else f" {first.options}"
-            self.say(heal_hint(self.seconds, f"{self.kind.ends}{process}{options}"))
+        for target, request in requests.items():
+            if self.dry_run or target in self.active:
+                self._report_fault(target, request)
+
+    def _report_fault(self, target: Target, request: StartFault) -> None:
+        self.answer["faults"].append(result_entry(request, target.host))
+
+        state = f"would be {request.text}" if self.dry_run else request.text
+        # A fault that is armed first, such as a crash point, can fire at any time until it expires.
+        preposition = "within" if self.kind.firings else "for"
+        self.say(f"{target.label}: {state} {preposition} {self.seconds:g} s")
+
+    def finish(self) -> Result[StartedFault]:
+        """Tell the user how to heal the fault early, and return the result."""
+        if self.active:
+            self.say(heal_hint(self.seconds, self._healing_command()))
             self.show_worker_hint()
         return self.result()
+
+    def _healing_command(self) -> str:
+        """Return the command that heals the active faults, such as "resume-worker"."""
+        targets = list(self.active)
+        command = self.kind.ends
+        if self.kind.program == ANY:
+            command += f" --process {targets[0].program}"
+        if len(targets) == 1:
+            command += f" {targets[0].selecting_options}"
+        return command
+
+
+def new_tag() -> str:
+    """Return random hexadecimal digits that make a fault's ID unique."""
+    return secrets.token_hex(TAG_BYTES)
+
+
+def result_entry(request: StartFault, host: Host) -> Lasting:
+    """Describe a timed fault on one host, for the `faults` list of a command's result."""
+    return Lasting(
+        id=request.id,
+        fault=request.kind,
+        host=host.name,
+        target=request.target,
+        seconds_left=request.seconds,
+    )
 
 
 def heal_hint(seconds: float, command: str) -> str:
@@ -225,112 +235,12 @@ def heal_hint(seconds: float, command: str) -> str:
     return f"The fault expires in {seconds:g} s. Run `fab {command}` to end it now."
 
 
-def entry(order: StartFault, host: str) -> fault_results.Lasting:
-    return fault_results.Lasting(
-        id=order.id, fault=order.kind, host=host, target=order.target, seconds_left=order.seconds
-    )
-
-
-def begin(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[fault_results.StartedFault]:
-    """Inject a timed fault into each target."""
-    with LastingInjection(request, kind) as fault:
-        fault.begin({target: plan(target) for target in fault.targets})
-        return fault.finish()
-
-
-def inject_once(request: FaultCall, kind: Kind, plan: PlanOf) -> Result[fault_results.KillResult]:
-    """Inject a one-shot fault, such as a kill, into each target.
-
-    The fault's `prepare` method must return the target's PID and start time.
-    """
-    with Injection(
-        request, kind, fault_results.KillResult(killed=[], dry_run=request.dry_run)
-    ) as fault:
-        orders = {target: fault.order(target, plan(target), 0.0) for target in fault.targets}
-        if request.dry_run:
-            for target, order in orders.items():
-                fault.say(f"{target.label}: would be {order.text}")
-            return fault.result()
-        processes = fault.send(orders)
-        for target, (pid, _) in processes.items():
-            fault.answer["killed"].append(target.hit(pid))
-            fault.say(f"{target.label}: process {pid} {orders[target].text}, restarting")
-        if processes:
-            fault.show_worker_hint()
-        return fault.result()
-
-
-def end(request: FaultCall, kind: Kind, *others: Kind) -> Result[fault_results.EndedFault]:
-    """Heal faults of the given kinds on the selected targets (default: all targets).
-
-    Each kind includes its program-specific variants, so `pause` also covers `pause-worker`.
-    """
-    report = FaultReport(request.listener, fault_results.EndedFault(healed=[]))
-    affected, names = named_hosts(request.inventory, "--host", request.host), None
-    if request.process or request.worker is not None or kind.program not in (ANY, HOST):
-        targets, _ = select(request._replace(all=True), kind.program, with_extra=True)
-        affected = list(dict.fromkeys(target.host for target in targets))
-        names = [target.name for target in targets]
-    if request.dry_run:
-        where = format_list(host.name for host in affected)
-        report.say(f"Would heal {kind.name} faults on {where}.")
-        return report.result()
-    ending = EndFaults(kinds=[name for one in (kind, *others) for name in one.names], targets=names)
-    with report.connect(request.inventory, may_differ=True):
-        if request.host is None:
-            by_host = report.end_faults_everywhere(ending)
-        else:
-            by_host = report.end_faults(affected, ending)
-    report_vanished(report, by_host)
-    for host, result in by_host.items():
-        for fault in result["ended"]:
-            report.answer["healed"].append(fault["id"])
-            report.say(f"{_label(host, fault)}: no longer {fault['text']}")
-        meant_to_start = kind.effect == "stops" and (names or result["ended"])
-        for left in result["left"]:
-            if meant_to_start and left["keeps_down"] == ALL_PROGRAMS:
-                report.fail(host, NoEffectError("The host is powered off. Run `fab power-on`."))
-            elif names is None or left["target"] in names:
-                request.listener.warn(
-                    f"{_label(host, left)} still has another fault ({left['text']}). Run"
-                    f" `fab heal --only {left['id']}` to end it."
-                )
-    if not report.answer["healed"] and not report.errors:
-        report.say(f"No matching {kind.name} fault is active, so there is nothing to heal.")
-    return report.result()
-
-
-def report_vanished(
-    report: FaultReport[fault_results.EndedFault] | FaultReport[fault_results.HealResult],
-    endings: Mapping[str, Ending],
-) -> None:
-    """Warn about the faults that did not need healing, because they had already disappeared."""
-    for host, ending in endings.items():
-        for fault in ending.get("vanished", ()):
-            reason = fault["vanished"]["reason"]
-            gone = fault_results.Disappeared(id=fault["id"], host=host, reason=reason)
-            report.answer.setdefault("vanished", []).append(gone)
-            last_seen = fault["ended"] or fault["began"]
-            report.listener.warn(
-                f"{host}: {fault['id']} ({fault['text']}) ended early, after"
-                f" {max(0, last_seen - fault['began']):.0f} s, because {reason}."
-            )
-
-
-def _label(host: str, fault: ActiveFault) -> str:
-    return host if fault["target"] == fault["id"] else f"{host} {fault['target']}"
-
-
 def job_may_be_running(hosts: Hosts) -> bool:
     """Return True if any host is running a job, or cannot be reached to find out."""
-    # Changing a job's files reopens it, which makes its manifest newer than its outcome.
-    running = (
-        'for job in */; do [ -e "$job/spec.json" ] &&'
-        ' [ ! "$job/outcome.json" -nt "$job/manifest.jsonl" ] && echo "$job"; done; :'
-    )
 
-    def jobs(host: Host) -> str:
-        command = f"cd {hosts.inventory.folder(host)}/jobs 2>/dev/null && {running}"
-        return hosts.connector(host).run(command).stdout
+    def has_running_job(host: Host) -> bool:
+        command = f"cd {hosts.inventory.folder(host)}/jobs 2>/dev/null && {LIST_RUNNING_JOBS}"
+        return bool(hosts.connector(host).run(command).stdout)
 
-    return any(hosts.each(jobs, hosts.inventory.origins).values())
+    is_running, errors = split_results(hosts.each(has_running_job, hosts.inventory.origins))
+    return bool(errors) or any(is_running.values())

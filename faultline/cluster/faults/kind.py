@@ -14,9 +14,14 @@ from provision.inventory.schema import Inventory
 
 #: How timelines and the dashboard classify a fault. A frozen process still counts as running.
 Effect = Literal["kills", "stops", "freezes", "slows", "crashes", "cuts"]
-#: Special values for `Kind.program`: any process (chosen with --process), the network links between
-#: hosts, and a whole host.
-ANY, LINKS, HOST = "*", "links", ""
+
+# Special values for `Kind.program`.
+#: Any process, which the user chooses with --process.
+ANY = "*"
+#: The network links between hosts.
+LINKS = "links"
+#: A whole host.
+HOST = ""
 
 
 class FaultPlan(NamedTuple):
@@ -29,9 +34,17 @@ class FaultPlan(NamedTuple):
     fault: Fault
     every: float = 0.0
 
-    def request(self, kind: Kind, id_: str, target: str, seconds: float) -> StartFault:
+    def to_request(self, kind: Kind, fault_id: str, target: str, seconds: float) -> StartFault:
         """Build the request that tells a host's agent to inject this fault."""
-        return StartFault(id=id_, kind=kind.name, target=target, seconds=seconds, **self._asdict())
+        return StartFault(
+            id=fault_id,
+            kind=kind.name,
+            target=target,
+            seconds=seconds,
+            text=self.text,
+            fault=self.fault,
+            every=self.every,
+        )
 
 
 class Firing(NamedTuple):
@@ -44,8 +57,10 @@ class Firing(NamedTuple):
     text: str
 
 
-@dataclass(frozen=True, eq=False)
+@dataclass(frozen=True, eq=False, kw_only=True)
 class Kind:
+    """What status, healing, chaos runs and the dashboard need to know about a kind of fault."""
+
     #: The command that injects the fault. Hosts store this name in their records.
     name: str
     effect: Effect
@@ -66,37 +81,41 @@ class Kind:
     #: The name used in `fab chaos --faults`, or "" if chaos runs never use this fault.
     drawn_as: str = ""
     #: The options that chaos runs and the dashboard pass in addition to the target and --for.
-    #: Alternatively, `draw` picks random options, which for LINKS and HOST include the target.
     options: str = ""
+    #: Picks random options for a chaos run instead. For LINKS and HOST, they include the target.
     draw: Callable[[Random, Inventory], str] | None = None
     #: Set for faults that are armed first and fire later, such as crash points. Given a host's
     #: connector and directory, it returns each time that the fault has fired. All other faults take
     #: effect as soon as they are injected.
     firings: Callable[[Connector, str], set[Firing]] | None = None
-    short_forms: list[Kind] = field(default_factory=list, init=False)
+    #: The versions of this kind that target a specific program. See `add_variant`.
+    variants: list[Kind] = field(default_factory=list, init=False)
 
-    def short(self, name: str, program: str, *, ends: str = "", drawn_as: str = "") -> Kind:
-        """Register a variant of this fault kind for one program, such as `kill-worker`."""
-        form = replace(self, name=name, program=program, ends=ends, drawn_as=drawn_as)
-        self.short_forms.append(form)
-        return form
+    def add_variant(self, name: str, *, program: str, ends: str = "", drawn_as: str = "") -> Kind:
+        """Create and return a variant of this kind for one program, such as `kill-worker`."""
+        variant = replace(self, name=name, program=program, ends=ends, drawn_as=drawn_as)
+        self.variants.append(variant)
+        return variant
 
-    def on(self, program: str) -> Kind:
+    def variant_for(self, program: str) -> Kind:
         """Return the variant for `program`, or this kind itself if there is none."""
-        return next((form for form in self.short_forms if form.program == program), self)
+        for variant in self.variants:
+            if variant.program == program:
+                return variant
+        return self
 
     @property
     def names(self) -> list[str]:
-        """The names that hosts use for this fault kind and its program-specific variants."""
-        return [kind.name for kind in (self, *self.short_forms)]
+        """The names that hosts use for this kind and its variants."""
+        return [kind.name for kind in (self, *self.variants)]
 
     def id(self, *parts: str) -> str:
-        """Build an ID for a fault of this kind."""
+        """Build an ID for a fault of this kind, such as "pause-redis-1a2b3c"."""
         return "-".join((self.name, *parts))
 
-    def owns(self, fault_id: str) -> bool:
+    def matches_id(self, fault_id: str) -> bool:
         """Return True if `fault_id` looks like the ID of a fault of this kind."""
-        return fault_id.startswith(self.id(""))
+        return fault_id.startswith(f"{self.name}-")
 
 
 def fork_rng(rng: Random) -> Random:

@@ -8,7 +8,8 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable
-from typing import Any, TypedDict, cast
+from operator import itemgetter
+from typing import Any, NamedTuple, TypedDict, cast
 
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result, reasons
@@ -22,8 +23,13 @@ from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host, Inventory
 
 #: How long it may take to fill a disk, or for a program to exit after a failed write.
-FULL_SECONDS = 3.0
+FULL_DISK_MARGIN_SECONDS = 3.0
 WHILE_FULL = "while the disk was full, which may or may not be the cause"
+
+#: A fault on one host, as JSON. `Faults` describes its keys.
+PastFault = dict[str, Any]
+#: A function that formats a Unix time for display.
+Clock = Callable[[float], str]
 
 
 class Exit(TypedDict):
@@ -48,7 +54,7 @@ class Faults(TypedDict):
     #: truncated `files` and the `largest` losses as `{path: bytes}`. A fault that disappeared early
     #: has `vanished`, with the `reason` and the Unix time `until` which it should have lasted. A
     #: partition has `packets`, the number that its firewall rules affected.
-    faults: list[dict[str, Any]]
+    faults: list[PastFault]
     #: The program exits that were not caused by a fault.
     exits: list[Exit]
     #: The program exits while a disk was full, which may or may not have been the cause.
@@ -57,89 +63,154 @@ class Faults(TypedDict):
     errors: dict[str, str]
 
 
+class HostExits(NamedTuple):
+    """The program exits on one host, oldest first."""
+
+    unexpected: list[Exit]
+    #: The exits that a full disk may have caused.
+    while_full: list[Exit]
+
+
+class _HostRecords(NamedTuple):
+    faults: list[PastFault]
+    exits: HostExits
+
+
 def faults(inventory: Inventory, seconds: float, listener: Listener) -> Result[Faults]:
+    """List the faults and unexpected program exits of the last `seconds` on all hosts."""
     since = time.time() - seconds
     with Hosts(inventory) as hosts:
+        outcomes = hosts.each(lambda host: _read_records(hosts, host, since))
+    records, failures = split_results(outcomes)
 
-        def read(host: Host) -> tuple[list[dict[str, Any]], list[Exit], list[Exit]]:
-            place = hosts.connector(host), inventory.folder(host)
-            return checked_history(*place, since), *exits(*place, since)
+    errors = {}
+    for host_name, error in failures.items():
+        errors[host_name] = str(error).removeprefix(f"{host_name}: ")
+        listener.warn(f"{host_name}: {errors[host_name]}")
 
-        by_host, failed = split_results(hosts.each(read))
-    errors = {name: str(error).removeprefix(f"{name}: ") for name, error in failed.items()}
-    for name, reason in errors.items():
-        listener.warn(f"{name}: {reason}")
-    found = sorted((f for of, *_ in by_host.values() for f in of), key=lambda f: float(f["began"]))
-    ended = sorted((e for _, of, _ in by_host.values() for e in of), key=lambda e: e["at"])
-    full = sorted((e for *_, of in by_host.values() for e in of), key=lambda e: e["at"])
-    where = " on the reachable hosts" if errors else ""
-    none = [f"No faults in the last {seconds:g} s{where}."]
-    texts = [*(lines(found, _time_of_day) or none), *exit_lines(ended, _time_of_day)]
-    texts += exit_lines(full, _time_of_day, WHILE_FULL)
-    answer = Faults(faults=found, exits=ended, exits_while_full=full, errors=errors)
-    return Result(answer, texts, reasons(errors))
+    answer = _merge_records(records.values(), errors)
+    return Result(answer, _describe(answer, seconds), failed=reasons(errors))
 
 
-def history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
+def _read_records(hosts: Hosts, host: Host, since: float) -> _HostRecords:
+    connector = hosts.connector(host)
+    folder = hosts.inventory.folder(host)
+    return _HostRecords(checked_history(connector, folder, since), exits(connector, folder, since))
+
+
+def _merge_records(records: Iterable[_HostRecords], errors: dict[str, str]) -> Faults:
+    """Combine the records of several hosts, oldest first."""
+    merged = Faults(faults=[], exits=[], exits_while_full=[], errors=errors)
+    for host_records in records:
+        merged["faults"] += host_records.faults
+        merged["exits"] += host_records.exits.unexpected
+        merged["exits_while_full"] += host_records.exits.while_full
+
+    merged["faults"].sort(key=itemgetter("began"))
+    merged["exits"].sort(key=itemgetter("at"))
+    merged["exits_while_full"].sort(key=itemgetter("at"))
+    return merged
+
+
+def _describe(answer: Faults, seconds: float) -> list[str]:
+    """Return the lines that `fab faults` prints."""
+    if answer["faults"]:
+        output = lines(answer["faults"], _time_of_day)
+    elif answer["errors"]:
+        output = [f"No faults in the last {seconds:g} s on the reachable hosts."]
+    else:
+        output = [f"No faults in the last {seconds:g} s."]
+
+    output += exit_lines(answer["exits"], _time_of_day)
+    output += exit_lines(answer["exits_while_full"], _time_of_day, WHILE_FULL)
+    return output
+
+
+def history(connector: Connector, folder: str, since: float) -> list[PastFault]:
     """List the faults that were active on a host at or after the Unix time ``since``.
 
-    See `Faults` for the keys. A fault that vanished is listed if it should have been active.
+    A fault that vanished is listed if it should have been active.
 
     Raises ConnectorError if the records cannot be fetched from the host.
     """
-    lines = _read(connector, folder, "faults")
-    return [{**fault, "host": connector.host.name} for fault in faults_since(lines, since)]
+    log = _read_log(connector, folder, "faults")
+    return [{**fault, "host": connector.host.name} for fault in faults_since(log, since)]
 
 
-def checked_history(connector: Connector, folder: str, since: float) -> list[dict[str, Any]]:
+def checked_history(connector: Connector, folder: str, since: float) -> list[PastFault]:
     """Like `history`, but first have the host confirm that its active faults are in place.
 
     All times are on the controller's clock, so that they can be compared with a client's history.
     """
-    ahead = seconds_ahead(connector)
-    faults = history(connector, folder, since + ahead)
-    if not all(fault["ended"] for fault in faults):
-        from provision.agent.faults.engine import CheckFaults  # noqa: PLC0415 - jobs do not need it
+    clock_offset = seconds_ahead(connector)
+    since_on_host = since + clock_offset
 
-        counters = None
-        with agent.ignore_unprovisioned():
-            counters = agent.call(connector, folder, CheckFaults())
-        faults = history(connector, folder, since + ahead)
-        faults = [(counters or {}).get(fault["id"], {}) | fault for fault in faults]
-    for fault in faults:
-        fault["began"] -= ahead
+    host_faults = history(connector, folder, since_on_host)
+    if any(not fault["ended"] for fault in host_faults):
+        host_faults = _history_after_check(connector, folder, since_on_host)
+
+    for fault in host_faults:
+        fault["began"] -= clock_offset
         if fault["ended"]:
-            fault["ended"] -= ahead
+            fault["ended"] -= clock_offset
         if "vanished" in fault:
-            fault["vanished"]["until"] -= ahead
-    return faults
+            fault["vanished"]["until"] -= clock_offset
+    return host_faults
 
 
-def exits(connector: Connector, folder: str, since: float) -> tuple[list[Exit], list[Exit]]:
-    """List the program exits on a host at or after ``since``, oldest first.
+def _history_after_check(connector: Connector, folder: str, since: float) -> list[PastFault]:
+    """Have a host end any faults that have vanished, and then read its history.
 
-    Return the unexpected exits, and separately those that a full disk may have caused. All times
-    are on the controller's clock.
+    The faults that are still active gain their current counters, such as `packets`.
+    """
+    from provision.agent.faults.engine import CheckFaults  # noqa: PLC0415 - jobs do not need it
+
+    reply = None
+    with agent.ignore_unprovisioned():
+        reply = agent.call(connector, folder, CheckFaults())
+    counters_by_id = reply or {}  # older hosts reply with None
+
+    host_faults = history(connector, folder, since)
+    return [counters_by_id.get(fault["id"], {}) | fault for fault in host_faults]
+
+
+def exits(connector: Connector, folder: str, since: float) -> HostExits:
+    """List the program exits on a host at or after ``since``, on the controller's clock.
 
     Raises ConnectorError if the records cannot be fetched from the host.
     """
-    ahead = seconds_ahead(connector)
-    since += ahead
-    recent = (one for one in parse(_read(connector, folder, "exits")) if one["at"] >= since)
-    found = [cast(Exit, {"host": connector.host.name} | one) for one in recent]
-    faults = history(connector, folder, since - FULL_SECONDS) if found else []
-    full = [
-        (fault["began"] - FULL_SECONDS, (fault["ended"] or math.inf) + FULL_SECONDS)
-        for fault in faults
-        if fault["fault"] == "fill-disk"
-    ]
-    while_full = [one for one in found if any(begin <= one["at"] <= end for begin, end in full)]
-    for one in found:
-        one["at"] -= ahead
-    return [one for one in found if one not in while_full], while_full
+    clock_offset = seconds_ahead(connector)
+    since_on_host = since + clock_offset
+    host_exits = HostExits(unexpected=[], while_full=[])
+
+    log = _read_log(connector, folder, "exits")
+    recent_entries = [entry for entry in parse(log) if entry["at"] >= since_on_host]
+    if not recent_entries:
+        return host_exits
+
+    host_faults = history(connector, folder, since_on_host - FULL_DISK_MARGIN_SECONDS)
+    for entry in recent_entries:
+        program_exit = cast(Exit, {"host": connector.host.name} | entry)
+        program_exit["at"] -= clock_offset
+        if any(_kept_disk_full(fault, at=entry["at"]) for fault in host_faults):
+            host_exits.while_full.append(program_exit)
+        else:
+            host_exits.unexpected.append(program_exit)
+    return host_exits
 
 
-def _read(connector: Connector, folder: str, name: str) -> str:
+def _kept_disk_full(fault: PastFault, at: float) -> bool:
+    """Return True if a fault had filled the disk at around the Unix time `at`."""
+    if fault["fault"] != "fill-disk":
+        return False
+
+    start: float = fault["began"] - FULL_DISK_MARGIN_SECONDS
+    end: float = (fault["ended"] or math.inf) + FULL_DISK_MARGIN_SECONDS
+    return start <= at <= end
+
+
+def _read_log(connector: Connector, folder: str, name: str) -> str:
+    """Return a host's log of "faults" or "exits", including the part that has been rotated."""
     # Every job waits for this, and the agent would take ten times as long as `cat`.
     command = f"cd {folder}/run && cat {name}.history.1 {name}.history 2>/dev/null || :"
     return connector.run(command).stdout
@@ -150,32 +221,45 @@ def _time_of_day(at: float) -> str:
 
 
 def exit_lines(
-    ended: Iterable[Exit], clock: Callable[[float], str], cause: str = "not caused by a fault"
+    ended: Iterable[Exit], clock: Clock, cause: str = "not caused by a fault"
 ) -> list[str]:
-    """Format one line per program exit, using `clock` to format Unix timestamps."""
+    """Format one line per program exit."""
     return [
-        f"{clock(one['at'])}  {one['host']} {one['process']}: {one['text']} ({cause})"
-        for one in ended
+        f"{clock(entry['at'])}  {entry['host']} {entry['process']}: {entry['text']} ({cause})"
+        for entry in ended
     ]
 
 
-def lines(faults: Iterable[dict[str, Any]], clock: Callable[[float], str]) -> list[str]:
-    """Format one line per fault, using `clock` to format Unix timestamps."""
-    texts = []
-    for fault in faults:
-        began, ended = fault["began"], fault["ended"]
-        end = "still active" if ended is None else "" if ended == began else f"until {clock(ended)}"
-        if "vanished" in fault:
-            end = f"ended early at {clock(ended)} because {fault['vanished']['reason']}"
-        target = "" if fault["target"] == fault["id"] else f" {fault['target']}"
-        text = f"{clock(began)}  {fault['host']}{target}: {fault['text']}, {end}".rstrip(", ")
-        texts.append(f"{text}; {describe_losses(fault['lost'])}" if "lost" in fault else text)
-    return texts
+def lines(faults: Iterable[PastFault], clock: Clock) -> list[str]:
+    """Format one line per fault."""
+    return [_fault_line(fault, clock) for fault in faults]
+
+
+def _fault_line(fault: PastFault, clock: Clock) -> str:
+    """Format a fault, as in "12:00:05  h1 redis: stopped, until 12:00:35"."""
+    affects_whole_host = fault["target"] == fault["id"]
+    label = fault["host"] if affects_whole_host else f"{fault['host']} {fault['target']}"
+    line = f"{clock(fault['began'])}  {label}: {fault['text']}"
+
+    if "vanished" in fault:
+        line += f", ended early at {clock(fault['ended'])} because {fault['vanished']['reason']}"
+    elif fault["ended"] is None:
+        line += ", still active"
+    elif fault["ended"] != fault["began"]:  # the times are equal for a one-shot fault
+        line += f", until {clock(fault['ended'])}"
+
+    if "lost" in fault:
+        line += f"; {describe_losses(fault['lost'])}"
+    return line
 
 
 def describe_losses(lost: Lost) -> str:
     """Describe what a power cut lost, as in "lost 5 bytes of 'log'"."""
     losses = [f"{plural(size, 'byte')} of {path!r}" for path, size in lost["largest"].items()]
-    if others := lost["files"] - len(losses):
-        losses.append(f"data in {plural(others, 'other file')}")
-    return f"lost {format_list(losses)}" if losses else "no files were truncated"
+    unnamed_files = lost["files"] - len(losses)
+    if unnamed_files:
+        losses.append(f"data in {plural(unnamed_files, 'other file')}")
+
+    if not losses:
+        return "no files were truncated"
+    return f"lost {format_list(losses)}"

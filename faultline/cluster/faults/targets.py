@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import random
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass
-from itertools import groupby
+from typing import NamedTuple
 
-from faultline.cluster.faults.fault_call import FaultCall, seed_of
+from faultline.cluster.faults.fault_call import FaultCall, parse_seed
 from faultline.cluster.faults.fault_results import Hit
 from faultline.cluster.faults.kind import ANY, HOST
 from faultline_common.reporting.exit_codes import UsageError
@@ -43,10 +44,12 @@ class Target:
 
     @property
     def folder(self) -> str:
+        """The data directory of the target's host."""
         return self.inventory.folder(self.host)
 
     @property
     def label(self) -> str:
+        """The target's name in messages, such as "h1 redis", or "h1" for a whole host."""
         return f"{self.host.name} {self.name}".rstrip()
 
     @property
@@ -56,115 +59,196 @@ class Target:
         return "worker" if is_worker else self.name
 
     @property
-    def is_own(self) -> bool:
+    def is_user_program(self) -> bool:
         """True if this is one of the user's programs."""
         return any(program.name == self.name for program in self.inventory.programs)
 
     @property
     def is_client(self) -> bool:
         """True if this is a process of `cluster.clients()`."""
-        return bool(CLIENT.fullmatch(self.name)) and not self.is_own
+        return bool(CLIENT.fullmatch(self.name)) and not self.is_user_program
 
     @property
-    def group(self) -> str:
+    def cgroup(self) -> str:
         """The name of the cgroup used to limit this process's CPU time."""
         return f"{self.inventory.cluster.name}/{self.host.name}/{self.name}"
 
     @property
-    def options(self) -> str:
+    def selecting_options(self) -> str:
         """The command-line options that select this target, except for --process."""
         if self.program == self.name:
             return f"--host {self.host.name}"
-        return f"--host {self.host.name} --worker {self.name.removeprefix('worker-')}"
+
+        worker_number = self.name.removeprefix("worker-")
+        return f"--host {self.host.name} --worker {worker_number}"
 
     def hit(self, pid: int) -> Hit:
+        """Describe this target's killed process for the command's result."""
         return Hit(host=self.host.name, target=self.name, pid=pid)
 
 
-def select(
-    request: FaultCall, program: str, *, with_extra: bool = False
-) -> tuple[list[Target], int | None]:
-    """Return the targets that a command selects, along with the seed if --random was used.
+class Selection(NamedTuple):
+    """The targets that a command selects, and the seed that picked them if --random was used."""
+
+    targets: list[Target]
+    seed: int | None = None
+
+
+def hosts_of(targets: Iterable[Target]) -> list[Host]:
+    """Return the targets' hosts in order, without duplicates."""
+    return list(dict.fromkeys(target.host for target in targets))
+
+
+def select(call: FaultCall, program: str, *, with_extra: bool = False) -> Selection:
+    """Return the targets that a command's options select. `program` is the fault's `Kind.program`.
 
     Set `with_extra` to include the extra workers. Raises UsageError if the options are invalid.
     """
-    # These refer to the word count's processes, even if a user's program has the same name.
-    needs_word_count = program in ("redis", "worker") or request.worker is not None
-    if needs_word_count and not request.inventory.has_word_count:
-        require_counting(request.inventory)
-    if program == HOST:
-        hosts = named_hosts(request.inventory, "--host", request.host)
-        matching = [Target(request.inventory, host, HOST) for host in hosts]
-    else:
-        matching = _matching(request, request.process if program == ANY else program, with_extra)
-    if request.all and request.random:
+    candidates = _candidates(call, program, with_extra=with_extra)
+    if call.all and call.random:
         raise UsageError("--all and --random cannot be used together.")
-    if request.seed is not None and not request.random:
+    if call.seed is not None and not call.random:
         raise UsageError("--seed requires --random.")
-    if request.all:
-        return matching, None
-    if request.random:
-        seed = seed_of(request.seed)
-        return [random.Random(seed).choice(matching)], seed  # noqa: S311 - not secret
-    if request.host is None:
-        return matching[:1], None
-    return [next(targets) for _, targets in groupby(matching, lambda one: one.host)], None
+
+    if call.all:
+        return Selection(candidates)
+    if call.random:
+        seed = parse_seed(call.seed)
+        target = random.Random(seed).choice(candidates)  # noqa: S311 - not secret
+        return Selection([target], seed)
+    if call.host is None:
+        return Selection(candidates[:1])
+    return Selection(_first_on_each_host(candidates))
 
 
-def _matching(request: FaultCall, name: str | None, with_extra: bool) -> list[Target]:
+def _first_on_each_host(targets: list[Target]) -> list[Target]:
+    first_targets: dict[Host, Target] = {}
+    for target in targets:
+        first_targets.setdefault(target.host, target)
+    return list(first_targets.values())
+
+
+def _candidates(call: FaultCall, program: str, *, with_extra: bool) -> list[Target]:
+    """Return every target that matches the fault's `program`, --process, --host and --worker."""
+    inventory = call.inventory
+    # These refer to the word count's processes, even if a user's program has the same name.
+    needs_word_count = program in ("redis", "worker") or call.worker is not None
+    if needs_word_count and not inventory.has_word_count:
+        require_counting(inventory)
+
+    if program == HOST:
+        hosts = named_hosts(inventory, "--host", call.host)
+        return [Target(inventory, host, HOST) for host in hosts]
+
+    process_name = _requested_process(call) if program == ANY else program
+    return _matching_processes(call, process_name, with_extra=with_extra)
+
+
+def _requested_process(call: FaultCall) -> str:
+    """Return the value of --process, or its default. Raises UsageError if there is no default."""
+    if call.process:
+        return call.process
+    if call.worker is not None:
+        return "worker"
+
+    user_programs = call.inventory.programs
+    if len(user_programs) == 1:
+        return user_programs[0].name
+
+    choices = ", ".join(_hosts_by_process(call.inventory))
+    raise UsageError(f"--process is required. Choose from {choices}.")
+
+
+def _matching_processes(call: FaultCall, name: str, *, with_extra: bool) -> list[Target]:
     """Return the processes called `name` that match --host and --worker.
 
-    The name "worker" matches all workers. It is the default with --worker. Otherwise the default
-    is the user's program, provided that the inventory has exactly one.
+    The name "worker" matches all workers, and the name "client" matches all clients.
     """
-    inventory = request.inventory
-    names = {
-        host: [name.rpartition(":")[2] for name in program_names(inventory, host)]
-        for host in inventory.hosts
-    }
-    known = dict.fromkeys(name for of_host in names.values() for name in of_host)
-    if not name and request.worker is not None:
-        name = "worker"
-    name = name or (inventory.programs[0].name if len(inventory.programs) == 1 else "")
-    if not name:
-        raise UsageError(f"--process is required. Choose from {', '.join(known)}.")
-    program, _, number = name.partition("-")
-    if request.worker is not None and name != "worker":
+    inventory = call.inventory
+    if call.worker is not None and name != "worker":
         raise UsageError(f"--worker cannot be combined with --process {name}. Use one of them.")
+
+    program, _, number_in_name = name.partition("-")  # as in "worker-1"
     if program == "worker" and inventory.has_word_count:
-        hosts = named_hosts(inventory, "--host", request.host)
-        workers = {host: inventory.workers_of(host) for host in hosts}
-        if (worker := number or request.worker) is None:
-            return [
-                Target(inventory, host, f"worker-{n}")
-                for host, own in workers.items()
-                for n in range(own.max_per_host if with_extra else own.per_host)
-            ]
-        # Every host that was named must have the worker. Otherwise, one host is enough.
-        most = (max if request.host is None else min)(own.max_per_host for own in workers.values())
-        n = count(0, most - 1).option("--worker", str(worker).removeprefix("worker-"))
-        return [Target(inventory, h, f"worker-{n}") for h in hosts if n < workers[h].max_per_host]
-    if name not in known and CLIENT.fullmatch(name):
-        return _clients(request, name)
-    if name not in known:
-        raise UsageError(f"--process {name} does not match any process. {nearest(name, known)}")
-    hosts = [host for host in inventory.hosts if name in names[host]]
-    return [
-        Target(inventory, h, name) for h in named_hosts(inventory, "--host", request.host, hosts)
-    ]
+        worker_number = number_in_name or call.worker
+        if worker_number is None:
+            return _all_workers(call, with_extra=with_extra)
+        return _workers_with_number(call, str(worker_number))
+
+    hosts_by_process = _hosts_by_process(inventory)
+    if name in hosts_by_process:
+        hosts = named_hosts(inventory, "--host", call.host, allowed=hosts_by_process[name])
+        return [Target(inventory, host, name) for host in hosts]
+    if CLIENT.fullmatch(name):
+        return _running_clients(call, name)
+
+    suggestion = nearest(name, hosts_by_process)
+    raise UsageError(f"--process {name} does not match any process. {suggestion}")
 
 
-def _clients(request: FaultCall, name: str) -> list[Target]:
-    """Return the running clients that match --host. The name "client" matches all of them."""
-    inventory, targets = request.inventory, []
-    hosts = named_hosts(inventory, "--host", request.host)
-    for host in hosts:
-        running = sorted(running_clients(inventory.folder(host)), key=lambda one: (len(one), one))
-        targets += [Target(inventory, host, one) for one in running if name in ("client", one)]
-    without = [host.name for host in hosts if all(target.host != host for target in targets)]
-    if not targets or (without and request.host is not None):
+def _hosts_by_process(inventory: Inventory) -> dict[str, list[Host]]:
+    """Map the name of each process that should always be running to the hosts that run it."""
+    hosts_by_process: dict[str, list[Host]] = {}
+    for host in inventory.hosts:
+        for supervisor_name in program_names(inventory, host):
+            _group, _, name = supervisor_name.rpartition(":")  # as in "workers:worker-0"
+            hosts_by_process.setdefault(name, []).append(host)
+    return hosts_by_process
+
+
+def _all_workers(call: FaultCall, *, with_extra: bool) -> list[Target]:
+    """Return all the workers on the hosts that match --host."""
+    inventory = call.inventory
+    targets = []
+    for host in named_hosts(inventory, "--host", call.host):
+        settings = inventory.workers_of(host)
+        worker_count = settings.max_per_host if with_extra else settings.per_host
+        targets += [Target(inventory, host, f"worker-{number}") for number in range(worker_count)]
+    return targets
+
+
+def _workers_with_number(call: FaultCall, worker: str) -> list[Target]:
+    """Return one worker, given as "1" or "worker-1", from each matching host that has it."""
+    inventory = call.inventory
+    hosts = named_hosts(inventory, "--host", call.host)
+    worker_counts = {host: inventory.workers_of(host).max_per_host for host in hosts}
+
+    if call.host is None:  # it is enough if one host has the worker
+        highest_number = max(worker_counts.values()) - 1
+    else:  # every host that the user named must have it
+        highest_number = min(worker_counts.values()) - 1
+    number = count(0, highest_number).option("--worker", worker.removeprefix("worker-"))
+
+    hosts_with_worker = [host for host in hosts if number < worker_counts[host]]
+    return [Target(inventory, host, f"worker-{number}") for host in hosts_with_worker]
+
+
+def _running_clients(call: FaultCall, name: str) -> list[Target]:
+    """Return the running clients called `name` that match --host.
+
+    Raises UsageError if there are none, or if a host that the user named has none.
+    """
+    targets = []
+    hosts_without_client = []
+    for host in named_hosts(call.inventory, "--host", call.host):
+        clients = _clients_on_host(call.inventory, host, name)
+        targets += clients
+        if not clients:
+            hosts_without_client.append(host.name)
+
+    named_host_lacks_client = call.host is not None and hosts_without_client
+    if not targets or named_host_lacks_client:
         raise UsageError(
-            f"No {name} is running on {format_list(without, 'or')}. Clients only exist inside a"
-            " `with cluster.clients(...)` block, and are named client-1, client-2 and so on."
+            f"No {name} is running on {format_list(hosts_without_client, 'or')}. Clients only exist"
+            " inside a `with cluster.clients(...)` block, and are named client-1, client-2 and so"
+            " on."
         )
     return targets
+
+
+def _clients_on_host(inventory: Inventory, host: Host, name: str) -> list[Target]:
+    """Return a host's running clients called `name`. The name "client" matches all of them."""
+    running = running_clients(inventory.folder(host))
+    # Shorter names come first, so that client-2 comes before client-10.
+    in_order = sorted(running, key=lambda client: (len(client), client))
+    return [Target(inventory, host, client) for client in in_order if name in ("client", client)]

@@ -10,8 +10,8 @@ from pathlib import Path
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.command_line import parse
 from faultline.cluster.dispatch.core_cluster import CoreCluster
+from faultline.cluster.faults.end_early import end
 from faultline.cluster.faults.fault_call import FaultCall
-from faultline.cluster.faults.injection import end
 from faultline.cluster.faults.kind import LINKS
 from faultline.cluster.faults.registry import ended_by
 from faultline.cluster.runs.run_folders import Run, RunError, RunFolders, find_run

@@ -104,7 +104,7 @@ def test_starting_redis_through_supervisord_ends_the_fault_that_stopped_it(clust
 
 
 def test_heal_does_not_wait_for_redis_while_a_fault_keeps_it_down(cluster, monkeypatch):
-    monkeypatch.setattr(reachability, "PROOF_SECONDS", math.inf)
+    monkeypatch.setattr(reachability, "CONNECTIVITY_SECONDS", math.inf)
     run(cluster, "stop-redis --for 10m")
     assert not heal(cluster.inventory, Listener(), [], every=False).answer["reachable"]
 

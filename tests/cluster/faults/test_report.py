@@ -2,8 +2,8 @@
 
 import pytest
 
+from faultline.cluster.faults.fault_report import FaultReport
 from faultline.cluster.faults.fault_results import Answer
-from faultline.cluster.faults.injection import FaultReport
 from faultline.cluster.faults.network import reachability
 from faultline_common.reporting.result import Listener
 

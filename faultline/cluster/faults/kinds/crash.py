@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from random import Random
 
+from faultline.cluster.faults.end_early import end
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.faults.fault_results import EndedFault, StartedFault
-from faultline.cluster.faults.injection import begin, end
+from faultline.cluster.faults.injection import inject_timed
 from faultline.cluster.faults.kind import FaultPlan, Firing, Kind, fork_rng
 from faultline.cluster.faults.targets import Target
 from faultline_common.reporting.exit_codes import UsageError
@@ -16,6 +17,7 @@ from provision.connect.contract import Connector
 from provision.inventory.schema import Inventory
 from provision.inventory.units import QuantityOption, TextOption, one_of, share
 
+#: The places at which a worker can crash (see wc/worker/crash_points.py).
 POINTS = (
     "after-claim",
     "while-counting",
@@ -27,54 +29,85 @@ POINTS = (
     "before-ack-handled",
     "before-exit",
 )
-#: The crash points that every job reaches. The rest are only reached with a different commit
-#: method, or when a worker shuts down.
-REACHED = [
-    at for at in POINTS if at not in ("between-increments", "after-increments", "before-exit")
-]
-
-
-def _draw(rng: Random, _: Inventory) -> str:
-    at = rng.choice(POINTS)
-    return f"--at {at if at in REACHED else fork_rng(rng).choice(REACHED)}"
-
-
-def _logged_crashes(connector: Connector, folder: str) -> set[Firing]:
-    """Find the crashes that the workers have logged (see wc/worker/crash_points.py)."""
-    command = f"cd {folder}/log && {{ grep -aH ' crash point [a-z-]*$' worker-*.log* || :; }}"
-    lines = connector.run(command).stdout.splitlines()
-    return {Firing(line.partition(".")[0], line.partition(":")[2]) for line in lines}
-
-
-CRASH_WORKER = Kind(
-    "crash-worker", "crashes", "worker", ends="crash-worker --off", lasts=True, drawn_as="crash",
-    draw=_draw, firings=_logged_crashes,
-)  # fmt: skip
+#: The crash points that are only reached with a different commit method, or at shutdown.
+SELDOM_REACHED = ("between-increments", "after-increments", "before-exit")
+#: The crash points that every job reaches.
+REACHED = [point for point in POINTS if point not in SELDOM_REACHED]
 
 
 def crash_worker(
-    request: FaultCall, *, at: TextOption, once: bool, probability: QuantityOption, off: bool
+    call: FaultCall, *, at: TextOption, once: bool, probability: QuantityOption, off: bool
 ) -> Result[StartedFault | EndedFault]:
+    """Arm the crash point `at` in the selected workers, or disarm their crash points with `off`.
+
+    A worker crashes only once, unless a `probability` is given.
+    """
     if off:
         if at or once or probability is not None:
             raise UsageError("--off can only be combined with --host and --worker.")
-        return end(request, CRASH_WORKER)
+        return end(call, CRASH_WORKER)
+
     if at is None:
         raise UsageError(f"--at is required. Choose from {', '.join(POINTS)}.")
     point = one_of(*POINTS).option("--at", at)
+
     if once and probability is not None:
         raise UsageError("--once and --probability cannot be used together.")
-    chance, once = share().optional("--probability", probability, 1.0), probability is None
-    return begin(request, CRASH_WORKER, lambda target: _plan(target, point, chance, once))
+    chance = share().optional("--probability", probability, 1.0)
+    crashes_once = probability is None
+
+    return inject_timed(
+        call, CRASH_WORKER, lambda target: _plan(target, point, chance, once=crashes_once)
+    )
 
 
-def _plan(target: Target, at: str, probability: float, once: bool) -> FaultPlan:
-    user = target.inventory.worker_user
-    fault = ArmCrashPoint(worker=target.name, user=user, at=at, probability=probability, once=once)
+def _plan(target: Target, point: str, probability: float, *, once: bool) -> FaultPlan:
+    """Return the fault that arms a crash point in one worker, along with its description."""
+    fault = ArmCrashPoint(
+        worker=target.name,
+        user=target.inventory.worker_user,
+        at=point,
+        probability=probability,
+        once=once,
+    )
+
     if once:
         frequency = "the first time"
     elif probability == 1:
         frequency = "every time"
     else:
         frequency = f"with probability {probability:g} whenever"
-    return FaultPlan(f"set to crash {frequency} it reaches '{at}'", fault)
+    return FaultPlan(f"set to crash {frequency} it reaches '{point}'", fault)
+
+
+def _random_options(rng: Random, _inventory: Inventory) -> str:
+    """Return the options for a random crash in a chaos run."""
+    # The first draw is from all the points, so that old seeds replay unchanged.
+    point = rng.choice(POINTS)
+    if point not in REACHED:
+        point = fork_rng(rng).choice(REACHED)
+    return f"--at {point}"
+
+
+def _logged_crashes(connector: Connector, folder: str) -> set[Firing]:
+    """Find the crashes that a host's workers have logged (see wc/worker/crash_points.py)."""
+    command = f"cd {folder}/log && {{ grep -aH ' crash point [a-z-]*$' worker-*.log* || :; }}"
+
+    crashes = set()
+    for match in connector.run(command).stdout.splitlines():
+        file_name, _, log_line = match.partition(":")
+        worker_name, _, _ = file_name.partition(".")  # as in "worker-0.log.1"
+        crashes.add(Firing(target=worker_name, text=log_line))
+    return crashes
+
+
+CRASH_WORKER = Kind(
+    name="crash-worker",
+    effect="crashes",
+    program="worker",
+    ends="crash-worker --off",
+    lasts=True,
+    drawn_as="crash",
+    draw=_random_options,
+    firings=_logged_crashes,
+)

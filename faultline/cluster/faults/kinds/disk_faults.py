@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import time
-from dataclasses import replace
 from random import Random
 from typing import cast
 
+from faultline.cluster.faults.end_early import end
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.faults.fault_results import EndedFault, Hit, PowerCut, StartedFault
-from faultline.cluster.faults.injection import LastingInjection, begin, end
+from faultline.cluster.faults.injection import TimedInjection, inject_timed
 from faultline.cluster.faults.kind import HOST, FaultPlan, Kind
 from faultline.cluster.faults.past_faults import describe_losses
-from faultline.cluster.faults.targets import Target
+from faultline.cluster.faults.targets import Target, hosts_of
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.agent.dedicated_disk import ManageDisk
@@ -24,96 +24,163 @@ from provision.host.disk_image import refusal
 from provision.inventory.schema import Inventory
 
 #: The deadline for a power cut without --for, so that power returns even if the controller dies.
-ONCE_SECONDS = 20.0
+BRIEF_CUT_SECONDS = 20.0
+#: A Unix time that has passed, which tells a host to cut its power without waiting.
+IMMEDIATELY = 0.0
+#: Extra time for a request to reach every host before a simultaneous power cut, in seconds.
+DELIVERY_MARGIN_SECONDS = 0.05
 
 
-def _some_hosts(rng: Random, inventory: Inventory) -> str:
-    names = [host.name for host in inventory.hosts]
-    return f"--host {','.join(sorted(rng.sample(names, rng.randint(1, len(names)))))}"
+def _random_hosts(rng: Random, inventory: Inventory) -> str:
+    """Return the option that selects one or more random hosts in a chaos run."""
+    host_names = [host.name for host in inventory.hosts]
+    host_count = rng.randint(1, len(host_names))
+    chosen_names = sorted(rng.sample(host_names, host_count))
+    return f"--host {','.join(chosen_names)}"
 
 
 FILL_DISK = Kind(
-    "fill-disk", "slows", HOST, "fill-disk --off", lasts=True, refusal=refusal,
-    drawn_as="fill-disk", draw=_some_hosts,
-)  # fmt: skip
-POWER_CUT = replace(
-    FILL_DISK, name="power-cut", effect="stops", ends="power-on", loses_data=True,
+    name="fill-disk",
+    effect="slows",
+    program=HOST,
+    ends="fill-disk --off",
+    lasts=True,
+    refusal=refusal,
+    drawn_as="fill-disk",
+    draw=_random_hosts,
+)
+POWER_CUT = Kind(
+    name="power-cut",
+    effect="stops",
+    program=HOST,
+    ends="power-on",
+    lasts=True,
+    loses_data=True,
+    refusal=refusal,
     drawn_as="power-cut",
-)  # fmt: skip
+    draw=_random_hosts,
+)
 
 
-def fill_disk(request: FaultCall, *, off: bool) -> Result[StartedFault | EndedFault]:
+def fill_disk(call: FaultCall, *, off: bool) -> Result[StartedFault | EndedFault]:
+    """Fill the selected hosts' disks until --for expires, or free the space again with `off`."""
     if off:
-        if request.for_ is not None or request.random:
+        if call.for_ is not None or call.random:
             raise UsageError("--off can only be combined with --host.")
-        return end(request, FILL_DISK)
-    return begin(request, FILL_DISK, lambda _: FaultPlan("out of disk space", FillDisk()))
+        return end(call, FILL_DISK)
+
+    plan = FaultPlan("out of disk space", FillDisk())
+    return inject_timed(call, FILL_DISK, lambda _target: plan)
 
 
-def power_cut(request: FaultCall) -> Result[PowerCut]:
-    with _PowerCut(request) as fault:
-        lasts = request.for_ is not None
-        if request.dry_run and not lasts:
-            fault.say(f"{', '.join(t.label for t in fault.targets)}: would lose power and restart")
-        elif (moment := fault.moment()) is not None:
-            try:
-                fault.cut(moment, lasts=lasts)
-            except KeyboardInterrupt:
-                fault.power_on(fault.targets)
-                fault.sent.clear()
-                raise
-        return cast("Result[PowerCut]", fault.finish())
+def power_cut(call: FaultCall) -> Result[PowerCut]:
+    """Cut the power to the selected hosts, and restore it at once unless --for is given."""
+    with _PowerCutInjection(call) as injection:
+        if call.dry_run and not injection.stays_off:
+            host_names = ", ".join(target.label for target in injection.targets)
+            injection.say(f"{host_names}: would lose power and restart")
+        else:
+            injection.run()
+        return cast("Result[PowerCut]", injection.finish())
 
 
-class _PowerCut(LastingInjection):
+class _PowerCutInjection(TimedInjection):
     """Cuts the power to the target hosts.
 
     All the hosts are frozen first, so that none of them can react when another one goes down.
     """
 
-    def __init__(self, request: FaultCall) -> None:
-        super().__init__(request, POWER_CUT)
-        self._answer = cast("PowerCut", self.answer)
-        self._answer["killed"], self._answer["shortened"] = [], {}
+    def __init__(self, call: FaultCall) -> None:
+        super().__init__(call, POWER_CUT)
+        self.stays_off = call.for_ is not None
 
-    def moment(self) -> float | None:
-        """Pick a time for the power cut, late enough for every host to receive the request.
+        # The result is that of any timed fault, plus what the hosts lost.
+        self._power_cut_answer = cast("PowerCut", self.answer)
+        self._power_cut_answer["killed"] = []
+        self._power_cut_answer["shortened"] = {}
+
+    def run(self) -> None:
+        """Carry out the power cut. After Ctrl-C, restore the power to every host."""
+        moment = self._choose_moment()
+        if moment is None:
+            self.say("The power cut was cancelled. No host lost power.")
+            return
+
+        try:
+            self._freeze_hosts(moment)
+            self._complete_cut()
+        except KeyboardInterrupt:
+            self._restore_power(self.targets)
+            self.sent_fault_ids.clear()  # there is nothing left for the user to heal
+            raise
+
+    def _choose_moment(self) -> float | None:
+        """Pick a Unix time for the power cut, late enough for every host to receive the request.
 
         When several hosts are targeted, their disks are checked first. Return None if a check
         fails.
         """
-        if len(self.targets) == 1 or self.answer["dry_run"]:
-            return 0.0
-        asked = time.time()
-        self.each(lambda one: self.hosts.call(one.host, ManageDisk(step="check")), self.targets)
+        if len(self.targets) == 1 or self.dry_run:
+            return IMMEDIATELY
+
+        check_disk = ManageDisk(step="check")
+        started_at = time.time()
+        self.for_each(lambda target: self.hosts.call(target.host, check_disk), self.targets)
         if self.errors:
-            self.say("The power cut was cancelled. No host lost power.")
             return None
-        return time.time() + 2 * (time.time() - asked) + 0.05
 
-    def cut(self, moment: float, *, lasts: bool) -> None:
+        # The next request should take about as long as this one did. Allow twice that time.
+        request_seconds = time.time() - started_at
+        return time.time() + 2 * request_seconds + DELIVERY_MARGIN_SECONDS
+
+    def _freeze_hosts(self, moment: float) -> None:
+        """Tell every host to freeze its programs at the Unix time `moment`."""
         plan = FaultPlan("without power", power.PowerCut(moment=moment))
-        if lasts:
-            self.begin(dict.fromkeys(self.targets, plan))
-        else:
-            self.begun = self.send({to: self.order(to, plan, ONCE_SECONDS) for to in self.targets})
-        cuts = self.each(lambda one: self.hosts.call(one.host, power.FinishPowerCut()), self.begun)
-        for target, losses in cuts.items():
-            killed, shortened = losses["killed"], losses["shortened"]
-            name = target.host.name
-            self._answer["killed"] += [Hit(host=name, target=n, pid=p) for n, p in killed.items()]
-            self._answer["shortened"][name] = shortened
-            lost = describe_losses(summarize_losses(shortened))
-            self.say(f"{name}: killed {', '.join(killed) or 'nothing'}; {lost}")
-        self.power_on([target for target in self.begun if not lasts or target not in cuts])
+        if self.stays_off:
+            self.start(dict.fromkeys(self.targets, plan))
+            return
 
-    def power_on(self, targets: list[Target]) -> None:
-        hosts = [target.host for target in targets]
-        for name, ending in self.end_faults(hosts, EndFaults(ids=[self.shared_id])).items():
-            if any(fault["fault"] == self.kind.name for fault in ending["left"]):
+        # A brief cut is over when the command returns, so it is not reported as an active fault.
+        requests = {
+            target: self.build_request(target, plan, BRIEF_CUT_SECONDS) for target in self.targets
+        }
+        self.active = self.send(requests)
+
+    def _complete_cut(self) -> None:
+        """Have the frozen hosts kill their programs and discard their unsynced writes."""
+        losses_by_target = self.for_each(
+            lambda target: self.hosts.call(target.host, power.FinishPowerCut()), self.active
+        )
+        for target, losses in losses_by_target.items():
+            self._report_losses(target.host.name, losses)
+
+        if self.stays_off:
+            failed_targets = [target for target in self.active if target not in losses_by_target]
+            self._restore_power(failed_targets)
+        else:
+            self._restore_power(list(self.active))
+
+    def _report_losses(self, host_name: str, losses: power.Losses) -> None:
+        """Report the processes that a host's power cut killed and the files that it truncated."""
+        for process_name, pid in losses["killed"].items():
+            hit = Hit(host=host_name, target=process_name, pid=pid)
+            self._power_cut_answer["killed"].append(hit)
+        self._power_cut_answer["shortened"][host_name] = losses["shortened"]
+
+        killed_names = ", ".join(losses["killed"]) or "nothing"
+        lost_data = describe_losses(summarize_losses(losses["shortened"]))
+        self.say(f"{host_name}: killed {killed_names}; {lost_data}")
+
+    def _restore_power(self, targets: list[Target]) -> None:
+        """End this power cut on the targets' hosts."""
+        endings = self.end_faults(hosts_of(targets), EndFaults(ids=[self.shared_id]))
+        for host_name, ending in endings.items():
+            if any(fault["fault"] == POWER_CUT.name for fault in ending["left"]):
                 self.say(
-                    f"{name} is still off because of an earlier power cut. Run `fab power-on`."
+                    f"{host_name} is still off because of an earlier power cut. Run `fab power-on`."
                 )
             else:
-                self.say(f"{name}: power restored, programs starting")
-        self.begun = {one: self.begun[one] for one in self.begun if one not in targets}
+                self.say(f"{host_name}: power restored, programs starting")
+
+        for target in targets:
+            self.active.pop(target, None)

@@ -1,221 +1,265 @@
 """`fab partition`: drop, reject or slow down the traffic between hosts.
 
-A partition is applied either on all affected hosts or on none. Each host enforces the deadline
-independently.
+The command takes four steps, each with help from a module in ../network/:
+
+1. Work out which links to cut (partition_options.py).
+2. Ask the hosts for their addresses, and plan each host's rules (iptables_rules.py).
+3. Apply the rules, either on all affected hosts or on none.
+4. Measure the effect (blocked_links.py, or delay.py for --delay).
+
+Each host enforces the deadline independently.
 """
 
 from __future__ import annotations
 
-import secrets
-import time
-from itertools import product
 from random import Random
 
-from faultline.cluster.faults import injection
 from faultline.cluster.faults.fault_call import FaultCall
+from faultline.cluster.faults.fault_report import FaultReport
 from faultline.cluster.faults.fault_results import PartitionResult
-from faultline.cluster.faults.kind import LINKS, FaultPlan, Kind, fork_rng
-from faultline.cluster.faults.network import delay, reachability, stalls
+from faultline.cluster.faults.injection import heal_hint, job_may_be_running, new_tag, result_entry
+from faultline.cluster.faults.kind import LINKS, Kind, fork_rng
+from faultline.cluster.faults.network import blocked_links, delay, iptables_rules, stalls
 from faultline.cluster.faults.network.addresses import Coverage
-from faultline.cluster.faults.network.iptables_rules import PartitionSpec, affected_hosts, plan
 from faultline.cluster.faults.network.partition_options import (
+    ParsedPartition,
     PartitionOptions,
     parse_partition,
     refusal,
 )
-from faultline.cluster.faults.network.topology import connected, pairs
+from faultline.cluster.faults.network.partition_spec import PartitionSpec
 from faultline_common.reporting.result import Result
+from faultline_common.waiting import Deadline
 from provision.agent.faults import iptables
 from provision.agent.faults.engine import EndFaults, StartFault
 from provision.agent.faults.interfaces import Interfaces, ListInterfaces
 from provision.agent.faults.partition_faults import Partition
-from provision.agent.probe import TRIES
 from provision.connect.factory import capabilities
-from provision.connect.hosts import Hosts, split_results
+from provision.connect.hosts import split_results
 from provision.inventory.schema import Host, Inventory
 
-#: A link counts as down if a connection takes longer than this many seconds.
-CONNECT_TIMEOUT = 0.6
-
-
-def _draw(rng: Random, inventory: Inventory) -> str:
-    names = [host.name for host in inventory.hosts]
-    host, further = rng.choice(names), fork_rng(rng)
-    others = further.sample([name for name in names if name != host], len(names) - 1)
-    # Split the other hosts in half, with this host as a bridge. With three hosts, --ring is the
-    # same.
-    left, right = (",".join([host, *others[side::2]]) for side in (0, 1))
-    shapes = [f"--one-way {host}:{others[0]}", f"--groups '{left}|{right}'", "--ring"]
-    packet_options = ("--loss 30", "--rate 1mbit") if capabilities(inventory).has_firewall else ()
-    return rng.choice((f"--isolate {host}", further.choice(shapes[: len(others)]), *packet_options))
-
-
-PARTITION = Kind(
-    "partition", "cuts", LINKS, ends="heal", lasts=True, refusal=refusal, drawn_as="partition",
-    draw=_draw,
-)  # fmt: skip
+PartitionReport = FaultReport[PartitionResult]
 
 
 def partition(
-    request: FaultCall, shape: PartitionOptions, unmeasured: bool
+    call: FaultCall, options: PartitionOptions, unmeasured: bool
 ) -> Result[PartitionResult]:
-    inventory, dry_run = request.inventory, request.dry_run
-    spec, command, seed = parse_partition(inventory, shape)
-    seconds, firewall = request.seconds, capabilities(inventory).has_firewall
-    name = PARTITION.id(tag := secrets.token_hex(3))
-    answer = PartitionResult(
-        id=name, seconds=seconds, dry_run=dry_run, cuts=sorted(spec.cuts), links=sorted(spec.links),
-        faults=[], firewall=firewall, left_open=[],
-    )  # fmt: skip
-    if seed is not None:
-        answer["seed"] = seed
-    report = injection.FaultReport(request.listener, answer)
-    report.say(f"{name}: {'would apply' if dry_run else 'applying'} {command} for {seconds:g} s")
-    if not firewall:
-        report.say(stalls.NOTE)
-    with report.connect(inventory):
+    """Apply a partition until --for expires, and check that it works unless `unmeasured` is set."""
+    parsed = parse_partition(call.inventory, options)
+    tag = new_tag()
+    report = _start_report(call, parsed, fault_id=PARTITION.id(tag))
+
+    with report.connect(call.inventory):
+        spec = parsed.spec
         if spec.delay:
             spec = delay.choose_backend(spec, report)
-        plans = _plans(spec, tag, report, unmeasured)
-        # Use the fault's ID as its target, so that it does not replace another partition.
-        orders = {host: one.request(PARTITION, name, name, seconds) for host, one in plans.items()}
-        if dry_run:
-            for host, order in orders.items():
-                report.say("\n  ".join([f"{host.name} (dry run): {order.text}", *_rules(order)]))
-        if dry_run or report.errors:
+        requests = _plan_requests(spec, tag, report)
+
+        if call.dry_run:
+            _show_dry_run(requests, report)
+        if call.dry_run or report.errors:
             return report.result()
-        if spec.ports and (spec.dead or spec.delay) and not unmeasured:
-            _warn_of_closed_ports(spec, report)
-        until = time.monotonic() + seconds
-        report.sent.append(name)
-        if not _begin(orders, report):
+
+        if not unmeasured:
+            _prepare_measurement(spec, requests, report)
+        deadline = Deadline(call.seconds)
+        if not _apply_on_all_hosts(requests, report):
             return report.result()
-        if spec.delay and not unmeasured:
-            delay.measure(spec, report, until)
-        if spec.dead and not unmeasured:
-            _measure(spec, report, until)
-        may_drift = spec.dead and len(inventory.replicas) > 1
-        if may_drift and request.listener.is_person and injection.job_may_be_running(report.hosts):
-            report.say("A job is running. Run `fab status --watch` to see the replicas diverge.")
-    report.say(injection.heal_hint(seconds, "heal"))
-    report.say(f"To heal only this partition, run `fab heal --only {name}`.")
+
+        if not unmeasured:
+            _measure_effect(spec, report, deadline)
+        _show_divergence_hint(spec, report)
+
+    report.say(heal_hint(call.seconds, "heal"))
+    report.say(f"To heal only this partition, run `fab heal --only {report.answer['id']}`.")
     return report.result()
 
 
-def _plans(
-    spec: PartitionSpec, tag: str, report: injection.FaultReport[PartitionResult], unmeasured: bool
-) -> dict[Host, FaultPlan]:
-    """Ask the hosts for their addresses, plan their rules, and report whatever stays open."""
-    hosts, inventory, answer = report.hosts, report.hosts.inventory, report.answer
-    interfaces, failed = _list_interfaces(hosts, spec)
-    coverage, plans = Coverage(inventory, interfaces), {}
-    for host in affected_hosts(inventory, spec):
-        if host.name in failed and not answer["dry_run"]:
-            report.fail(host.name, failed[host.name])
-        plans[host] = plan(coverage, host, spec, answer["id"], tag, answer["seconds"])
-        if isinstance(fault := plans[host].fault, Partition) and fault.rules and not unmeasured:
-            fault.rules[0]["probes"] = _probes(spec, host.name)
+def _start_report(call: FaultCall, parsed: ParsedPartition, fault_id: str) -> PartitionReport:
+    """Announce a partition, and return a report with everything that is known in advance."""
+    answer = PartitionResult(
+        id=fault_id,
+        seconds=call.seconds,
+        dry_run=call.dry_run,
+        cuts=sorted(parsed.spec.cuts),
+        links=sorted(parsed.spec.links),
+        faults=[],
+        firewall=capabilities(call.inventory).has_firewall,
+        left_open=[],
+    )
+    if parsed.seed is not None:
+        answer["seed"] = parsed.seed
+    report = FaultReport(call.listener, answer)
+
+    verb = "would apply" if call.dry_run else "applying"
+    report.say(f"{fault_id}: {verb} {parsed.arguments} for {call.seconds:g} s")
+    if not answer["firewall"]:
+        report.say(stalls.NOTE)
+    return report
+
+
+def _plan_requests(
+    spec: PartitionSpec, tag: str, report: PartitionReport
+) -> dict[Host, StartFault]:
+    """Return the request for each affected host, and warn about any traffic that stays open."""
+    inventory = report.hosts.inventory
+    fault_id = report.answer["id"]
+    seconds = report.answer["seconds"]
+    coverage = Coverage(inventory, _list_interfaces(spec, report))
+
+    requests = {}
+    for host in spec.affected_hosts(inventory):
+        plan = iptables_rules.plan(coverage, host, spec, fault_id, tag, seconds)
+        # Use the fault's ID as its target, so that it does not replace another partition.
+        requests[host] = plan.to_request(PARTITION, fault_id, target=fault_id, seconds=seconds)
+
     if not report.errors:
-        answer["left_open"] = coverage.left_open
-        for gap in coverage.left_open:
-            report.listener.warn(gap["text"])
-    return plans
+        report.answer["left_open"] = coverage.left_open
+        for open_traffic in coverage.left_open:
+            report.warn(open_traffic["text"])
+    return requests
 
 
-def _list_interfaces(
-    hosts: Hosts, spec: PartitionSpec
-) -> tuple[dict[str, Interfaces], dict[str, Exception]]:
-    """Return the network of each host that the rules depend on, and any errors, by host name."""
-    inventory = hosts.inventory
-    if not capabilities(inventory).has_firewall:
-        return {}, {}
-    request = ListInterfaces(queues=spec.shaped, uids=bool(spec.links))
-    asked = affected_hosts(inventory, spec) if spec.links else inventory.hosts
-    return split_results(hosts.each(lambda host: hosts.call(host, request), asked))
+def _list_interfaces(spec: PartitionSpec, report: PartitionReport) -> dict[str, Interfaces]:
+    """Ask the hosts for their addresses and devices, and return the replies by host name.
+
+    It is an error if a host that needs rules does not reply, except in a dry run.
+    """
+    hosts = report.hosts
+    if not capabilities(hosts.inventory).has_firewall:
+        return {}
+
+    affected_hosts = spec.affected_hosts(hosts.inventory)
+    # The rules for --links only use inventory addresses. All others cover every address of a peer.
+    hosts_to_ask = affected_hosts if spec.links else hosts.inventory.hosts
+    request = ListInterfaces(queues=spec.needs_tc, uids=bool(spec.links))
+    outcomes = hosts.each(lambda host: hosts.call(host, request), hosts_to_ask)
+    interfaces, errors = split_results(outcomes)
+
+    if not report.answer["dry_run"]:
+        for host in affected_hosts:
+            if host.name in errors:
+                report.fail(host.name, errors[host.name])
+    return interfaces
 
 
-def _probes(spec: PartitionSpec, host: str) -> int:
-    """Return how many packets of our own measurement will run into a host's rules."""
-    senders = {a for a, b in spec.cuts if b == host}
-    receivers = {b for a, b in spec.cuts if a == host}
-    if spec.reset:
-        number = len(senders | receivers)
-    elif spec.dead:  # each sender's request, and its reply if our request gets through
-        number = len(senders) + len(senders - receivers)
-    else:
-        number = 2 * TRIES * len(senders if spec.by_nfqueue else receivers) if spec.delay else 0
-    return number * (len(spec.ports) or 1)
+def _show_dry_run(requests: dict[Host, StartFault], report: PartitionReport) -> None:
+    """Show what would happen on each host, with the iptables commands indented below it."""
+    for host, request in requests.items():
+        lines = [f"{host.name} (dry run): {request.text}"]
+        lines += [f"  {command}" for command in _iptables_commands(request)]
+        report.say("\n".join(lines))
 
 
-def _warn_of_closed_ports(
-    spec: PartitionSpec, report: injection.FaultReport[PartitionResult]
-) -> None:
-    """Name the ports that are already blocked, so that this is not mistaken for our effect."""
-    rows, _ = reachability.matrix(report.hosts, CONNECT_TIMEOUT, spec.ports)
-    for host, row in rows.items():
-        if closed := [name for name, reason in row.items() if reason]:
-            report.listener.warn(
-                f"{host}: Cannot reach {', '.join(closed)} even without this partition, so its"
-                " effect there cannot be measured. Check for a firewall or another fault."
-            )
-
-
-def _rules(order: StartFault) -> list[str]:
-    """Return the iptables commands that a host would run, for --dry-run."""
-    if not isinstance(fault := order.fault, Partition):
+def _iptables_commands(request: StartFault) -> list[str]:
+    """Return the iptables commands that a host would run for a request."""
+    fault = request.fault
+    if not isinstance(fault, Partition):  # the host has no firewall
         return []
-    return [
-        " ".join([chain.program, "-t", chain.table, *line.split()])
-        for chain, lines in iptables.lines(fault.cluster, order.id, fault.rules).items()
-        for line in lines
-    ]
+
+    commands = []
+    for chain, lines in iptables.lines(fault.cluster, request.id, fault.rules).items():
+        for line in lines:
+            commands.append(" ".join([chain.program, "-t", chain.table, *line.split()]))
+    return commands
 
 
-def _begin(orders: dict[Host, StartFault], report: injection.FaultReport[PartitionResult]) -> bool:
-    """Apply a partition on all affected hosts. On failure, roll it back and return False."""
-    replies = report.hosts.each(lambda host: report.hosts.call(host, orders[host]), orders)
-    if len(report.succeeded(replies)) < len(orders):
+def _apply_on_all_hosts(requests: dict[Host, StartFault], report: PartitionReport) -> bool:
+    """Apply a partition on all affected hosts. If any of them fails, undo it and return False."""
+    hosts = report.hosts
+    fault_id = report.answer["id"]
+    report.sent_fault_ids.append(fault_id)
+
+    outcomes = hosts.each(lambda host: hosts.call(host, requests[host]), requests.keys())
+    _, errors = split_results(outcomes)
+    if errors:
+        report.fail_each(errors)
         report.say("The partition could not be applied on every host, so it is being rolled back.")
-        report.end_faults(orders, EndFaults(ids=[report.answer["id"]]))
+        report.end_faults(requests.keys(), EndFaults(ids=[fault_id]))
         return False
-    for host, order in orders.items():
-        report.answer["faults"].append(injection.entry(order, host.name) | {"text": order.text})
-        report.say(f"{host.name}: {order.text}")
+
+    for host, request in requests.items():
+        entry = result_entry(request, host)
+        entry["text"] = request.text
+        report.answer["faults"].append(entry)
+        report.say(f"{host.name}: {request.text}")
     return True
 
 
-def _measure(
-    spec: PartitionSpec, report: injection.FaultReport[PartitionResult], until: float
+def _prepare_measurement(
+    spec: PartitionSpec, requests: dict[Host, StartFault], report: PartitionReport
 ) -> None:
-    """Measure reachability, and report an error for any blocked link that still works.
+    """Take the steps that a measurement needs before the partition is applied."""
+    # Each host counts the packets that its rules affect, and must not include our probes.
+    for host, request in requests.items():
+        fault = request.fault
+        if isinstance(fault, Partition) and fault.rules:
+            fault.rules[0]["probes"] = _count_probe_packets(spec, host)
 
-    `until` is the time at which the partition heals, on the monotonic clock. A measurement that
-    finishes after that time is inconclusive.
-    """
-    inventory = report.hosts.inventory
-    ports = spec.ports or (inventory.redis.port,)
-    rows, failed = reachability.matrix(report.hosts, CONNECT_TIMEOUT, spec.ports)
-    report.succeeded(failed)
-    report.answer["reachability"] = reachability.reached_by_host(rows)
-    title = "Measured reachability" if capabilities(inventory).has_firewall else "Reachability"
-    scope = "from each host's workers" if inventory.cluster.counting else "between hosts"
-    report.say(f"{title} {scope} (within {CONNECT_TIMEOUT:g} s):")
-    for line in reachability.matrix_lines(rows):
-        report.say(f"  {line}")
-    if time.monotonic() >= until:
-        report.say("The partition expired during the measurement, so its effect is unknown.")
-        return
-    names = [host.name for host in inventory.hosts]
-    broken = {pair for pair in pairs(names) if not connected(spec.cuts, *pair)} | spec.links
-    for (a, b), port in product(sorted(broken), ports):
-        name = reachability.column(inventory, b, port)
-        if (reason := rows.get(a, {}).get(name)) == "":
-            report.fail(
-                a,
-                injection.NoEffectError(f"The partition had no effect. {name} is still reachable."),
-            )
-        elif spec.reset and reason == reachability.NO_ANSWER:
-            report.listener.warn(
-                f"{a}: Connections to {name} time out instead of being refused. Check for a"
-                " firewall or another fault that drops packets."
-            )
+    will_probe = spec.blocks_all_packets or spec.delay
+    if will_probe and spec.ports:
+        blocked_links.warn_about_closed_ports(spec, report)
+
+
+def _count_probe_packets(spec: PartitionSpec, host: Host) -> int:
+    """Return how many of the packets that `_measure_effect` sends will match a host's rules."""
+    port_count = len(spec.ports) or 1  # by default, only the Redis port is probed
+    if spec.blocks_all_packets:
+        return port_count * blocked_links.probe_packets_per_port(spec, host)
+    if spec.delay:
+        return port_count * delay.probe_packets_per_port(spec, host)
+    return 0
+
+
+def _measure_effect(spec: PartitionSpec, report: PartitionReport, deadline: Deadline) -> None:
+    """Check that the links are blocked or delayed. --loss and --rate are not measured."""
+    if spec.blocks_all_packets:
+        blocked_links.measure(spec, report, deadline)
+    elif spec.delay:
+        delay.measure(spec, report, deadline)
+
+
+def _show_divergence_hint(spec: PartitionSpec, report: PartitionReport) -> None:
+    """Tell a human reader how to watch the replicas diverge, if a job is running."""
+    may_diverge = spec.blocks_all_packets and len(report.hosts.inventory.replicas) > 1
+    if may_diverge and report.listener.is_person and job_may_be_running(report.hosts):
+        report.say("A job is running. Run `fab status --watch` to see the replicas diverge.")
+
+
+def _random_options(rng: Random, inventory: Inventory) -> str:
+    """Return the options for a random partition in a chaos run."""
+    host_names = [host.name for host in inventory.hosts]
+    host_name = rng.choice(host_names)
+    other_names = [name for name in host_names if name != host_name]
+
+    partial_partition = _random_partial_partition(fork_rng(rng), host_name, other_names)
+    choices = [f"--isolate {host_name}", partial_partition]
+    if capabilities(inventory).has_firewall:
+        choices += ["--loss 30", "--rate 1mbit"]
+    return rng.choice(choices)
+
+
+def _random_partial_partition(rng: Random, host_name: str, other_names: list[str]) -> str:
+    """Return the options for a partition that leaves some of a host's links working."""
+    peers = rng.sample(other_names, len(other_names))  # in random order
+    choices = [f"--one-way {host_name}:{peers[0]}"]
+
+    if len(peers) >= 2:  # split the peers in half, with the host as a bridge between the halves
+        first_group = ",".join([host_name, *peers[0::2]])
+        second_group = ",".join([host_name, *peers[1::2]])
+        choices.append(f"--groups '{first_group}|{second_group}'")
+    if len(peers) >= 3:  # with only two peers, a ring is the same as a bridge
+        choices.append("--ring")
+    return rng.choice(choices)
+
+
+PARTITION = Kind(
+    name="partition",
+    effect="cuts",
+    program=LINKS,
+    ends="heal",
+    lasts=True,
+    refusal=refusal,
+    drawn_as="partition",
+    draw=_random_options,
+)

@@ -6,26 +6,43 @@ import time
 
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.faults.fault_results import StartedFault
-from faultline.cluster.faults.injection import LastingInjection
+from faultline.cluster.faults.injection import TimedInjection
 from faultline.cluster.faults.kind import FaultPlan, Kind
+from faultline.cluster.faults.targets import Target
 from faultline_common.reporting.result import Result
 from provision.agent.faults.program_faults import Stop
 from provision.agent.programs.process_tree import STOP_SECONDS
 
-STOP = Kind("stop", "stops", ends="start", lasts=True, loses_data=True, drawn_as="stop")
-STOP_REDIS = STOP.short("stop-redis", "redis", ends="start-redis", drawn_as="stop-redis")
+STOP = Kind(
+    name="stop",
+    effect="stops",
+    ends="start",
+    lasts=True,
+    loses_data=True,
+    drawn_as="stop",
+)
+STOP_REDIS = STOP.add_variant(
+    "stop-redis", program="redis", ends="start-redis", drawn_as="stop-redis"
+)
 
 
-def stop(request: FaultCall) -> Result[StartedFault]:
-    with LastingInjection(request, STOP) as fault:
-        began = time.monotonic()
-        fault.begin({one: FaultPlan("stopped", Stop(program=one.name)) for one in fault.targets})
-        took = time.monotonic() - began
-        if took >= STOP_SECONDS and fault.targets[0].is_own:
-            request.listener.warn(
-                f"The program took {took:.0f} s to stop. Any processes still running"
+def stop(call: FaultCall) -> Result[StartedFault]:
+    """Stop the selected processes until --for expires, and warn if they ignored SIGTERM."""
+    with TimedInjection(call, STOP) as injection:
+        started_at = time.monotonic()
+        injection.start({target: _plan(target) for target in injection.targets})
+        seconds_to_stop = time.monotonic() - started_at
+
+        target = injection.targets[0]  # the targets are all of the same type
+        if seconds_to_stop >= STOP_SECONDS and target.is_user_program:
+            injection.warn(
+                f"The program took {seconds_to_stop:.0f} s to stop. Any processes still running"
                 f" {STOP_SECONDS:g} s after SIGTERM were killed. Run"
-                f" `fab logs --process {fault.targets[0].name}` for details. To avoid the wait,"
+                f" `fab logs --process {target.name}` for details. To avoid the wait,"
                 " use `fab kill --for SECONDS`."
             )
-        return fault.finish()
+        return injection.finish()
+
+
+def _plan(target: Target) -> FaultPlan:
+    return FaultPlan("stopped", Stop(program=target.name))

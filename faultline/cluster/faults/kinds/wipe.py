@@ -8,7 +8,7 @@ from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.faults.fault_results import WipeResult
 from faultline.cluster.faults.injection import Injection
 from faultline.cluster.faults.kind import FaultPlan, Kind
-from faultline.cluster.faults.targets import Target
+from faultline.cluster.faults.targets import Target, hosts_of
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Result
 from provision.agent.faults.engine import EndFaults
@@ -17,120 +17,150 @@ from provision.host import server_commands
 from provision.inventory.schema import Host
 from provision.stored_results.guard import COPY, EXPORT, Removal, causes, guarding, last_copies
 
-WIPE_REDIS = Kind("wipe-redis", "stops", "redis", loses_data=True, asks=True)
+WIPE_REDIS = Kind(name="wipe-redis", effect="stops", program="redis", loses_data=True, asks=True)
+
 #: If a wipe is interrupted, its timer kills the paused Redis after this many seconds.
 WIPE_SECONDS = 60.0
-#: How long to wait for a wiped Redis to respond and load its functions.
+#: How long a host waits for its wiped Redis to respond and load its functions.
 READY_SECONDS = 30
-EFFECT = "killed by SIGKILL and wiped"
+#: How long we wait for the host to do that.
+READY_TIMEOUT_SECONDS = 90
+WIPED = "killed by SIGKILL and wiped"
+NOTHING_WIPED = "Nothing was wiped."
+
+WipeInjection = Injection[WipeResult]
 
 
-def wipe_redis(request: FaultCall, *, yes: bool, force: bool = False) -> Result[WipeResult]:
-    with Injection(request, WIPE_REDIS, WipeResult(wiped=[], dry_run=request.dry_run)) as fault:
-        hosts = {target.host for target in fault.targets}
-        names_every_host = bool(request.host) and hosts == set(request.inventory.hosts)
+def wipe_redis(call: FaultCall, *, yes: bool, force: bool = False) -> Result[WipeResult]:
+    """Wipe the selected Redis servers, after asking for confirmation unless `yes` is set.
+
+    Refuse to delete the last copy of a result, unless `force` is set or --host names every host.
+    """
+    with Injection(call, WIPE_REDIS, WipeResult(wiped=[], dry_run=call.dry_run)) as injection:
+        wiped_hosts = set(hosts_of(injection.targets))
+        names_every_host = bool(call.host) and wiped_hosts == set(call.inventory.hosts)
         force = force or names_every_host
-        if request.dry_run:
-            _describe(fault, force=force)
-            return fault.result()
+
+        if call.dry_run:
+            _show_dry_run(injection, force=force)
+            return injection.result()
         if not yes:  # ask before taking the lock, because the answer may take a while
-            _confirm(fault, force=force)
+            _confirm(injection, force=force)
 
-        with guarding(fault.hosts, force=force, warn=fault.say) as guard:
-            removal = _last_copies(fault, dry_run=False)
-            guard.check(removal.risks, "Nothing was wiped.")
-            pids = fault.each(partial(_wipe, fault, removal), fault.targets)
+        with guarding(injection.hosts, force=force, warn=injection.say) as guard:
+            removal = _find_last_copies(injection, dry_run=False)
+            guard.check(removal.risks, NOTHING_WIPED)
+            killed_pids = injection.for_each(partial(_wipe, injection, removal), injection.targets)
 
-        for target in fault.each(partial(_await_restart, fault), pids):
-            fault.answer["wiped"].append(target.hit(pids[target]))
-            fault.say(f"{target.label}: process {pids[target]} killed, all data deleted, restarted")
-        if fault.answer["wiped"]:
-            fault.say(_recovery_source(fault.targets))
-        return fault.result()
+        _report_restarts(injection, killed_pids)
+        return injection.result()
 
 
-def _other_servers(fault: Injection[WipeResult]) -> list[Host]:
-    wiped = {target.host for target in fault.targets}
-    return [host for host in fault.hosts.inventory.redis_hosts if host not in wiped]
+def _surviving_servers(targets: list[Target]) -> list[Host]:
+    """Return the Redis hosts that are not being wiped."""
+    wiped_hosts = hosts_of(targets)
+    return [host for host in targets[0].inventory.redis_hosts if host not in wiped_hosts]
 
 
-def _last_copies(fault: Injection[WipeResult], *, dry_run: bool) -> Removal:
-    doomed = [target.host for target in fault.targets]
-    others = _other_servers(fault)
-    remedy = COPY if others else EXPORT
-    return last_copies(fault.hosts, doomed, others, remedy=remedy, dry_run=dry_run)
+def _find_last_copies(injection: WipeInjection, *, dry_run: bool) -> Removal:
+    """Find the results that only exist on the servers that are about to be wiped."""
+    wiped_hosts = hosts_of(injection.targets)
+    survivors = _surviving_servers(injection.targets)
+    remedy = COPY if survivors else EXPORT
+    return last_copies(injection.hosts, wiped_hosts, survivors, remedy=remedy, dry_run=dry_run)
 
 
-def _describe(fault: Injection[WipeResult], *, force: bool) -> None:
+def _show_dry_run(injection: WipeInjection, *, force: bool) -> None:
     """Say what the wipe would lose, and how the servers would recover."""
-    loss = causes(_last_copies(fault, dry_run=True).risks)
-    for target in fault.targets:
-        fault.say(f"{target.label}: would be {EFFECT}")
-    if loss and not force:
-        fault.say(f"{loss} This requires --force.")
+    losses = causes(_find_last_copies(injection, dry_run=True).risks)
+    for target in injection.targets:
+        injection.say(f"{target.label}: would be {WIPED}")
+
+    if not losses:
+        injection.say(_explain_recovery(injection.targets))
+    elif force:
+        injection.say(f"{losses}\n{_explain_recovery(injection.targets)}")
     else:
-        fault.say(f"{loss}\n{_recovery_source(fault.targets)}".strip())
+        injection.say(f"{losses} This requires --force.")
 
 
-def _confirm(fault: Injection[WipeResult], *, force: bool) -> None:
-    """Ask the user, unless the guard is going to refuse the wipe anyway."""
-    risks = _last_copies(fault, dry_run=True).risks
-    with guarding(fault.hosts, force=force, warn=lambda _: None, dry_run=True) as guard:
-        guard.check(risks, "Nothing was wiped.")
-    names = format_list(target.host.name for target in fault.targets)
+def _confirm(injection: WipeInjection, *, force: bool) -> None:
+    """Ask the user to confirm the wipe, unless the guard is going to refuse it anyway."""
+    risks = _find_last_copies(injection, dry_run=True).risks
+    with guarding(injection.hosts, force=force, warn=lambda _: None, dry_run=True) as guard:
+        guard.check(risks, NOTHING_WIPED)
+
+    host_names = format_list(target.host.name for target in injection.targets)
     lines = [
-        f"This deletes all Redis data and saved results on {names}, in memory and on disk.",
+        f"This deletes all Redis data and saved results on {host_names}, in memory and on disk.",
         *(risk.cause for risk in risks),
-        _recovery_source(fault.targets),
-        f"Wipe Redis on {names}?",
+        _explain_recovery(injection.targets),
+        f"Wipe Redis on {host_names}?",
     ]
-    fault.listener.confirm("wipe-redis", "\n".join(lines))
+    injection.listener.confirm("wipe-redis", "\n".join(lines))
 
 
-def _wipe(fault: Injection[WipeResult], removal: Removal, target: Target) -> int:
+def _wipe(injection: WipeInjection, removal: Removal, target: Target) -> int:
     """Delete a server's data, and return the ID of the process that was killed."""
     if error := removal.unreachable.get(target.host.name):
         raise error  # the host may be back, but its results have not been checked
-    plan = FaultPlan(EFFECT, WipeRedis(user=target.inventory.redis_user))
-    order = fault.order(target, plan, WIPE_SECONDS)
-    pid, _ = fault.hosts.call(target.host, order)
-    fault.hosts.call(target.host, EndFaults(ids=[order.id]))
+
+    # The wipe is a timed fault only so that its timer can take over if it is interrupted.
+    plan = FaultPlan(WIPED, WipeRedis(user=target.inventory.redis_user))
+    request = injection.build_request(target, plan, WIPE_SECONDS)
+    pid, _start_time = injection.hosts.call(target.host, request)
+    injection.hosts.call(target.host, EndFaults(ids=[request.id]))
     return int(pid)
 
 
-def _await_restart(fault: Injection[WipeResult], target: Target) -> None:
+def _report_restarts(injection: WipeInjection, killed_pids: dict[Target, int]) -> None:
+    """Wait for the wiped servers to restart, and say how they will recover their data."""
+    restarted_targets = injection.for_each(partial(_await_restart, injection), killed_pids)
+    for target in restarted_targets:
+        pid = killed_pids[target]
+        injection.answer["wiped"].append(target.hit(pid))
+        injection.say(f"{target.label}: process {pid} killed, all data deleted, restarted")
+
+    if restarted_targets:
+        injection.say(_explain_recovery(injection.targets))
+
+
+def _await_restart(injection: WipeInjection, target: Target) -> None:
+    """Wait for a wiped Redis to respond, and reload its functions."""
     # In `wait` and `raft` mode, an empty server depends on the others, which may be down.
     mode = target.inventory.redis.replication
-    may_wait = mode in ("wait", "raft") and bool(_other_servers(fault))
-    connector = fault.hosts.connector(target.host)
-    if connector.run(_load_functions(target), timeout=90, check=not may_wait).exit_code:
-        fault.say(f"{target.label}: waiting for the other servers")
+    depends_on_others = mode in ("wait", "raft") and bool(_surviving_servers(injection.targets))
 
-
-def _load_functions(target: Target) -> str:
-    """Return a shell command that waits for Redis to respond and then reloads its functions."""
     admin = f"{target.folder}/env/bin/python -I -m {server_commands.admin(target.inventory)}"
-    return f"{admin} load --config {target.folder}/etc/wc.json --wait {READY_SECONDS}"
+    command = f"{admin} load --config {target.folder}/etc/wc.json --wait {READY_SECONDS}"
+    connector = injection.hosts.connector(target.host)
+    result = connector.run(command, timeout=READY_TIMEOUT_SECONDS, check=not depends_on_others)
+    if result.exit_code != 0:
+        injection.say(f"{target.label}: waiting for the other servers")
 
 
-def _recovery_source(targets: list[Target]) -> str:
+def _explain_recovery(targets: list[Target]) -> str:
     """Return a message that explains how the wiped servers will recover their data."""
     inventory = targets[0].inventory
-    wiped = {target.host for target in targets}
-    peers = [host.name for host in inventory.replicas if host not in wiped]
-    servers = [host.name for host in inventory.redis_hosts if host not in wiped]
-    if servers and server_commands.is_raft(inventory):
-        if len(servers) < len(wiped):
+    wiped_hosts = hosts_of(targets)
+    survivors = [host.name for host in _surviving_servers(targets)]
+
+    if survivors and server_commands.is_raft(inventory):
+        if len(survivors) < len(wiped_hosts):
             return "Raft has lost its majority. Run `fab provision` to restore the saved results."
         return "The node will rejoin the Raft cluster and copy the data from the other nodes."
-    if servers and inventory.redis.replication == "wait":
-        return f"The data will be restored from the primary ({format_list(servers, 'or')})."
-    if peers and wiped <= set(inventory.replicas):
+
+    if survivors and inventory.redis.replication == "wait":
+        return f"The data will be restored from the primary ({format_list(survivors, 'or')})."
+
+    other_replicas = [host.name for host in inventory.replicas if host not in wiped_hosts]
+    if other_replicas and set(wiped_hosts) <= set(inventory.replicas):
         return (
-            f"The data will be restored from {format_list(peers)}.\n"
+            f"The data will be restored from {format_list(other_replicas)}.\n"
             "Any splits that have no other copy will be recounted.\n"
             "If a job uses manual repair, run `fab read-repair` to restore its counts."
         )
+
     return (
         "No other replica has a copy, so everything will be recounted, provided that the input"
         " files have not changed."

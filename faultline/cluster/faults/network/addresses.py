@@ -8,13 +8,25 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from faultline.cluster.faults.fault_results import LeftOpen
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import sentence
 from provision.agent.faults.interfaces import ALL_UIDS, Device, Interfaces
-from provision.connect.ssh_config import target
+from provision.connect import ssh_config
 from provision.inventory.schema import Host, Inventory
+
+
+class _SshServer(NamedTuple):
+    """Where the controller's SSH connection arrives on a host."""
+
+    address: str
+    port: int
+
+
+def is_ipv6(address: str) -> bool:
+    return ":" in address
 
 
 @dataclass
@@ -30,41 +42,34 @@ class Coverage:
 
     def addresses(self, host: Host, peers: Sequence[Host]) -> list[str]:
         """Return the addresses by which the rules on `host` should recognize `peers`."""
-        covered, own = [peer.address for peer in peers], self._addresses(host)
+        covered = [peer.address for peer in peers]
         for peer in peers:
-            skipped: dict[str, list[str]] = {}
-            if peer.name not in self.interfaces:
-                skipped[f"{peer.name} did not report them. Run `fab status` to see why."] = []
-            for address in self._addresses(peer):
-                # If two machines have the same address, such as docker0's, it does not link them.
-                if address == peer.address or (address in own and peer.address not in own):
-                    continue
-                if reason := self._obstacle(host, peer, peers, address):
-                    skipped.setdefault(reason, []).append(address)
-                else:
-                    covered.append(address)
-            for reason, addresses in skipped.items():
-                where = format_list(addresses) or "other addresses"
-                self._leave_open(host, peer, addresses, f"at {where}", reason)
+            covered += self._cover_other_addresses(host, peer, peers)
         return list(dict.fromkeys(covered))
 
     def devices(self, host: Host, peers: Sequence[Host]) -> list[str]:
         """Return the devices on `host` that need a queue to slow down its packets to `peers`."""
         covered = []
         for name, device in self._devices(host).items():
-            is_free = name not in self.interfaces[host.name]["shaped"]
-            if host.address in device["addresses"] or (device["sends"] and is_free):
+            has_inventory_address = host.address in device["addresses"]
+            if not has_inventory_address and not device["sends"]:
+                continue
+
+            has_queue = name in self.interfaces[host.name]["shaped"]
+            if has_inventory_address or not has_queue:
                 covered.append(name)
-            elif device["sends"]:
+            else:
                 reason = f"{name} already has a tc queue. Remove the queue, or use --loss."
                 for peer in peers:
-                    self._leave_open(host, peer, [], f"through {name}", reason)
+                    self._leave_open(host, peer, f"through {name}", reason)
         return covered
 
     def ssh_ports(self, host: Host) -> set[int]:
         """Return the port that the controller connects to, and the port that sshd listens on."""
-        ssh = self._ssh(host)
-        return {target(host).port, ssh[1]} if ssh else {target(host).port}
+        ports = {ssh_config.target(host).port}
+        if ssh_server := self._ssh_server(host):
+            ports.add(ssh_server.port)
+        return ports
 
     def uid_ranges(self, host: Host) -> list[str]:
         """Return the ranges of user IDs that exist on a host."""
@@ -72,43 +77,90 @@ class Coverage:
             return [ALL_UIDS]
         return self.interfaces[host.name]["uid_ranges"]
 
-    def _obstacle(self, host: Host, peer: Host, peers: Sequence[Host], address: str) -> str:
+    def _cover_other_addresses(self, host: Host, peer: Host, peers: Sequence[Host]) -> list[str]:
+        """Return a peer's other addresses that `host` can have rules for. Leave the rest open."""
+        if peer.name not in self.interfaces:
+            reason = f"{peer.name} did not report them. Run `fab status` to see why."
+            self._leave_open(host, peer, "at other addresses", reason)
+            return []
+
+        covered = []
+        skipped_by_reason: dict[str, list[str]] = {}
+        for address in self._other_addresses(host, peer):
+            if reason := self._why_not_covered(address, host, peer, peers):
+                skipped_by_reason.setdefault(reason, []).append(address)
+            else:
+                covered.append(address)
+
+        for reason, skipped in skipped_by_reason.items():
+            self._leave_open(host, peer, f"at {format_list(skipped)}", reason, skipped)
+        return covered
+
+    def _other_addresses(self, host: Host, peer: Host) -> list[str]:
+        """Return the addresses, besides the inventory's, at which `host` may reach `peer`."""
+        addresses = [address for address in self._addresses(peer) if address != peer.address]
+
+        host_addresses = self._addresses(host)
+        is_same_machine = peer.address in host_addresses
+        if is_same_machine:
+            return addresses
+        # If two machines have the same address, such as docker0's, it does not link them.
+        return [address for address in addresses if address not in host_addresses]
+
+    def _why_not_covered(self, address: str, host: Host, peer: Host, peers: Sequence[Host]) -> str:
         """Return the reason why `host` cannot have rules for one of a peer's addresses, or ""."""
-        others = (one for one in self.inventory.hosts if one not in peers)
-        if sharing := [one.name for one in others if address in self._addresses(one)]:
-            return f"{peer.name} cannot be told apart from {format_list(sharing)} there."
-        own = self.interfaces.get(host.name)
-        if ":" in address and own and own["ipv6_error"]:
-            return f"ip6tables does not work on {host.name}: {sentence(own['ipv6_error'])}"
-        inner = (one["addresses"] for one in self._devices(peer).values() if one["is_tunnel"])
-        tunnel = self._tunnel(host) or self._tunnel(peer)
-        if tunnel and not any(address in addresses for addresses in inner):
+        bystanders = [other for other in self.inventory.hosts if other not in peers]
+        sharing_address = [other.name for other in bystanders if address in self._addresses(other)]
+        if sharing_address:
+            return f"{peer.name} cannot be told apart from {format_list(sharing_address)} there."
+
+        host_interfaces = self.interfaces.get(host.name)
+        if is_ipv6(address) and host_interfaces and host_interfaces["ipv6_error"]:
+            error = sentence(host_interfaces["ipv6_error"])
+            return f"ip6tables does not work on {host.name}: {error}"
+
+        tunnel = self._essential_tunnel(host) or self._essential_tunnel(peer)
+        if tunnel and not self._is_tunnel_address(peer, address):
             return f"That traffic may carry the tunnel {tunnel}, which SSH or the cluster uses."
         return ""
 
-    def _tunnel(self, host: Host) -> str:
+    def _essential_tunnel(self, host: Host) -> str:
         """Return the name of the tunnel that has a host's inventory or SSH address, or ""."""
-        ssh = self._ssh(host)
-        needed = {host.address, ssh[0]} if ssh else {host.address}
+        essential_addresses = {host.address}
+        if ssh_server := self._ssh_server(host):
+            essential_addresses.add(ssh_server.address)
+
         for name, device in self._devices(host).items():
-            if device["is_tunnel"] and needed.intersection(device["addresses"]):
+            if device["is_tunnel"] and essential_addresses.intersection(device["addresses"]):
                 return name
         return ""
 
-    def _ssh(self, host: Host) -> tuple[str, int] | None:
-        return self.interfaces[host.name]["ssh"] if host.name in self.interfaces else None
+    def _is_tunnel_address(self, host: Host, address: str) -> bool:
+        devices = self._devices(host).values()
+        return any(device["is_tunnel"] and address in device["addresses"] for device in devices)
+
+    def _ssh_server(self, host: Host) -> _SshServer | None:
+        interfaces = self.interfaces.get(host.name)
+        if interfaces and interfaces["ssh"]:
+            return _SshServer(*interfaces["ssh"])
+        return None
 
     def _devices(self, host: Host) -> dict[str, Device]:
-        return self.interfaces[host.name]["devices"] if host.name in self.interfaces else {}
+        interfaces = self.interfaces.get(host.name)
+        return interfaces["devices"] if interfaces else {}
 
     def _addresses(self, host: Host) -> list[str]:
-        found = (one for device in self._devices(host).values() for one in device["addresses"])
-        return list(dict.fromkeys([host.address, *found]))
+        """Return all of a host's known addresses, starting with the one in the inventory."""
+        addresses = [host.address]
+        for device in self._devices(host).values():
+            addresses += device["addresses"]
+        return list(dict.fromkeys(addresses))
 
     def _leave_open(
-        self, host: Host, peer: Host, addresses: list[str], where: str, reason: str
+        self, host: Host, peer: Host, where: str, reason: str, addresses: Sequence[str] = ()
     ) -> None:
+        """Record that some traffic between two hosts is not covered, unless that is known."""
         text = f"{host.name}: Traffic with {peer.name} {where} stays open. {reason}"
-        entry = LeftOpen(host=host.name, peer=peer.name, addresses=addresses, text=text)
+        entry = LeftOpen(host=host.name, peer=peer.name, addresses=list(addresses), text=text)
         if entry not in self.left_open:
             self.left_open.append(entry)

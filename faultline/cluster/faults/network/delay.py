@@ -2,29 +2,33 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 from itertools import product
 
+from faultline.cluster.faults.fault_report import FaultReport, NoEffectError
 from faultline.cluster.faults.fault_results import PartitionResult
-from faultline.cluster.faults.injection import FaultReport, NoEffectError
 from faultline.cluster.faults.network import reachability
-from faultline.cluster.faults.network.iptables_rules import PartitionSpec
+from faultline.cluster.faults.network.partition_spec import PartitionSpec
 from faultline_common.reporting.formats import format_list
+from faultline_common.waiting import Deadline
 from provision.agent.faults.engine import ListFaults
 from provision.agent.faults.tc import NETEM_MAX_JITTER_SECONDS
-from provision.agent.probe import MeasureRoundTrips
+from provision.agent.probe import TRIES, MeasureRoundTrips
 from provision.connect.factory import capabilities
-from provision.connect.hosts import split_results
+from provision.connect.hosts import Hosts, split_results
 from provision.host.capability_checks import DELAY_REMEDY, NETEM, NFQUEUE
 from provision.inventory.schema import Host
 
-#: The measurement times out after the expected delay plus SPARE_SECONDS, capped at LONGEST_SECONDS.
-#: The margin is under 1 s so that a retransmitted packet is not mistaken for a slow round trip.
-SPARE_SECONDS, LONGEST_SECONDS = 0.8, 10.0
+#: The measurement waits this much longer than the slowest expected round trip. The margin is under
+#: 1 s so that a retransmitted packet is not mistaken for a slow round trip.
+TIMEOUT_MARGIN_SECONDS = 0.8
+LONGEST_TIMEOUT_SECONDS = 10.0
 #: A round trip below this fraction of the minimum expected delay means that the delay is not
 #: working.
 MIN_DELAY_FRACTION = 0.9
+
+#: One host's round-trip times in milliseconds, by destination. None means that there was no answer.
+RoundTrips = dict[str, float | None]
 
 
 def choose_backend(spec: PartitionSpec, report: FaultReport[PartitionResult]) -> PartitionSpec:
@@ -33,69 +37,129 @@ def choose_backend(spec: PartitionSpec, report: FaultReport[PartitionResult]) ->
     If NFQUEUE is needed, report an error for each receiving host that does not support it.
     Unreachable hosts are reported later, when the partition is applied.
     """
-    hosts, is_local = report.hosts, capabilities(report.hosts.inventory).is_local
-
-    def lacking(trial: str, names: set[str]) -> list[str]:
-        def run(host: Host) -> int:
-            return hosts.connector(host).run(trial, check=False).exit_code
-
-        # Local hosts share a kernel, so the first one can answer for all of them.
-        asked = {name: min(names) if is_local else name for name in sorted(names)}
-        codes, _ = split_results(hosts.each(run, map(hosts.inventory.host, {*asked.values()})))
-        return [name for name in asked if codes.get(asked[name])]
-
     if spec.jitter > NETEM_MAX_JITTER_SECONDS:
-        error = (
+        message = (
             f"--jitter above {NETEM_MAX_JITTER_SECONDS:g} s needs NFQUEUE on this host. Use less"
             " jitter, or try `modprobe xt_NFQUEUE` as root."
         )
-    elif senders := lacking(NETEM, {sender for sender, _ in spec.cuts}):
-        error = (
-            f"--delay needs NFQUEUE on this host or netem on {format_list(senders)}."
+    elif senders_without_netem := _hosts_lacking(NETEM, report.hosts, spec.senders):
+        message = (
+            f"--delay needs NFQUEUE on this host or netem on {format_list(senders_without_netem)}."
             f" {DELAY_REMEDY} --loss and --rate need neither."
         )
     else:
         return spec
-    for name in lacking(NFQUEUE, {receiver for _, receiver in spec.cuts}):
-        report.fail(name, NoEffectError(error))
+
+    for host_name in _hosts_lacking(NFQUEUE, report.hosts, spec.receivers):
+        report.fail(host_name, NoEffectError(message))
     return replace(spec, by_nfqueue=True)
 
 
-def measure(spec: PartitionSpec, report: FaultReport[PartitionResult], until: float) -> None:
-    """Measure round-trip times between all hosts to check that the delay took effect.
+def _hosts_lacking(feature_check: str, hosts: Hosts, host_names: set[str]) -> list[str]:
+    """Return the names of the hosts on which a shell command that tests the kernel fails.
 
-    Report an error for any round trip that is too fast. `until` is the time at which the delay
-    ends, on the monotonic clock. A measurement that finishes after that time is inconclusive.
+    Unreachable hosts are left out.
     """
-    hosts, inventory = report.hosts, report.hosts.inventory
-    seconds = min(2 * (spec.delay + spec.jitter) + SPARE_SECONDS, LONGEST_SECONDS)
-    ends = list(product(inventory.hosts, spec.ports or (inventory.redis.port,)))
 
-    def row(host: Host) -> dict[str, float | None]:
-        targets = {reachability.column(inventory, b.name, p): f"{b.address}:{p}" for b, p in ends}
-        times = hosts.call(host, MeasureRoundTrips(targets=[*targets.values()], seconds=seconds))
-        faults = hosts.call(host, ListFaults())  # --reset refuses a connection without a round trip
-        return {
-            name: None if reachability.is_reset(target, faults) else times[target]
-            for name, target in targets.items()
-        }
+    def check_fails(host: Host) -> bool:
+        return hosts.connector(host).run(feature_check, check=False).exit_code != 0
 
-    rows = report.answer["round_trip_ms"] = report.succeeded(hosts.each(row))
-    report.say("Measured round-trip times (ms):")
+    def failing_among(names: list[str]) -> list[str]:
+        has_failed, _ = split_results(hosts.each(check_fails, map(hosts.inventory.host, names)))
+        return [name for name in names if has_failed.get(name)]
+
+    sorted_names = sorted(host_names)
+    if capabilities(hosts.inventory).is_local:
+        # Local hosts share a kernel, so the first one can answer for all of them.
+        return sorted_names if failing_among(sorted_names[:1]) else []
+    return failing_among(sorted_names)
+
+
+def measure(spec: PartitionSpec, report: FaultReport[PartitionResult], deadline: Deadline) -> None:
+    """Show the round-trip times between all hosts, and record an error for any that is too fast.
+
+    The delay ends at `deadline`, so a measurement that finishes after that is inconclusive.
+    """
+    hosts = report.hosts
+    ports = spec.ports or (hosts.inventory.redis.port,)
+    slowest_round_trip = 2 * (spec.delay + spec.jitter)
+    timeout = min(slowest_round_trip + TIMEOUT_MARGIN_SECONDS, LONGEST_TIMEOUT_SECONDS)
+
+    outcomes = hosts.each(lambda host: _measure_round_trips(hosts, host, ports, timeout))
+    rows = report.keep_successes(outcomes)
+    report.answer["round_trip_ms"] = rows
+    _show_round_trips(rows, timeout, report)
+
+    if deadline.has_passed:
+        report.say("The delay expired during the measurement, so its effect is unknown.")
+    else:
+        _check_round_trips(spec, rows, ports, report)
+
+
+def _measure_round_trips(
+    hosts: Hosts, source: Host, ports: tuple[int, ...], timeout: float
+) -> RoundTrips:
+    """Time the TCP handshakes from one host to the given ports on every host."""
+    endpoints = {}  # ADDRESS:PORT, by column name
+    for peer, port in product(hosts.inventory.hosts, ports):
+        destination = reachability.column_name(hosts.inventory, peer.name, port)
+        endpoints[destination] = f"{peer.address}:{port}"
+
+    request = MeasureRoundTrips(targets=list(endpoints.values()), seconds=timeout)
+    times = hosts.call(source, request)
+    active_faults = hosts.call(source, ListFaults())
+
+    round_trips: RoundTrips = {}
+    for destination, endpoint in endpoints.items():
+        # A partition with --reset refuses a connection without a round trip.
+        is_refused_locally = reachability.is_reset(endpoint, active_faults)
+        round_trips[destination] = None if is_refused_locally else times[endpoint]
+    return round_trips
+
+
+def _show_round_trips(
+    rows: dict[str, RoundTrips], timeout: float, report: FaultReport[PartitionResult]
+) -> None:
     cells = {
-        a: {b: "-" if ms is None else f"{ms:.1f}" for b, ms in times.items()}
-        for a, times in rows.items()
+        source: {destination: _format_time(time) for destination, time in row.items()}
+        for source, row in rows.items()
     }
+    report.say("Measured round-trip times (ms):")
     for line in reachability.table_lines(cells):
         report.say(f"  {line}")
-    if any(None in times.values() for times in rows.values()):
-        report.say(f"A dash means no answer within {seconds:g} s, so the delay there is unknown.")
-    if time.monotonic() >= until:
-        report.say("The delay expired during the measurement, so its effect is unknown.")
-        return
-    for a, (b, port) in product(rows, ends):
-        name = reachability.column(inventory, b.name, port)
-        least = 1000 * (spec.delay - spec.jitter) * len({(a, b.name), (b.name, a)} & spec.cuts)
-        if (ms := rows[a][name]) is not None and ms < MIN_DELAY_FRACTION * least:
-            reason = f"The delay had no effect. A round trip to {name} took only {ms:g} ms."
-            report.fail(a, NoEffectError(reason))
+
+    if any(None in row.values() for row in rows.values()):
+        report.say(f"A dash means no answer within {timeout:g} s, so the delay there is unknown.")
+
+
+def _format_time(milliseconds: float | None) -> str:
+    return "-" if milliseconds is None else f"{milliseconds:.1f}"
+
+
+def _check_round_trips(
+    spec: PartitionSpec,
+    rows: dict[str, RoundTrips],
+    ports: tuple[int, ...],
+    report: FaultReport[PartitionResult],
+) -> None:
+    """Record an error for each round trip that was faster than the delay allows."""
+    inventory = report.hosts.inventory
+    shortest_delay_ms = 1000 * (spec.delay - spec.jitter)
+
+    for source, peer, port in product(rows, inventory.hosts, ports):
+        both_directions = {(source, peer.name), (peer.name, source)}
+        expected_ms = shortest_delay_ms * len(both_directions & spec.cuts)
+
+        destination = reachability.column_name(inventory, peer.name, port)
+        measured_ms = rows[source][destination]
+        if measured_ms is not None and measured_ms < MIN_DELAY_FRACTION * expected_ms:
+            evidence = f"A round trip to {destination} took only {measured_ms:g} ms."
+            report.fail(source, NoEffectError(f"The delay had no effect. {evidence}"))
+
+
+def probe_packets_per_port(spec: PartitionSpec, host: Host) -> int:
+    """Return how many of the packets that `measure` sends will match a host's rules."""
+    # NFQUEUE delays the packets that a host receives, and netem those that it sends.
+    peers = spec.senders_to(host) if spec.by_nfqueue else spec.receivers_from(host)
+    # Both ends of a link start handshakes, so each direction carries requests as well as replies.
+    return 2 * TRIES * len(peers)

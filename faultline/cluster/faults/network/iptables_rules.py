@@ -16,29 +16,33 @@ provision/agent/faults/iptables.py applies the rules.
 from __future__ import annotations
 
 import string
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
-from itertools import pairwise
+from collections.abc import Container, Sequence
 
 from faultline.cluster.faults.kind import FaultPlan
 from faultline.cluster.faults.network import stalls
-from faultline.cluster.faults.network.addresses import Coverage
+from faultline.cluster.faults.network.addresses import Coverage, is_ipv6
+from faultline.cluster.faults.network.partition_spec import PartitionSpec
 from faultline.cluster.faults.network.ruleset import Match, Ruleset
-from faultline.cluster.faults.network.topology import Cuts, both_ways
 from provision.agent.faults.partition_faults import Hold, Partition
 from provision.agent.faults.tc import LIMIT_BYTES, Queue
 from provision.connect.factory import capabilities
-from provision.inventory.schema import Host, Inventory
+from provision.inventory.schema import Host
 from provision.inventory.units import describe_duration
 
 #: The base for tc queue handles, to which 12 bits of the fault's tag are added. The kernel uses 0
 #: and 1, and allocates its own handles starting at 0x8000.
-HANDLE = 0xE000
+HANDLE_BASE = 0xE000
+HANDLE_MASK = 0xFFF
+HIGHEST_PORT = 65535
 #: The ICMPv6 messages that every connection depends on, including SSH: packet too big, neighbor
 #: discovery (IPv6's equivalent of ARP) and multicast listener discovery. The last is matched by its
 #: destination, because nft 1.0.6 cannot load a ruleset that it saved with those types.
 ESSENTIAL_ICMPV6 = (
-    *(f"--icmpv6-type {number}" for number in (2, 133, 134, 135, 136)),
+    "--icmpv6-type 2",
+    "--icmpv6-type 133",
+    "--icmpv6-type 134",
+    "--icmpv6-type 135",
+    "--icmpv6-type 136",
     "-d ff00::/8",
 )
 RESET = "-j REJECT --reject-with tcp-reset"
@@ -62,70 +66,26 @@ BYTES_PER_SECOND = {"kbit": 125, "mbit": 125_000, "gbit": 125_000_000}
 BURST_SECONDS = 0.01
 
 
-@dataclass(frozen=True)
-class PartitionSpec:
-    """A cluster-wide description of a partition.
-
-    - `cuts`: the (sender, receiver) host pairs whose packets are affected.
-    - `links`: the affected (worker host, Redis host) pairs. Both may be the same host.
-    - `ports`: if given, `cuts` only applies to packets to or from these ports.
-    - `loss`: the percentage of packets to drop, or None.
-    - `rate`: a bandwidth limit in tc syntax, or "".
-    - `delay` and `jitter`: the added latency, in seconds.
-    - `reset`: True if packets are answered with a TCP reset or an ICMP error.
-
-    If no loss, rate or delay is set, all affected packets are blocked.
-    """
-
-    cuts: Cuts
-    links: Cuts = frozenset()
-    loss: float | None = None
-    rate: str = ""
-    delay: float = 0.0
-    jitter: float = 0.0
-    ports: tuple[int, ...] = ()
-    reset: bool = False
-    by_nfqueue: bool = False
-
-    @property
-    def dead(self) -> bool:
-        return self.loss is None and not (self.rate or self.delay)
-
-    @property
-    def shaped(self) -> bool:
-        """True if the sending hosts must shape their traffic with `tc`."""
-        return bool(self.rate or (self.delay and not self.by_nfqueue))
-
-
-def affected_hosts(inventory: Inventory, spec: PartitionSpec) -> list[Host]:
-    """Return the hosts that need rules for a partition."""
-    names = {host for host, _ in spec.links}
-    if spec.shaped or spec.reset or not capabilities(inventory).has_firewall:
-        names |= {sender for sender, _ in spec.cuts}
-    if spec.dead or spec.loss is not None or spec.by_nfqueue:
-        names |= {receiver for _, receiver in spec.cuts}
-    return _hosts(inventory, names)
-
-
 def plan(
-    coverage: Coverage, host: Host, spec: PartitionSpec, name: str, tag: str, seconds: float
+    coverage: Coverage, host: Host, spec: PartitionSpec, fault_id: str, tag: str, seconds: float
 ) -> FaultPlan:
     """Return the plan for applying a partition on one host.
 
-    `tag` must be a string of six hexadecimal digits.
+    `tag` is the random part of the fault's ID, and must be a string of six hexadecimal digits.
     """
     inventory = coverage.inventory
     if not capabilities(inventory).has_firewall:
-        return stalls.plan(inventory, host, spec.cuts, spec.links, name)
+        return stalls.plan(inventory, host, spec, fault_id)
 
     planner = _HostPlanner(coverage, host, spec)
     if spec.links:
         planner.cut_redis_links()
     elif spec.reset:
         planner.reset_connections()
-    elif spec.dead or spec.loss is not None:
+    elif spec.discards_packets:
         planner.drop_incoming()
-    if spec.shaped:
+
+    if spec.needs_tc:
         planner.shape_outgoing(tag)
     if spec.by_nfqueue:
         planner.delay_incoming(seconds)
@@ -140,20 +100,26 @@ class _HostPlanner:
         self.inventory = coverage.inventory
         self.host = host
         self.spec = spec
-        self.senders = _hosts(self.inventory, (a for a, b in spec.cuts if b == host.name))
-        self.receivers = self._destinations(spec.cuts)
+        #: The peers whose packets to this host are affected.
+        self.senders = self._hosts_named(spec.senders_to(host))
+        #: The peers whose packets from this host are affected.
+        self.receivers = self._hosts_named(spec.receivers_from(host))
 
+        # The parts of the plan, which `finish` puts together.
         self.ruleset = Ruleset()
         self.ports = spec.ports
         self.queues: list[Queue] = []
         self.hold: Hold | None = None
-        self.resets: list[str] = []
-        self.blocked: list[Host] = []
+        self.reset_addresses: list[str] = []
+        self.blocked_peers: list[Host] = []
         self.descriptions: list[str] = []
 
     def finish(self) -> FaultPlan:
-        if self.blocked and self.spec.dead:  # older hosts would reject another argument
-            self.ruleset.rules[0]["blocks"] = [peer.address for peer in self.blocked]
+        """Return the plan for all the effects that have been added."""
+        if self.blocked_peers and self.spec.blocks_all_packets:
+            # This is stored in a rule, because older hosts would reject another argument.
+            self.ruleset.rules[0]["blocks"] = [peer.address for peer in self.blocked_peers]
+
         fault = Partition(
             cluster=self.inventory.cluster.name,
             rules=self.ruleset.rules,
@@ -162,54 +128,72 @@ class _HostPlanner:
             hold=self.hold,
             shared_chains=False,
         )
-        if self.resets:  # older hosts reject this argument, even if it is empty
-            fault.resets = self.resets
+        if self.reset_addresses:  # older hosts reject this argument, even if it is empty
+            fault.resets = self.reset_addresses
         return FaultPlan("; ".join(self.descriptions), fault)
 
     def drop_incoming(self) -> None:
+        """Drop all of the senders' packets, or the percentage that --loss asks for."""
         if not self.senders:
             return
-        for match in self._select("filter", "INPUT", self.senders, _port_conditions(self.ports)):
+
+        conditions = _port_conditions(self.ports)
+        for match in self._match_traffic("filter", "INPUT", self.senders, conditions):
             self.ruleset.drop(match, self.spec.loss)
-        self.blocked = self.senders
-        packets = f"{_on_ports('packets', self.ports)} from {_names(self.senders)}"
-        self.descriptions.append(_dropped(self.spec, packets))
+        self.blocked_peers = self.senders
+
+        packets = f"{_on_ports('packets', self.ports)} from {_join_names(self.senders)}"
+        self.descriptions.append(_describe_drop(self.spec, packets))
 
     def delay_incoming(self, seconds: float) -> None:
+        """Pass the senders' packets to a process that holds them back, for the next `seconds`."""
         if not self.senders:
             return
-        spec = self.spec
-        for match in self._select("mangle", "INPUT", self.senders, _port_conditions(self.ports)):
+
+        conditions = _port_conditions(self.ports)
+        for match in self._match_traffic("mangle", "INPUT", self.senders, conditions):
             self.ruleset.apply("mangle", match, "-j NFQUEUE")
-        addresses = {peer.name: peer.address for peer in self.senders}
-        self.hold = Hold(senders=addresses, seconds=seconds, delay=spec.delay, jitter=spec.jitter)
-        packets = f"{_on_ports('packets', self.ports)} from {_names(self.senders)}"
-        self.descriptions.append(f"{packets}: {_delayed(spec)}")
+        self.hold = Hold(
+            senders={peer.name: peer.address for peer in self.senders},
+            seconds=seconds,
+            delay=self.spec.delay,
+            jitter=self.spec.jitter,
+        )
+
+        packets = f"{_on_ports('packets', self.ports)} from {_join_names(self.senders)}"
+        self.descriptions.append(f"{packets}: {_describe_delay(self.spec)}")
 
     def shape_outgoing(self, tag: str) -> None:
+        """Send the packets for the receivers through tc queues that limit or delay them."""
         if not self.receivers:
             return
-        # A dry run may not know the devices.
+
+        # A dry run may not know the devices, so it shows a placeholder.
         devices = self.coverage.devices(self.host, self.receivers) or ["DEVICE"]
-        matches = self._select("mangle", "OUTPUT", self.receivers, _port_conditions(self.ports))
+        conditions = _port_conditions(self.ports)
+        matches = self._match_traffic("mangle", "OUTPUT", self.receivers, conditions)
+
         # Each device gets its own handle, so that a packet that passes through two devices, such as
         # a VLAN and its parent, is only slowed down once.
-        for number, device in enumerate(devices):
-            handle = f"{HANDLE | (int(tag[:3], 16) + number) & 0xFFF:x}"
-            self.queues.append(_queue(self.spec, handle, device))
-            classify = f"-j CLASSIFY --set-class {handle}:1"
+        for device_number, device in enumerate(devices):
+            handle = _queue_handle(tag, device_number)
+            self.queues.append(_build_queue(self.spec, handle, device))
+
+            send_to_queue = f"-j CLASSIFY --set-class {handle}:1"
             for match in matches:
-                self.ruleset.apply("mangle", match.narrowed(f"-o {device}"), classify)
-        packets = f"{_on_ports('packets', self.ports)} to {_names(self.receivers)}"
-        self.descriptions.append(f"{packets}: {_shaped(self.spec)}")
+                self.ruleset.apply("mangle", match.narrowed(f"-o {device}"), send_to_queue)
+
+        packets = f"{_on_ports('packets', self.ports)} to {_join_names(self.receivers)}"
+        self.descriptions.append(f"{packets}: {_describe_shaping(self.spec)}")
 
     def reset_connections(self) -> None:
         """Reset TCP in both directions, even if a cut is one-way, and reject other protocols."""
-        peers = self._destinations(both_ways(self.spec.cuts))
-        self.resets = self.coverage.addresses(self.host, peers)
-        for match in RESET_EXEMPTIONS:
-            if any(_is_ipv6(address) == match.ipv6 for address in self.resets):
-                self.ruleset.exempt("filter", match)
+        peers = self._hosts_named({peer.name for peer in self.senders + self.receivers})
+        self.reset_addresses = self.coverage.addresses(self.host, peers)
+        for exemption in RESET_EXEMPTIONS:
+            # Skip an IP version that none of the peers uses.
+            if any(is_ipv6(address) == exemption.ipv6 for address in self.reset_addresses):
+                self.ruleset.exempt("filter", exemption)
 
         if self.ports:
             tcp = _port_conditions(self.ports, ["tcp"])
@@ -217,13 +201,15 @@ class _HostPlanner:
         else:
             tcp = ["-p tcp"]
             other_protocols = ["! -p tcp"]
+
         for hook in ("INPUT", "OUTPUT"):
-            for match in self._select("filter", hook, peers, tcp):
+            for match in self._match_traffic("filter", hook, peers, tcp):
                 self.ruleset.apply("filter", match, RESET)
-        for match in self._select("filter", "INPUT", self.senders, other_protocols):
+        for match in self._match_traffic("filter", "INPUT", self.senders, other_protocols):
             self.ruleset.apply("filter", match, "-j REJECT")
+
         connections = _on_ports("connections", self.ports)
-        self.descriptions.append(f"resetting {connections} with {_names(peers)}")
+        self.descriptions.append(f"resetting {connections} with {_join_names(peers)}")
 
     def cut_redis_links(self) -> None:
         """Drop or reset everything that is sent to Redis, unless another user is known to send it.
@@ -231,64 +217,76 @@ class _HostPlanner:
         Matching the workers' user is not enough. The kernel keeps sending a socket's queued data
         after it is closed, and those packets have no owner.
         """
-        replicas = self._destinations(self.spec.links)
+        redis_hosts = self._hosts_named(self.spec.redis_hosts_cut_from(self.host))
         port = self.inventory.redis.port
-        matches = [Match("OUTPUT", f"-d {peer.address} -p tcp --dport {port}") for peer in replicas]
+        matches = [
+            Match("OUTPUT", f"-d {peer.address} -p tcp --dport {port}") for peer in redis_hosts
+        ]
         for match in matches:
             self._exempt_other_users(match)
 
-        link = f"from workers to Redis on {_names(replicas)}"
+        route = f"from workers to Redis on {_join_names(redis_hosts)}"
         if self.spec.reset:
             self.ruleset.exempt("filter", Match("OUTPUT", IS_RESET))
             for match in matches:
                 self.ruleset.apply("filter", match, RESET)
             self.ports = (port,)
-            self.resets = [peer.address for peer in replicas]
-            self.descriptions.append(f"resetting connections {link}")
+            self.reset_addresses = [peer.address for peer in redis_hosts]
+            self.descriptions.append(f"resetting connections {route}")
         else:
             for match in matches:
                 self.ruleset.drop(match, self.spec.loss)
-            self.blocked = replicas
-            self.descriptions.append(_dropped(self.spec, f"packets {link}"))
+            self.blocked_peers = redis_hosts
+            self.descriptions.append(_describe_drop(self.spec, f"packets {route}"))
 
     def _exempt_other_users(self, match: Match) -> None:
-        """Exempt everyone but the workers, and mark their connections for when they are closed."""
+        """Exempt the matching packets of everyone but the workers.
+
+        A closed socket's packets have no owner, so other users' connections are marked while they
+        are open, and marked connections are exempt too.
+        """
         uid_ranges = self.coverage.uid_ranges(self.host)
         if uid_ranges == ["0-0"]:  # a rootless host has no other users
             return
 
-        worker = f"--uid-owner {self.inventory.worker_user}"
-        # A worker may reuse the port of an earlier connection, and so inherit its mark.
-        unmark = f"-j CONNMARK --set-xmark 0/{OTHER_USER_MARK}"
-        self.ruleset.add("filter", match.narrowed(f"-m owner {worker}"), unmark)
+        is_worker = f"--uid-owner {self.inventory.worker_user}"
+        mark = f"{OTHER_USER_MARK}/{OTHER_USER_MARK}"  # a value and its mask
+        set_mark = f"-j CONNMARK --set-xmark {mark}"
+        clear_mark = f"-j CONNMARK --set-xmark 0/{OTHER_USER_MARK}"
 
-        mark = f"{OTHER_USER_MARK}/{OTHER_USER_MARK}"
+        # A worker may reuse the port of an earlier connection, and so inherit its mark.
+        self.ruleset.add("filter", match.narrowed(f"-m owner {is_worker}"), clear_mark)
+
         for uid_range in uid_ranges:
             # The negation alone would also match the packets that have no owner.
-            others = match.narrowed(f"-m owner --uid-owner {uid_range} -m owner ! {worker}")
-            # With --reset, root sends SYNs on the workers' connections to wake them.
-            self.ruleset.add(
-                "filter", others, f"--tcp-flags SYN NONE -j CONNMARK --set-xmark {mark}"
-            )
-            self.ruleset.exempt("filter", others)
+            other_users = match.narrowed(f"-m owner --uid-owner {uid_range} -m owner ! {is_worker}")
+            # SYNs do not set the mark: with --reset, root sends them on the workers' connections.
+            self.ruleset.add("filter", other_users, f"--tcp-flags SYN NONE {set_mark}")
+            self.ruleset.exempt("filter", other_users)
+
         self.ruleset.exempt("filter", match.narrowed(f"-m connmark --mark {mark}"))
 
-    def _select(
+    def _match_traffic(
         self, table: str, hook: str, peers: list[Host], conditions: list[str]
     ) -> list[Match]:
-        """Return matches for the traffic with `peers`, after exempting what must always pass."""
-        peer_option = "-s" if hook == "INPUT" else "-d"
+        """Return a match for each combination of a peer's address and one of the `conditions`.
+
+        This first adds the rules that exempt what must always pass: SSH and essential ICMPv6.
+        """
         ssh_conditions = self._ssh_conditions(hook, peers)
+        address_option = "-s" if hook == "INPUT" else "-d"
+
         matches = []
         for address in self.coverage.addresses(self.host, peers):
-            ipv6 = _is_ipv6(address)
+            ipv6 = is_ipv6(address)
             for condition in ssh_conditions:
                 self.ruleset.exempt(table, Match(hook, condition, ipv6))
             if ipv6:
                 for condition in ESSENTIAL_ICMPV6:
                     self.ruleset.exempt(table, Match(hook, f"-p ipv6-icmp {condition}", ipv6))
-            with_peer = Match(hook, f"{peer_option} {address}", ipv6)
-            matches += [with_peer.narrowed(condition) for condition in conditions]
+
+            peer_traffic = Match(hook, f"{address_option} {address}", ipv6)
+            matches += [peer_traffic.narrowed(condition) for condition in conditions]
         return matches
 
     def _ssh_conditions(self, hook: str, peers: list[Host]) -> list[str]:
@@ -299,35 +297,41 @@ class _HostPlanner:
         """
         if capabilities(self.inventory).is_local:
             return []
-        local = "--dport" if hook == "INPUT" else "--sport"
-        remote = "--sport" if hook == "INPUT" else "--dport"
-        conditions = {f"-p tcp {local} {port}" for port in self.coverage.ssh_ports(self.host)}
+
+        local_port = "--dport" if hook == "INPUT" else "--sport"
+        remote_port = "--sport" if hook == "INPUT" else "--dport"
+
+        conditions = {f"-p tcp {local_port} {port}" for port in self.coverage.ssh_ports(self.host)}
         for peer in peers:
-            conditions |= {f"-p tcp {remote} {port}" for port in self.coverage.ssh_ports(peer)}
+            conditions |= {f"-p tcp {remote_port} {port}" for port in self.coverage.ssh_ports(peer)}
         return sorted(conditions)
 
-    def _destinations(self, pairs: Cuts) -> list[Host]:
-        return _hosts(self.inventory, (b for a, b in pairs if a == self.host.name))
+    def _hosts_named(self, names: Container[str]) -> list[Host]:
+        """Return the hosts with these names in inventory order, which fixes the rules' order."""
+        return [host for host in self.inventory.hosts if host.name in names]
 
 
-def _queue(spec: PartitionSpec, handle: str, device: str) -> Queue:
-    delay = 0.0 if spec.by_nfqueue else spec.delay
+def _queue_handle(tag: str, device_number: int) -> str:
+    """Return a hexadecimal tc handle for one of a fault's devices."""
+    tag_bits = int(tag[:3], 16)  # three hexadecimal digits make 12 bits
+    offset = (tag_bits + device_number) & HANDLE_MASK
+    return f"{HANDLE_BASE + offset:x}"
+
+
+def _build_queue(spec: PartitionSpec, handle: str, device: str) -> Queue:
+    """Return the tc queue that applies a partition's rate limit and netem delay on a device."""
+    delay = spec.delay if spec.uses_netem else 0.0
     queue = Queue(handle=handle, device=device, rate=spec.rate, delay=delay, jitter=spec.jitter)
     if spec.rate:
-        unit = spec.rate.lstrip(string.digits)
-        bytes_per_second = int(spec.rate.removesuffix(unit)) * BYTES_PER_SECOND[unit]
-        queue["burst"] = min(round(bytes_per_second * BURST_SECONDS), LIMIT_BYTES)
+        burst_bytes = round(_bytes_per_second(spec.rate) * BURST_SECONDS)
+        queue["burst"] = min(burst_bytes, LIMIT_BYTES)
     return queue
 
 
-def _is_ipv6(address: str) -> bool:
-    return ":" in address
-
-
-def _on_ports(noun: str, ports: tuple[int, ...]) -> str:
-    if not ports:
-        return noun
-    return f"{noun} on {'ports' if len(ports) > 1 else 'port'} {', '.join(map(str, ports))}"
+def _bytes_per_second(rate: str) -> int:
+    """Convert a rate in tc syntax, such as "500kbit"."""
+    unit = rate.lstrip(string.digits)
+    return int(rate.removesuffix(unit)) * BYTES_PER_SECOND[unit]
 
 
 def _port_conditions(ports: Sequence[int], protocols: Sequence[str] = ("tcp", "udp")) -> list[str]:
@@ -337,35 +341,60 @@ def _port_conditions(ports: Sequence[int], protocols: Sequence[str] = ("tcp", "u
     dropped.
     """
     if not ports:
-        return [""]
-    others = [f"{a + 1}:{b - 1}" for a, b in pairwise((-1, *ports, 1 << 16)) if b - a > 1]
-    pairs = [f"--dport {port}" for port in ports]
-    pairs += [f"--sport {port} --dport {other}" for port in ports for other in others]
-    return [f"-p {protocol} {pair}" for protocol in protocols for pair in pairs]
+        return [""]  # a single condition that matches everything
+
+    conditions = [f"--dport {port}" for port in ports]
+    other_ports = _ranges_excluding(ports)
+    for port in ports:
+        conditions += [f"--sport {port} --dport {port_range}" for port_range in other_ports]
+
+    return [f"-p {protocol} {condition}" for protocol in protocols for condition in conditions]
 
 
-def _shaped(spec: PartitionSpec) -> str:
+def _ranges_excluding(ports: Sequence[int]) -> list[str]:
+    """Return the ranges of all other ports, such as "0:79" and "81:65535" for port 80."""
+    ranges = []
+    start = 0
+    for port in ports:
+        if start < port:
+            ranges.append(f"{start}:{port - 1}")
+        start = port + 1
+
+    if start <= HIGHEST_PORT:
+        ranges.append(f"{start}:{HIGHEST_PORT}")
+    return ranges
+
+
+def _on_ports(noun: str, ports: Sequence[int]) -> str:
+    """Return a phrase such as "packets on port 7000", or just the noun if there are no ports."""
+    if not ports:
+        return noun
+
+    label = "port" if len(ports) == 1 else "ports"
+    return f"{noun} on {label} {', '.join(map(str, ports))}"
+
+
+def _describe_drop(spec: PartitionSpec, packets: str) -> str:
+    if spec.loss is None:
+        return f"no {packets}"
+    return f"{spec.loss:g}% of {packets} lost"
+
+
+def _describe_shaping(spec: PartitionSpec) -> str:
     limits = []
     if spec.rate:
         limits.append(f"at most {spec.rate}")
-    if spec.delay and not spec.by_nfqueue:
-        limits.append(_delayed(spec))
+    if spec.uses_netem:
+        limits.append(_describe_delay(spec))
     return ", ".join(limits)
 
 
-def _dropped(spec: PartitionSpec, packets: str) -> str:
-    return f"no {packets}" if spec.loss is None else f"{spec.loss:g}% of {packets} lost"
+def _describe_delay(spec: PartitionSpec) -> str:
+    text = f"delayed by {describe_duration(spec.delay)}"
+    if spec.jitter:
+        text += f" with jitter of {describe_duration(spec.jitter)}"
+    return text
 
 
-def _delayed(spec: PartitionSpec) -> str:
-    jitter = f" with jitter of {describe_duration(spec.jitter)}" if spec.jitter else ""
-    return f"delayed by {describe_duration(spec.delay)}{jitter}"
-
-
-def _hosts(inventory: Inventory, names: Iterable[str]) -> list[Host]:
-    selected = set(names)
-    return [host for host in inventory.hosts if host.name in selected]
-
-
-def _names(hosts: list[Host]) -> str:
+def _join_names(hosts: list[Host]) -> str:
     return ", ".join(host.name for host in hosts)

@@ -11,9 +11,10 @@ the links that such a fault covers.
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Container, Mapping, Sequence
+from typing import NamedTuple
 
+from faultline_common.waiting import Deadline
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.probe import Probe, describe
 from provision.connect.factory import capabilities
@@ -24,42 +25,112 @@ from provision.inventory.schema import Host, Inventory
 #: Long enough for the kernel to retransmit a lost SYN, which it does after 1 s.
 ANSWER_SECONDS = 1.5
 #: How long to wait for all hosts to become reachable.
-PROOF_SECONDS = 6.0
+CONNECTIVITY_SECONDS = 6.0
+#: A program's readiness check that connects to a port, such as "tcp:7000" or "http:7000/health".
+PORT_CHECK = re.compile(r"(?:tcp|http):(?P<port>\d+)")
+
+# The most common outcomes of a connection attempt. Any text is a reason why the attempt failed.
+REACHABLE = ""
 REDIS_DOWN = "Redis is not running (connection refused). Run `fab status` to see why."
 NO_ANSWER = "no answer (the link is blocked or very slow, or a firewall drops the port)"
 RESET = "a partition is refusing connections. Run `fab heal` to end it."
 
-#: One host's results. Maps each `column` name to the reason it is unreachable, or "" if reachable.
+#: One host's outcomes, by `column_name`. Each is REACHABLE, or the reason why it is unreachable.
 Row = dict[str, str]
 
 
+class BrokenLink(NamedTuple):
+    """A failed connection from the host `source` to `destination`, which is a `column_name`."""
+
+    source: str
+    destination: str
+    reason: str
+
+
+class Matrix(NamedTuple):
+    """The row of each host that responded, and the error of each that did not, by host name."""
+
+    rows: dict[str, Row]
+    errors: dict[str, Exception]
+
+    @property
+    def broken_links(self) -> list[BrokenLink]:
+        return [
+            BrokenLink(source, destination, outcome)
+            for source, row in self.rows.items()
+            for destination, outcome in row.items()
+            if outcome != REACHABLE
+        ]
+
+
+def measure(hosts: Hosts, seconds: float = ANSWER_SECONDS, ports: Sequence[int] = ()) -> Matrix:
+    """Have every host try to connect to every host, waiting up to `seconds` for an answer."""
+    outcomes = hosts.each(lambda host: measure_row(hosts, host, seconds, ports))
+    rows, errors = split_results(outcomes)
+    return Matrix(rows, errors)
+
+
+def measure_row(
+    hosts: Hosts, host: Host, seconds: float = ANSWER_SECONDS, ports: Sequence[int] = ()
+) -> Row:
+    """Measure which hosts one host can reach. Raises ConnectorError if it does not respond."""
+    answers = hosts.call(host, probe(hosts.inventory, host, seconds, ports))
+
+    # Only the host's active faults can tell a closed port from `partition --reset`.
+    was_refused = "ECONNREFUSED" in answers.values()
+    faults = hosts.call(host, ListFaults()) if was_refused else []
+    return of_probe(hosts.inventory, answers, ports, faults)
+
+
+def await_connectivity(
+    hosts: Hosts, ports: Sequence[int] = (), stopped_hosts: Container[str] = ()
+) -> Matrix:
+    """Measure reachability until all hosts are connected or CONNECTIVITY_SECONDS have passed.
+
+    Retrying gives Redis time to start. We do not wait for the `stopped_hosts`, because their Redis
+    servers are down on purpose.
+    """
+
+    def is_expected(link: BrokenLink) -> bool:
+        return link.destination in stopped_hosts and link.reason == REDIS_DOWN
+
+    deadline = Deadline(CONNECTIVITY_SECONDS)
+    while True:
+        matrix = measure(hosts, ports=ports)
+        has_recovered = not matrix.errors and all(map(is_expected, matrix.broken_links))
+        if has_recovered or deadline.has_passed:
+            return matrix
+
+
 def probe(inventory: Inventory, host: Host, seconds: float, ports: Sequence[int] = ()) -> Probe:
-    """Build a request to probe the given ports (by default, the Redis port) on every host."""
-    return Probe(
-        targets=[
-            f"{peer.address}:{port}"
-            for peer in inventory.hosts
-            for port in ports or _default_ports(inventory, peer)
-        ],
-        seconds=seconds,
-        user=inventory.worker_user,
-        cuts="" if capabilities(inventory).has_firewall else cuts_folder(inventory.folder(host)),
-    )
+    """Build a request for `host` to probe the given ports (default: Redis's) on every host."""
+    endpoints = []
+    for peer in inventory.hosts:
+        peer_ports = ports or _default_ports(inventory, peer)
+        endpoints += [f"{peer.address}:{port}" for port in peer_ports]
+
+    # Without a firewall, the probe has to look up the simulated partitions (see stalls.py).
+    has_firewall = capabilities(inventory).has_firewall
+    marker_folder = "" if has_firewall else cuts_folder(inventory.folder(host))
+    return Probe(targets=endpoints, seconds=seconds, user=inventory.worker_user, cuts=marker_folder)
 
 
 def _default_ports(inventory: Inventory, host: Host) -> list[int]:
     """Return the ports on which any answer shows that a host is reachable."""
     ports = [inventory.redis.port]
-    if not (capabilities(inventory).is_local or host in inventory.redis_hosts):
-        for program in inventory.programs_of(host):
-            if check := re.match(r"(?:tcp|http):(\d+)", program.on(host.name).ready):
-                ports.append(int(check[1]))
+    if capabilities(inventory).is_local or host in inventory.redis_hosts:
+        return ports
+
+    # A remote host without Redis may have that port firewalled, so try its programs' ports too.
+    for program in inventory.programs_of(host):
+        if port_check := PORT_CHECK.match(program.on(host.name).ready):
+            ports.append(int(port_check["port"]))
     return list(dict.fromkeys(ports))
 
 
-def column(inventory: Inventory, host: str, port: int) -> str:
-    """Return a column heading, such as "h1:7000", or just "h1" for the Redis port."""
-    return host if port == inventory.redis.port else f"{host}:{port}"
+def column_name(inventory: Inventory, host_name: str, port: int) -> str:
+    """Return the name of a destination, such as "h1:7000", or just "h1" for the Redis port."""
+    return host_name if port == inventory.redis.port else f"{host_name}:{port}"
 
 
 def of_probe(
@@ -68,23 +139,44 @@ def of_probe(
     ports: Sequence[int] = (),
     faults: Sequence[ActiveFault] = (),
 ) -> Row:
-    """Convert a host's probe results and active faults into a row of the reachability matrix."""
-    hosts = {host.address: host for host in inventory.hosts}
+    """Convert a host's probe results and active faults into a row of the reachability matrix.
+
+    `answers` maps each ADDRESS:PORT to the name of an error, or to "" if the connection succeeded.
+    """
+    hosts_by_address = {host.address: host for host in inventory.hosts}
     row: Row = {}
-    for target, answer in answers.items():
-        address, _, port = target.rpartition(":")
-        name = column(inventory, hosts[address].name, int(port) if ports else inventory.redis.port)
-        has_redis = hosts[address] in inventory.redis_hosts and name == hosts[address].name
-        if row.get(name) != "":
-            is_ours = answer == "ECONNREFUSED" and is_reset(target, faults)
-            row[name] = RESET if is_ours else _reason(answer, has_redis)
+    for endpoint, error_name in answers.items():
+        address, _, port = endpoint.rpartition(":")
+        peer = hosts_by_address[address]
+
+        # A peer's default ports share one column, and an answer on any of them is enough.
+        column = column_name(inventory, peer.name, int(port)) if ports else peer.name
+        if row.get(column) == REACHABLE:
+            continue
+
+        if error_name == "ECONNREFUSED" and is_reset(endpoint, faults):
+            row[column] = RESET
+        else:
+            expects_redis = column == peer.name and peer in inventory.redis_hosts
+            row[column] = _outcome(error_name, expects_redis=expects_redis)
     return row
 
 
-def is_reset(target: str, faults: Sequence[ActiveFault]) -> bool:
+def _outcome(error_name: str, *, expects_redis: bool) -> str:
+    """Return REACHABLE, or explain the error with which a connection attempt ended."""
+    if error_name == "ECONNREFUSED":  # the host answered, but nothing listens on the port
+        return REDIS_DOWN if expects_redis else REACHABLE
+    if error_name == "ETIMEDOUT":
+        return NO_ANSWER
+    return describe(error_name)
+
+
+def is_reset(endpoint: str, faults: Sequence[ActiveFault]) -> bool:
     """Return True if one of a host's faults refuses its connections to ADDRESS:PORT."""
-    address, _, port = target.rpartition(":")
-    return any(address in fault.get("resets", ()) and _covers(fault, int(port)) for fault in faults)
+    address, _, port = endpoint.rpartition(":")
+    return any(
+        address in fault.get("resets", ()) and _covers_port(fault, int(port)) for fault in faults
+    )
 
 
 def has_unexplained_silence(
@@ -98,88 +190,57 @@ def has_unexplained_silence(
         return False
 
     def blocks(host: Host, peer: Host) -> bool:
-        for fault in faults.get(host.name, ()):
-            if peer.address in fault.get("blocks", ()) and _covers(fault, inventory.redis.port):
-                return True
-        return False
+        return any(
+            peer.address in fault.get("blocks", ()) and _covers_port(fault, inventory.redis.port)
+            for fault in faults.get(host.name, ())
+        )
 
-    for peer in inventory.hosts:
-        is_blocked = blocks(source, peer) or blocks(peer, source)
-        if row.get(peer.name) == NO_ANSWER and not is_blocked:
-            return True
-    return False
+    silent_peers = [peer for peer in inventory.hosts if row.get(peer.name) == NO_ANSWER]
+    return any(not blocks(source, peer) and not blocks(peer, source) for peer in silent_peers)
 
 
-def _covers(fault: ActiveFault, port: int) -> bool:
-    return not fault["ports"] or port in fault["ports"]
-
-
-def matrix(
-    hosts: Hosts, seconds: float = ANSWER_SECONDS, ports: Sequence[int] = ()
-) -> tuple[dict[str, Row], dict[str, Exception]]:
-    """Measure the reachability matrix. Return its rows and any errors, both keyed by host."""
-    return split_results(hosts.each(lambda host: measure_row(hosts, host, seconds, ports)))
-
-
-def measure_row(
-    hosts: Hosts, host: Host, seconds: float = ANSWER_SECONDS, ports: Sequence[int] = ()
-) -> Row:
-    """Measure which hosts one host can reach. Raises ConnectorError if it does not respond."""
-    answers = hosts.call(host, probe(hosts.inventory, host, seconds, ports))
-    faults = hosts.call(host, ListFaults()) if "ECONNREFUSED" in answers.values() else []
-    return of_probe(hosts.inventory, answers, ports, faults)
-
-
-def await_connectivity(
-    hosts: Hosts, ports: Sequence[int] = (), stopped: Container[str] = ()
-) -> tuple[dict[str, Row], dict[str, Exception]]:
-    """Measure reachability until all hosts are connected or PROOF_SECONDS have passed.
-
-    Retrying gives Redis time to start. We do not wait for the hosts in `stopped`, because their
-    Redis servers are down on purpose.
-    """
-    end = time.monotonic() + PROOF_SECONDS
-    while True:
-        rows, failed = matrix(hosts, ports=ports)
-        is_final = all(to in stopped and reason == REDIS_DOWN for _, to, reason in missing(rows))
-        if (is_final and not failed) or time.monotonic() > end:
-            return rows, failed
-
-
-def missing(rows: dict[str, Row]) -> list[tuple[str, str, str]]:
-    """Return the source, destination and reason of each failed connection."""
-    return [(a, b, reason) for a, row in rows.items() for b, reason in row.items() if reason]
+def _covers_port(fault: ActiveFault, port: int) -> bool:
+    covers_all_ports = not fault["ports"]
+    return covers_all_ports or port in fault["ports"]
 
 
 def reached_by_host(rows: dict[str, Row]) -> dict[str, dict[str, bool]]:
     """Convert the matrix to the form {source: {destination: is_reachable}}."""
-    return {a: {b: not reason for b, reason in reasons.items()} for a, reasons in rows.items()}
+    return {
+        source: {destination: outcome == REACHABLE for destination, outcome in row.items()}
+        for source, row in rows.items()
+    }
 
 
 def matrix_lines(rows: dict[str, Row]) -> list[str]:
-    """Format the reachability matrix as a table."""
-    return table_lines(
-        {a: {b: "no" if reason else "yes" for b, reason in row.items()} for a, row in rows.items()}
-    )
+    """Format the reachability matrix as a table of "yes" and "no"."""
+    cells = {}
+    for source, row in rows.items():
+        cells[source] = {
+            destination: "yes" if outcome == REACHABLE else "no"
+            for destination, outcome in row.items()
+        }
+    return table_lines(cells)
 
 
-def table_lines(rows: dict[str, dict[str, str]]) -> list[str]:
-    """Format a table with one row per source host and one column per destination.
+def table_lines(cells: dict[str, dict[str, str]]) -> list[str]:
+    """Format {source: {destination: text}} with a row per source and a column per destination.
 
     A host that did not respond gets a row of question marks. The table is empty if no host
     responded.
     """
-    if not rows:
+    if not cells:
         return []
-    names = list(dict.fromkeys(name for row in rows.values() for name in row))
-    lines = [["from", *names]]
-    for a in dict.fromkeys([*(name.partition(":")[0] for name in names), *rows]):
-        lines.append([a, *(rows.get(a, {}).get(b, "?") for b in names)])
-    width = max(len(word) for line in lines for word in line) + 2
-    return ["".join(word.ljust(width) for word in line).rstrip() for line in lines]
 
+    destinations = list(dict.fromkeys(name for row in cells.values() for name in row))
+    # Every host is a destination, so this also finds the hosts that have no row.
+    destination_hosts = [destination.partition(":")[0] for destination in destinations]
+    sources = dict.fromkeys([*destination_hosts, *cells])
 
-def _reason(error: str, has_redis: bool) -> str:
-    if error == "ECONNREFUSED":
-        return REDIS_DOWN if has_redis else ""
-    return NO_ANSWER if error == "ETIMEDOUT" else describe(error)
+    table = [["from", *destinations]]
+    for source in sources:
+        row = cells.get(source, {})
+        table.append([source, *(row.get(destination, "?") for destination in destinations)])
+
+    width = max(len(cell) for line in table for cell in line)
+    return ["  ".join(cell.ljust(width) for cell in line).rstrip() for line in table]

@@ -19,6 +19,7 @@ class Match(NamedTuple):
     ipv6: bool = False
 
     def narrowed(self, condition: str) -> Match:
+        """Return a match for those of the packets that also meet another condition."""
         return self._replace(condition=f"{self.condition} {condition}".strip())
 
 
@@ -44,14 +45,17 @@ class Ruleset:
         if percent is None or percent >= 100:
             self.apply("filter", match, "-j DROP")
             return
+
         at_random = f"-m statistic --mode random --probability {percent / 100:.6f}"
         self.apply("filter", match, f"{at_random} -j DROP")
         self.add("filter", match)  # counts the survivors, which the witness is expected to see
 
     def add(self, table: str, match: Match, action: str = "") -> None:
         """Add a single rule, unless it is already there. Without an action, it only counts."""
-        if (table, match, action) in self._added:
+        key = (table, match, action)
+        if key in self._added:
             return
-        self._added.add((table, match, action))
+        self._added.add(key)
+
         text = f"{match.condition} {action}".strip()
         self.rules.append(Rule(table=table, hook=match.hook, text=text, ipv6=match.ipv6))

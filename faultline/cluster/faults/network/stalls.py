@@ -7,7 +7,7 @@ Other programs are not affected.
 from __future__ import annotations
 
 from faultline.cluster.faults.kind import FaultPlan
-from faultline.cluster.faults.network.topology import Cuts
+from faultline.cluster.faults.network.partition_spec import PartitionSpec
 from provision.agent.faults.partition_faults import StallClients
 from provision.connect.factory import capabilities
 from provision.connect.placement import REMEDY
@@ -25,29 +25,49 @@ def refusal(inventory: Inventory, *, packet_options: bool = False, only_links: b
     """
     if capabilities(inventory).has_firewall:
         return ""
+
     mode = inventory.redis.replication
     if packet_options:
-        what = "apply --reset, --loss, --rate, --delay or --port"
+        action = "apply --reset, --loss, --rate, --delay or --port"
     elif inventory.programs and not only_links:
-        what = f"partition your programs ({', '.join(one.name for one in inventory.programs)})"
+        program_names = ", ".join(program.name for program in inventory.programs)
+        action = f"partition your programs ({program_names})"
     elif mode in ("wait", "raft"):
-        what = f'partition Redis servers with replication = "{mode}"'
+        action = f'partition Redis servers with replication = "{mode}"'
     else:
         return ""
-    return f"Cannot {what}, because these hosts are plain processes with no firewall. {REMEDY}"
+    return f"Cannot {action}, because these hosts are plain processes with no firewall. {REMEDY}"
 
 
-def plan(inventory: Inventory, host: Host, cuts: Cuts, links: Cuts, name: str) -> FaultPlan:
+def plan(inventory: Inventory, host: Host, spec: PartitionSpec, fault_id: str) -> FaultPlan:
     """Return the plan for simulating a partition on one host."""
-    folder, files = cuts_folder(inventory.folder(host)), []
-    peers: dict[str, list[str]] = {}
+    folder = cuts_folder(inventory.folder(host))
+    marker_files = []
+    peers_by_effect: dict[str, list[str]] = {}
+
     for peer in inventory.hosts:
-        calls, answers = (host.name, peer.name) in cuts | links, (peer.name, host.name) in cuts
-        for direction, is_cut in (("to", calls), ("from", answers)):
-            if is_cut:
-                files.append(f"{folder}/{peer.address}:{inventory.redis.port}_{direction}_{name}")
-        if calls or answers:
-            lost = "connection to" if calls and answers else "calls to" if calls else "replies from"
-            peers.setdefault(lost, []).append(peer.name)
-    text = "; ".join(f"no {lost} {', '.join(names)}" for lost, names in peers.items())
-    return FaultPlan(text, StallClients(files=files))
+        stalls_calls = (host.name, peer.name) in spec.cuts | spec.links
+        stalls_replies = (peer.name, host.name) in spec.cuts
+
+        path_prefix = f"{folder}/{peer.address}:{inventory.redis.port}"
+        if stalls_calls:
+            marker_files.append(f"{path_prefix}_to_{fault_id}")
+        if stalls_replies:
+            marker_files.append(f"{path_prefix}_from_{fault_id}")
+
+        if effect := _describe_effect(stalls_calls=stalls_calls, stalls_replies=stalls_replies):
+            peers_by_effect.setdefault(effect, []).append(peer.name)
+
+    descriptions = [f"{effect} {', '.join(peers)}" for effect, peers in peers_by_effect.items()]
+    return FaultPlan("; ".join(descriptions), StallClients(files=marker_files))
+
+
+def _describe_effect(*, stalls_calls: bool, stalls_replies: bool) -> str:
+    """Return the phrase that goes before a peer's name, or "" if the peer is not affected."""
+    if stalls_calls and stalls_replies:
+        return "no connection to"
+    if stalls_calls:
+        return "no calls to"
+    if stalls_replies:
+        return "no replies from"
+    return ""

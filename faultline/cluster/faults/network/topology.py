@@ -32,20 +32,18 @@ def links(hosts: Iterable[str]) -> list[Cut]:
 def isolate(hosts: Sequence[str], alone: Iterable[str]) -> Cuts:
     """Isolate each host in `alone` from all other hosts."""
     isolated = set(alone)
-    return frozenset((a, b) for a, b in pairs(hosts) if a in isolated or b in isolated)
+    return frozenset(pair for pair in pairs(hosts) if isolated.intersection(pair))
 
 
 def groups(hosts: Sequence[str], members: Iterable[Iterable[str]]) -> Cuts:
     """Disconnect the groups from each other. A host in two groups is a bridge between them."""
-    sets = [set(group) for group in members]
-    return frozenset(
-        (a, b) for a, b in pairs(hosts) if not any(a in group and b in group for group in sets)
-    )
+    connected_pairs = {pair for group in members for pair in pairs(group)}
+    return frozenset(pair for pair in pairs(hosts) if pair not in connected_pairs)
 
 
 def both_ways(cuts: Cuts) -> Cuts:
     """Add the opposite direction of each cut."""
-    return cuts | {(b, a) for a, b in cuts}
+    return cuts | {(receiver, sender) for sender, receiver in cuts}
 
 
 def ring(hosts: Sequence[str]) -> Cuts:
@@ -58,10 +56,22 @@ def ring(hosts: Sequence[str]) -> Cuts:
     At least three hosts are needed. With exactly three, the second host is a bridge between the
     other two.
     """
-    count, half = len(hosts), len(hosts) // 2
-    kept = [(index, index + step) for index in range(count) for step in range(1, half // 2 + 1)]
-    kept += [(index, index + half) for index in range(half + 1) if half % 2]
-    return groups(hosts, [(hosts[a], hosts[b % count]) for a, b in kept])
+    # A host needs this many peers for a majority. Half of them are on each side of it.
+    peers_needed = len(hosts) // 2
+    neighbors_per_side = peers_needed // 2
+
+    def link(position: int, distance: int) -> tuple[str, str]:
+        return hosts[position], hosts[(position + distance) % len(hosts)]
+
+    kept_links = [
+        link(position, distance)
+        for position in range(len(hosts))
+        for distance in range(1, neighbors_per_side + 1)
+    ]
+    if peers_needed % 2 == 1:
+        halfway_around = len(hosts) // 2
+        kept_links += [link(position, halfway_around) for position in range(halfway_around + 1)]
+    return groups(hosts, kept_links)
 
 
 def at_random(hosts: Sequence[str], seed: int) -> Cuts:
@@ -70,8 +80,9 @@ def at_random(hosts: Sequence[str], seed: int) -> Cuts:
     The same seed always gives the same set.
     """
     possible = pairs(hosts)
-    mask = Random(seed).randrange(1, 1 << len(possible))  # noqa: S311 - must be reproducible
-    return frozenset(cut for bit, cut in enumerate(possible) if mask >> bit & 1)
+    # Each bit of the mask decides whether one of the pairs is blocked.
+    mask = Random(seed).randrange(1, 2 ** len(possible))  # noqa: S311 - must be reproducible
+    return frozenset(cut for bit, cut in enumerate(possible) if mask & (1 << bit))
 
 
 def every_set(possible: Sequence[Cut]) -> Iterator[Cuts]:
@@ -90,11 +101,9 @@ def classes(possible: Sequence[Cut], hosts: Sequence[str]) -> list[Cuts]:
 
 def representative(cuts: Cuts, hosts: Sequence[str]) -> Cuts:
     """Return the canonical form of a partition, which stays the same if hosts are swapped."""
-    renamings = (dict(zip(hosts, names, strict=True)) for names in permutations(hosts))
-    renamed = (sorted((name[a], name[b]) for a, b in cuts) for name in renamings)
-    return frozenset(min(renamed))
-
-
-def connected(cuts: Cuts, a: str, b: str) -> bool:
-    """Return True if packets can flow in both directions between hosts `a` and `b`."""
-    return (a, b) not in cuts and (b, a) not in cuts
+    equivalent_forms = []
+    for permuted_hosts in permutations(hosts):
+        new_name = dict(zip(hosts, permuted_hosts, strict=True))
+        renamed_cuts = [(new_name[sender], new_name[receiver]) for sender, receiver in cuts]
+        equivalent_forms.append(sorted(renamed_cuts))
+    return frozenset(min(equivalent_forms))

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import cache
 
 from faultline.cluster.faults.network.addresses import Coverage
-from faultline.cluster.faults.network.iptables_rules import affected_hosts, plan
+from faultline.cluster.faults.network.iptables_rules import plan
 from faultline.cluster.faults.network.partition_options import PartitionOptions, parse_partition
 from provision.agent.fault_records import Record
 from provision.agent.faults.interfaces import ListInterfaces
@@ -99,7 +99,7 @@ class BareHosts:
 
         tag = f"{len(self._faults):06x}"
         name = f"partition-{tag}"
-        for host in affected_hosts(self._inventory, spec):
+        for host in spec.affected_hosts(self._inventory):
             fault = plan(coverage, host, spec, name, tag, FAULT_SECONDS).fault
             with self.on(host.name):
                 record = _record(name, before=fault.prepare(self._folder))

@@ -14,9 +14,9 @@ from datetime import timedelta
 import pytest
 
 from cgroups import processes
-from faultline.cluster.faults.injection import FaultReport
+from faultline.cluster.faults.fault_report import FaultReport
 from faultline.cluster.faults.network.delay import choose_backend
-from faultline.cluster.faults.network.iptables_rules import PartitionSpec, affected_hosts
+from faultline.cluster.faults.network.partition_spec import PartitionSpec
 from faultline_common.reporting.result import Listener
 from provision.agent.fault_records import Records
 from provision.agent.faults.tc import LIMIT
@@ -84,7 +84,7 @@ def test_jitter_that_netem_would_clamp_is_applied_with_nfqueue(
     report = FaultReport(Listener(), {})
     with report.connect(cluster.inventory):
         spec = choose_backend(spec, report)
-    assert [host.name for host in affected_hosts(cluster.inventory, spec)] == [delaying_host]
+    assert [host.name for host in spec.affected_hosts(cluster.inventory)] == [delaying_host]
 
 
 def test_a_delay_affects_only_the_chosen_direction_and_port(without_netem: TestCluster) -> None:

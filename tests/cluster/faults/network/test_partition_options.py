@@ -10,7 +10,6 @@ import pytest
 
 import faultline
 from faultline.cluster.faults.network import reachability, topology
-from faultline.cluster.faults.network.iptables_rules import affected_hosts
 from faultline.cluster.faults.network.partition_options import PartitionOptions, parse_partition
 from faultline_common.reporting.exit_codes import UsageError
 from provision.inventory.schema import Inventory
@@ -130,7 +129,7 @@ def test_a_partition_installs_rules_only_on_the_hosts_that_need_them(
     inventory, options, expected
 ) -> None:
     """Packets are dropped by their receiver. Rate limits and --links apply at the sender."""
-    hosts = affected_hosts(inventory, parse_partition(inventory, PartitionOptions(**options))[0])
+    hosts = parse_partition(inventory, PartitionOptions(**options)).spec.affected_hosts(inventory)
     assert [host.name for host in hosts] == expected
 
 

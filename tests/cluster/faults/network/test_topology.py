@@ -14,6 +14,11 @@ THREE = ("h1", "h2", "h3")
 FIVE = ("a", "b", "c", "d", "e")
 
 
+def connected(cuts: topology.Cuts, a: str, b: str) -> bool:
+    """Return True if packets can flow in both directions between two hosts."""
+    return (a, b) not in cuts and (b, a) not in cuts
+
+
 def cuts(text: str) -> topology.Cuts:
     """Parse directed links that are written like "h1>h2 h2>h1"."""
     return frozenset((a, b) for a, b in (word.split(">") for word in text.split()))
@@ -45,14 +50,14 @@ def test_hosts_are_connected_only_within_their_group(hosts: list[str], data: st.
     cut = topology.groups(hosts, [[h for h in hosts if colour[h] == c] for c in range(3)])
     assert cut == {(b, a) for a, b in cut}
     for a, b in topology.pairs(hosts):
-        assert topology.connected(cut, a, b) == (colour[a] == colour[b])
+        assert connected(cut, a, b) == (colour[a] == colour[b])
 
 
 @pytest.mark.parametrize("count", range(3, 13))
 def test_each_host_in_a_ring_reaches_a_different_majority(count: int) -> None:
     hosts = [f"h{n}" for n in range(count)]
     cut = topology.ring(hosts)
-    reached = {frozenset(a for a in hosts if topology.connected(cut, a, b)) for b in hosts}
+    reached = {frozenset(a for a in hosts if connected(cut, a, b)) for b in hosts}
     assert sorted(map(len, reached))[:-1] == [count // 2 + 1] * (count - 1)
     assert len(reached) == count
 

@@ -1,0 +1,119 @@
+"""Heal one kind of fault before its deadline, as in `fab resume`, `fab start` or `--off`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from faultline.cluster.faults.fault_call import FaultCall
+from faultline.cluster.faults.fault_report import FaultReport, NoEffectError
+from faultline.cluster.faults.fault_results import Disappeared, EndedFault, HealResult
+from faultline.cluster.faults.kind import ANY, HOST, Kind
+from faultline.cluster.faults.targets import hosts_of, select
+from faultline_common.reporting.formats import format_list
+from faultline_common.reporting.result import Result
+from provision.agent.faults.engine import ActiveFault, EndFaults, Ending
+from provision.agent.programs.lifecycle import ALL_PROGRAMS
+from provision.inventory.schema import Host
+from provision.named_inventory import named_hosts
+
+
+@dataclass(frozen=True)
+class _Scope:
+    """Where to heal faults. If `process_names` is None, faults on any target are included."""
+
+    hosts: list[Host]
+    process_names: list[str] | None = None
+
+    def includes(self, fault: ActiveFault) -> bool:
+        return self.process_names is None or fault["target"] in self.process_names
+
+
+def end(call: FaultCall, kind: Kind, *other_kinds: Kind) -> Result[EndedFault]:
+    """Heal faults of the given kinds on the selected targets (default: all targets).
+
+    Each kind includes its variants, so `pause` also covers `pause-worker`.
+    """
+    report = FaultReport(call.listener, EndedFault(healed=[]))
+    scope = _select_scope(call, kind)
+    if call.dry_run:
+        host_names = format_list(host.name for host in scope.hosts)
+        report.say(f"Would heal {kind.name} faults on {host_names}.")
+        return report.result()
+
+    kind_names = kind.names + [name for other_kind in other_kinds for name in other_kind.names]
+    request = EndFaults(kinds=kind_names, targets=scope.process_names)
+    with report.connect(call.inventory, may_differ=True):
+        if call.host is None:
+            endings = report.end_faults_everywhere(request)
+        else:
+            endings = report.end_faults(scope.hosts, request)
+
+    report_vanished_faults(report, endings)
+    for host_name, ending in endings.items():
+        _report_healed_faults(report, host_name, ending)
+        _report_remaining_faults(report, host_name, ending, kind, scope)
+
+    if not report.answer["healed"] and not report.errors:
+        report.say(f"No matching {kind.name} fault is active, so there is nothing to heal.")
+    return report.result()
+
+
+def _select_scope(call: FaultCall, kind: Kind) -> _Scope:
+    """Return the hosts and processes that a healing command's options select."""
+    hosts = named_hosts(call.inventory, "--host", call.host)
+    options_name_process = bool(call.process) or call.worker is not None
+    kind_names_process = kind.program not in (ANY, HOST)
+    if not options_name_process and not kind_names_process:
+        return _Scope(hosts)
+
+    targets = select(call._replace(all=True), kind.program, with_extra=True).targets
+    return _Scope(hosts_of(targets), [target.name for target in targets])
+
+
+def _report_healed_faults(report: FaultReport[EndedFault], host_name: str, ending: Ending) -> None:
+    for fault in ending["ended"]:
+        report.answer["healed"].append(fault["id"])
+        report.say(f"{_label(host_name, fault)}: no longer {fault['text']}")
+
+
+def _report_remaining_faults(
+    report: FaultReport[EndedFault], host_name: str, ending: Ending, kind: Kind, scope: _Scope
+) -> None:
+    """Point out the other faults on a host that keep the targets from returning to normal."""
+    # A user who heals a fault that stops programs expects those programs to be running afterward.
+    has_programs_to_start = kind.effect == "stops" and bool(scope.process_names or ending["ended"])
+
+    for fault in ending["left"]:
+        is_power_cut = fault["keeps_down"] == ALL_PROGRAMS
+        if has_programs_to_start and is_power_cut:
+            report.fail(host_name, NoEffectError("The host is powered off. Run `fab power-on`."))
+        elif scope.includes(fault):
+            report.warn(
+                f"{_label(host_name, fault)} still has another fault ({fault['text']}). Run"
+                f" `fab heal --only {fault['id']}` to end it."
+            )
+
+
+def report_vanished_faults(
+    report: FaultReport[EndedFault] | FaultReport[HealResult], endings: Mapping[str, Ending]
+) -> None:
+    """Warn about the faults that did not need healing, because they had already disappeared."""
+    for host_name, ending in endings.items():
+        for fault in ending.get("vanished", ()):
+            reason = fault["vanished"]["reason"]
+            entry = Disappeared(id=fault["id"], host=host_name, reason=reason)
+            report.answer.setdefault("vanished", []).append(entry)
+
+            last_seen = fault["ended"] or fault["began"]
+            seconds_active = max(0, last_seen - fault["began"])
+            report.warn(
+                f"{host_name}: {fault['id']} ({fault['text']}) ended early, after"
+                f" {seconds_active:.0f} s, because {reason}."
+            )
+
+
+def _label(host_name: str, fault: ActiveFault) -> str:
+    """Name what a fault affects, such as "h1" or "h1 redis"."""
+    affects_whole_host = fault["target"] == fault["id"]
+    return host_name if affects_whole_host else f"{host_name} {fault['target']}"
