@@ -5,43 +5,77 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
+from collections.abc import Container, Mapping
 from contextlib import closing, suppress
-from typing import Any
+from typing import NamedTuple
 
 from faultline.cluster.jobs.progress.job_state import facts_of
 from faultline.cluster.jobs.progress.top_words import read_top_words
-from faultline.cluster.jobs.progress.worker_statistics import Batch
-from faultline.cluster.observe.cluster_status import compose, follow_snapshots
+from faultline.cluster.observe.cluster_status import Status, compose, follow_snapshots
 from faultline.cluster.observe.drift_explanation import explain
-from faultline.cluster.observe.timeline.timeline_chart import colour
-from faultline.cluster.runs.per_second import merged, percentiles
 from faultline.cluster.wc_client.job_hosts import HostError
 from faultline.cluster.wc_client.replica_drift import latest_repair_text
 from faultline.cluster.wc_client.replica_reader import ReplicaReader
 from faultline.cluster.wc_client.split_rows import SplitRows
+from faultline.dashboard.dashboard_status import (
+    ChartPoint,
+    DashboardStatus,
+    ReplicaTopWords,
+    SolutionTopWords,
+    chart_point,
+    fault_bands,
+    reader_of,
+    worker_lanes,
+)
 from faultline.dashboard.elections import Elections
 from faultline_common.reporting.output import with_program_name
 from provision.connect.contract import ConnectorError
+from provision.connect.hosts import split_results
 from provision.connect.rosters import InventoryMismatch
 from provision.inventory.schema import Host, Inventory
 from wc.protocol.replies import JobFacts, Snapshot
 
-SECONDS = 1.0
-#: How long a host can be silent before it is considered unreachable, and how long to wait before
-#: reconnecting to it.
-SILENCE_SECONDS, RETRY_SECONDS = 5.0, 2.0
+#: How often each host sends a snapshot.
+INTERVAL_SECONDS = 1.0
+#: How long a host can be silent before it is considered unreachable.
+SILENCE_SECONDS = 5.0
 #: The limit on silence with Raft or Sentinel, where a host may first have to look for the leader.
 SHARED_SILENCE_SECONDS = 30.0
 #: How long a host can take to send its first snapshot before it is considered unreachable.
 FIRST_SECONDS = 30.0
-#: How many chart points and log lines to keep.
-POINTS, LINES = 300, 200
-#: How many top words to show, and the maximum fraction of time to spend computing them.
-WORDS, WORDS_SHARE = 8, 0.05
-#: How many seconds of activity to show for each worker.
-LANE_SECONDS = 15
+#: How long to wait before reconnecting to a host.
+RETRY_SECONDS = 2.0
+KEPT_POINTS = 300
+KEPT_LOG_LINES = 200
+#: How many job states to keep for each host. They reach back as far as a host may be silent.
+KEPT_JOB_STATES = round(SILENCE_SECONDS / INTERVAL_SECONDS) + 1
+#: How many of the most frequent words to show.
+TOP_WORDS = 8
+#: The maximum fraction of time to spend computing those words.
+TOP_WORDS_TIME_SHARE = 0.05
 #: How many boxes to draw for each replica, at most.
-BOXES = 90
+MAX_BOXES = 90
+
+
+class _Reply(NamedTuple):
+    """A host's snapshot or the reason why there is none, and the monotonic time of its arrival."""
+
+    at: float
+    answer: Snapshot | HostError
+
+
+class _JobReport(NamedTuple):
+    """The state of a job on one host, and the monotonic time of its arrival."""
+
+    at: float
+    job: JobFacts
+
+
+class _CountsVersion(NamedTuple):
+    """A job's name and its replicas' digests. The counts cannot change unless these do."""
+
+    job: str = ""
+    digests: str = ""
 
 
 class Collector:
@@ -49,28 +83,32 @@ class Collector:
 
     def __init__(self, inventory: Inventory) -> None:
         self.inventory = inventory
-        self._latest: dict[str, tuple[float, Snapshot | HostError]] = {}
-        #: Each host's recent job states, with the time.monotonic() at which they arrived.
-        self._jobs = {
-            host.name: deque[tuple[float, JobFacts]](maxlen=round(SILENCE_SECONDS / SECONDS) + 1)
-            for host in inventory.hosts
-        }
-        self._log: deque[str] = deque(maxlen=LINES)
         #: The chart points for the last few minutes.
-        self.points: deque[dict[str, Any]] = deque(maxlen=POINTS)
-        self._is_raft = bool(inventory.replicas) and inventory.redis.replication == "raft"
-        self._elections = Elections()
-        self._started, self._closed = time.monotonic(), threading.Event()
-        self._cluster = ReplicaReader(inventory, may_only_run=True)
-        self._counts = ("", "")  # the latest job's name and replica digests
-        self._top: dict[str, Any] = {}
-        self._split_rows, self._composing = SplitRows(BOXES), threading.Lock()
+        self.points: deque[ChartPoint] = deque(maxlen=KEPT_POINTS)
         #: The word that the user wants to see counted on each replica, if any.
         self.chosen_word: str | None = None
-        self._frequent_word = "the"
         #: When an event was last sent to a browser, according to time.monotonic().
         self.viewed_at = -SILENCE_SECONDS
-        threading.Thread(target=self._follow_words, daemon=True).start()
+
+        self._started_at = time.monotonic()
+        self._closed = threading.Event()
+        self._cluster = ReplicaReader(inventory, may_only_run=True)
+        self._split_rows = SplitRows(MAX_BOXES)
+        self._compose_lock = threading.Lock()
+
+        self._latest_replies: dict[str, _Reply] = {}
+        self._job_reports = {
+            host.name: deque[_JobReport](maxlen=KEPT_JOB_STATES) for host in inventory.hosts
+        }
+        self._log: deque[str] = deque(maxlen=KEPT_LOG_LINES)
+        self._is_raft = bool(inventory.replicas) and inventory.redis.replication == "raft"
+        self._elections = Elections()
+
+        self._counts_version = _CountsVersion()
+        self._top_words: ReplicaTopWords | SolutionTopWords | None = None
+        self._frequent_word = "the"
+
+        threading.Thread(target=self._follow_top_words, daemon=True).start()
         for host in inventory.hosts:
             threading.Thread(target=self._follow, args=(host,), daemon=True).start()
 
@@ -83,199 +121,243 @@ class Collector:
         """The word that is counted on each replica."""
         return self._frequent_word if self.chosen_word is None else self.chosen_word
 
+    # The background threads.
+
     def _follow(self, host: Host) -> None:
+        """Receive a host's snapshots until the collector is closed, reconnecting as needed."""
         while not self._closed.is_set():
             try:
-                if self._follow_word(host, self.word):
+                word_has_changed = self._receive_snapshots(host, self.word)
+                if word_has_changed:
                     continue
                 reason = "The monitoring process exited."
             except (ConnectorError, InventoryMismatch) as error:
                 reason = str(error)
-            self._latest[host.name] = time.monotonic(), HostError(host.name, reason)
+
+            self._latest_replies[host.name] = _Reply(time.monotonic(), HostError(host.name, reason))
             self._closed.wait(RETRY_SECONDS)
 
-    def _follow_word(self, host: Host, word: str) -> bool:
-        """Receive a host's snapshots until they stop. Returns True if the word changed first."""
+    def _receive_snapshots(self, host: Host, word: str) -> bool:
+        """Receive a host's snapshots until they stop. Return True if the word changed first."""
         connector = self._cluster.connector(host)
-        with closing(follow_snapshots(connector, self.inventory, SECONDS, word)) as answers:
-            for answer in answers:
-                self.receive(host.name, answer)
+        snapshots = follow_snapshots(connector, self.inventory, INTERVAL_SECONDS, word)
+        with closing(snapshots):
+            for snapshot in snapshots:
+                self.receive(host.name, snapshot)
                 if word != self.word:
                     return True
         return False
 
-    def receive(self, host: str, answer: Snapshot) -> None:
-        """Take note of a host's newest snapshot."""
+    def receive(self, host: str, snapshot: Snapshot) -> None:
+        """Record a host's newest snapshot."""
         now = time.monotonic()
-        self._log.extend(f"{host} {line}" for line in answer["log"])
-        if job := answer["state"]["job"]:
-            self._jobs[host].append((now, job))
-        server = answer["state"]["redis"]
+        self._log.extend(f"{host} {line}" for line in snapshot["log"])
+
+        if job := snapshot["state"]["job"]:
+            self._job_reports[host].append(_JobReport(now, job))
+
+        server = snapshot["state"]["redis"]
         if server and (raft := server.get("raft")):
             self._elections.observe(host, raft["leader"], raft["term"])
-        self._latest[host] = now, answer
 
-    def _follow_words(self) -> None:
+        self._latest_replies[host] = _Reply(now, snapshot)
+
+    def _follow_top_words(self) -> None:
         """While the dashboard is open in a browser, keep the most frequent words up to date."""
-        asked, pause = ("", ""), SECONDS
+        version_shown = _CountsVersion()
+        pause = INTERVAL_SECONDS
         while not self._closed.wait(pause):
-            (job, _), begun = (wanted := self._counts), time.monotonic()
-            is_viewed = begun - self.viewed_at < SILENCE_SECONDS
-            if job and wanted != asked and is_viewed and self.inventory.replicas:
+            version = self._counts_version
+            began = time.monotonic()
+            is_viewed = began - self.viewed_at < SILENCE_SECONDS
+            has_new_counts = version.job and version != version_shown
+            if is_viewed and has_new_counts and self.inventory.replicas:
                 with suppress(HostError, InventoryMismatch):
-                    top, asked = read_top_words(self._cluster, job, WORDS), wanted
-                    self._top = {**top, "at": time.time()}
-                    if (words := dict(top["words"])) and self._frequent_word not in words:
-                        self._frequent_word = next(iter(words))
-            pause = max(SECONDS, (time.monotonic() - begun) / WORDS_SHARE)
+                    self._read_top_words(version.job)
+                    version_shown = version
 
-    def snapshot(self) -> dict[str, Any]:
-        """Return the same data as `fab status --json`, plus extra keys for the dashboard.
+            seconds_spent = time.monotonic() - began
+            pause = max(INTERVAL_SECONDS, seconds_spent / TOP_WORDS_TIME_SHARE)
 
-        - "at": the current time, in seconds since the epoch.
-        - "figures": the newest chart point.
-        - "log": the most recent log lines.
-        - "top": the job's most frequent words according to one replica, or None. Its "at" is when
-          they were read.
-        - "word", "counts": a word, and its count in each replica's row of splits, or None if that
-          is not known yet. Map-reduce jobs and hosts that run an older version have no counts.
-        - "ages": how many seconds ago each host sent its snapshot.
-        - "pending": the hosts whose state is unknown, because the dashboard has only just started.
-        - "explanation", "latest_repair": sentences about the replicas.
-        - "lanes": each worker's recent activity.
-        - "bands": recent faults.
-        - "raft": the leader and the elections (see `Elections.summary`), or None without Raft.
-        """
+    def _read_top_words(self, job: str) -> None:
+        """Fetch a job's most frequent words, and make sure that the default word is among them."""
+        top = read_top_words(self._cluster, job, TOP_WORDS)
+        self._top_words = ReplicaTopWords(**top, at=time.time())
+
+        words = [word for word, _ in top["words"]]
+        if words and self._frequent_word not in words:
+            self._frequent_word = words[0]
+
+    # Combining what the threads have received.
+
+    def snapshot(self) -> DashboardStatus:
+        """Combine the hosts' latest snapshots into a status, and add a point to the charts."""
         now = time.monotonic()
+        received = dict(self._latest_replies)  # the threads keep updating the original
+        replies = self._current_replies(received, now)
+        ages = {host: now - reply.at for host, reply in replies.items()}
+        late_hosts = {host for host, age in ages.items() if age > SILENCE_SECONDS}
+
+        answers = self._comparable_answers(replies, now)
+        with self._compose_lock:  # requests to /metrics arrive in other threads
+            status = compose(self.inventory, answers, self._split_rows, late_hosts)
+
+        word = self.word
+        snapshots, _ = split_results(answers)
+        job_by_host = _job_by_host(status, snapshots)
+        point = self._add_point(status, snapshots, late_hosts)
+        self._track_counts(status, job_by_host, point["at"])
+
+        return DashboardStatus(
+            **status,
+            ages=ages,
+            word=word,
+            pending=self._pending_hosts(received, now),
+            explanation=with_program_name(explain(status)),
+            latest_repair=latest_repair_text(status["job"]["copies"]) if status["job"] else "",
+            at=point["at"],
+            figures=point,
+            log=list(self._log),
+            raft=self._elections.summary() if self._is_raft else None,
+            top=self._top_words_of(_job_name(status)),
+            counts=self._counts_of(word, status, job_by_host),
+            lanes=worker_lanes(snapshots),
+            bands=fault_bands(snapshots),
+        )
+
+    def _current_replies(self, received: Mapping[str, _Reply], now: float) -> dict[str, _Reply]:
+        """Return a reply for every host, with an error in place of a missing or outdated one."""
         is_shared = self.inventory.has_shared_replica
         max_silence = SHARED_SILENCE_SECONDS if is_shared else SILENCE_SECONDS
-        answers: dict[str, Any] = {}
-        oldest, ages, latest = now, {}, dict(self._latest)
+
+        replies = {}
         for host in self.inventory.hosts:
-            pending = HostError(host.name, "Waiting for the first response.")
-            last, answer = latest.get(host.name, (now, pending))
-            if now - last > max_silence:
-                answer = HostError(host.name, "The host is not responding.")
-            elif isinstance(answer, dict) and answer["state"]["job"]:
-                oldest = min(oldest, last)
-            answers[host.name], ages[host.name] = answer, now - last
-        answers = {name: self._as_of(oldest, name, answer) for name, answer in answers.items()}
-        late = {name for name, seconds in ages.items() if seconds > SILENCE_SECONDS}
-        with self._composing:  # requests to /metrics arrive in other threads
-            composed = compose(self.inventory, answers, self._split_rows, late)
-        status: dict[str, Any] = {**composed, "ages": ages, "word": self.word}
-        is_starting = now - self._started < FIRST_SECONDS
-        status["pending"] = [name for name in answers if is_starting and name not in latest]
-        status["explanation"] = with_program_name(explain(composed))
-        status["latest_repair"] = latest_repair_text((status["job"] or {}).get("copies", ()))
-        rows = [host["row"] for host in answers.values() if isinstance(host, dict) and host["row"]]
-        status["at"] = time.time()
-        status["figures"] = self._figures(status, rows)
-        status["log"] = list(self._log)
-        status["raft"] = self._elections.summary() if self._is_raft else None
-        job = status["figures"]["job"] or ""
-        self._counts = job, "".join(replica["digest"] for replica in status["replicas"].values())
-        hosts = {name: answer for name, answer in answers.items() if isinstance(answer, dict)}
-        jobs = facts_of(job, {name: host["state"] for name, host in hosts.items()})
-        for name, facts in reversed(jobs.items()):  # a solution's snapshots include its top words
-            if "solution" in facts and "dots" in facts:
-                basis = {key: status["replicas"][name][key] for key in ("applied", "digest")}
-                self._top = {**basis, "job": job, "host": name, "at": status["at"]}
-                self._top["words"] = facts["solution"]["top"]
-        status["top"] = self._top if self._top.get("job") == job else None
-        status["counts"] = {
-            name: facts["counts"].get(status["word"])
-            for name, facts in jobs.items()
-            if "counts" in facts
-        }
-        if is_shared:
-            self._use_same_reader(status)
-        return status | {"lanes": _lanes(hosts), "bands": _bands(hosts)}
+            reply = received.get(host.name)
+            if reply is None:
+                reply = _Reply(now, HostError(host.name, "Waiting for the first response."))
+            elif now - reply.at > max_silence:
+                reply = _Reply(reply.at, HostError(host.name, "The host is not responding."))
+            replies[host.name] = reply
+        return replies
 
-    def _use_same_reader(self, status: dict[str, Any]) -> None:
-        """Take a shared replica's word counts from the host that has reported its splits."""
-        replica = self.inventory.replicas[0].name
-        reader = _reader(status, replica)
-        self._cluster.reader = self.inventory.host(reader)
-        if reader in status["counts"]:
-            status["counts"][replica] = status["counts"][reader]
+    def _pending_hosts(self, heard_from: Container[str], now: float) -> list[str]:
+        """Return the hosts that still have time to send their first snapshot."""
+        if now - self._started_at >= FIRST_SECONDS:
+            return []
+        return [host.name for host in self.inventory.hosts if host.name not in heard_from]
 
-    def _as_of(self, moment: float, host: str, answer: Any) -> Any:
-        """Return a host's snapshot, with the splits that it had at ``moment`` as the earlier ones.
+    def _comparable_answers(
+        self, replies: Mapping[str, _Reply], now: float
+    ) -> dict[str, Snapshot | HostError]:
+        """Return the hosts' answers, with the splits that each had when the oldest one arrived.
 
         The other replicas are compared with those splits. If they were compared with the newest
         ones, a replica would seem to be missing splits whenever its snapshot is late.
         """
-        if not (isinstance(answer, dict) and (job := answer["state"]["job"]) and "dots" in job):
-            return answer
-        past = [
-            one.get("earlier_dots") or one.get("dots")
-            for at, one in list(self._jobs[host])
-            if at <= moment + SECONDS / 2 and one["name"] == job["name"]
-        ]
-        dots = past[-1] if past else dict.fromkeys(job["dots"], "")
-        return answer | {"state": answer["state"] | {"job": job | {"earlier_dots": dots}}}
+        answers = {host: reply.answer for host, reply in replies.items()}
+        snapshots, _ = split_results(answers)
+        arrivals = [replies[host].at for host in snapshots if snapshots[host]["state"]["job"]]
+        oldest_arrival = min([now, *arrivals])
 
-    def _figures(self, status: dict[str, Any], rows: list[dict[str, Any]]) -> dict[str, Any]:
-        """Compute, store and return the next data point for the dashboard's charts.
+        for host, snapshot in snapshots.items():
+            answers[host] = self._with_earlier_splits(host, snapshot, oldest_arrival)
+        return answers
 
-        - "at", "job": the time and the job name.
-        - "applied", "missing": how many splits each reachable replica has applied, and how many it
-          is missing.
-        - "rate": splits per second, or None.
-        - "p50", "p99": latency over the last second in milliseconds, or None.
-        """
-        latency = merged(row.get("latency", {}).get("total", {}) for row in rows)
-        p50, p99 = percentiles(latency, (50.0, 99.0))
-        replicas = status["replicas"].items()
-        applied = {name: state["applied"] for name, state in replicas if state["reachable"]}
-        job = status["job"] or {}
-        # Use the union of all replicas, so that repairs don't inflate the rate.
-        counted = job.get("applied", 0)
+    def _with_earlier_splits(self, host: str, snapshot: Snapshot, moment: float) -> Snapshot:
+        """Return a copy of a snapshot whose `earlier_dots` are the host's splits at ``moment``."""
+        state = snapshot["state"]
+        job = state["job"]
+        if not job or "dots" not in job:
+            return snapshot
+
+        earlier_job = self._job_as_of(host, job["name"], moment)
+        if earlier_job:
+            earlier_dots = earlier_job.get("earlier_dots") or earlier_job.get("dots", {})
+        else:
+            earlier_dots = dict.fromkeys(job["dots"], "")  # the host had no splits yet
+
+        job = job | {"earlier_dots": earlier_dots}
+        return snapshot | {"state": state | {"job": job}}
+
+    def _job_as_of(self, host: str, name: str, moment: float) -> JobFacts | None:
+        """Return the last state of a job that a host had reported by about ``moment``."""
+        cutoff = moment + INTERVAL_SECONDS / 2
+        reports = list(self._job_reports[host])  # the host's thread keeps appending
+        for report in reversed(reports):
+            if report.at <= cutoff and report.job["name"] == name:
+                return report.job
+        return None
+
+    def _add_point(
+        self, status: Status, snapshots: Mapping[str, Snapshot], late_hosts: Container[str]
+    ) -> ChartPoint:
+        """Return the current chart point, and keep it unless the previous one is very recent."""
         previous = self.points[-1] if self.points else None
-        rate = None
-        ages = [status["ages"][_reader(status, name)] for name in applied]
-        is_current = any(age <= SILENCE_SECONDS for age in ages)
-        if previous and previous["job"] == job.get("name") and is_current:
-            increase = counted - previous["counted"]
-            rate = max(0.0, increase / max(0.1, status["at"] - previous["at"]))
-        figures = {
-            "at": status["at"],
-            "job": job.get("name"),
-            "applied": applied,
-            "rate": rate,
-            "counted": counted,
-        }
-        figures |= {"p50": p50, "p99": p99, "missing": job.get("missing", {})}
+        point = chart_point(status, snapshots.values(), late_hosts, previous)
+
         # Requests to /metrics also get here, and should not add extra points.
-        if not previous or status["at"] - previous["at"] >= SECONDS / 2:
-            self.points.append(figures)
-        return figures
+        if not previous or point["at"] - previous["at"] >= INTERVAL_SECONDS / 2:
+            self.points.append(point)
+        return point
+
+    def _track_counts(self, status: Status, job_by_host: Mapping[str, JobFacts], at: float) -> None:
+        """Tell the thread that reads the top words which counts to read, and from which host."""
+        digests = "".join(replica["digest"] for replica in status["replicas"].values())
+        self._counts_version = _CountsVersion(_job_name(status), digests)
+
+        if self.inventory.has_shared_replica:
+            reader = reader_of(status, self.inventory.replicas[0].name)
+            self._cluster.reader = self.inventory.host(reader)
+
+        # That thread has nothing to do for a solution, whose snapshots include its top words.
+        if top_words := _solution_top_words(status, job_by_host, at):
+            self._top_words = top_words
+
+    def _top_words_of(self, job: str) -> ReplicaTopWords | SolutionTopWords | None:
+        top_words = self._top_words
+        return top_words if top_words and top_words["job"] == job else None
+
+    def _counts_of(
+        self, word: str, status: Status, job_by_host: Mapping[str, JobFacts]
+    ) -> dict[str, int | None]:
+        """Return each replica's count of a word."""
+        counts = {}
+        for host, job in job_by_host.items():
+            if "counts" in job:
+                counts[host] = job["counts"].get(word)
+
+        # Take a shared replica's count from the host that has reported its splits.
+        if self.inventory.has_shared_replica:
+            replica = self.inventory.replicas[0].name
+            reader = reader_of(status, replica)
+            if reader in counts:
+                counts[replica] = counts[reader]
+        return counts
 
 
-def _reader(status: dict[str, Any], replica: str) -> str:
-    """Return the host whose snapshot describes a replica."""
-    return str(status["replicas"][replica].get("read_by", replica))
+def _job_name(status: Status) -> str:
+    return status["job"]["name"] if status["job"] else ""
 
 
-def _lanes(hosts: dict[str, Any]) -> dict[str, list[tuple[float, float, int]]]:
-    """Return each worker's recent batches across all jobs, as (start, end, splits) tuples."""
-    return {
-        f"{name} {worker}": [
-            (batch.ended - batch.seconds, batch.ended, batch.splits)
-            for batch in map(Batch._make, log)
-            if batch.ended > host["at"] - LANE_SECONDS
-        ]
-        for name, host in hosts.items()
-        for worker, log in (host["work"] or {}).items()
-    }
+def _job_by_host(status: Status, snapshots: Mapping[str, Snapshot]) -> dict[str, JobFacts]:
+    """Return the state of the latest job on each host that has it."""
+    states = {host: snapshot["state"] for host, snapshot in snapshots.items()}
+    return facts_of(_job_name(status), states)
 
 
-def _bands(hosts: dict[str, Any]) -> list[dict[str, Any]]:
-    """Return the recent faults on all hosts, deduplicated and tagged with a host and a color."""
-    by_id = {
-        fault["id"]: fault | {"host": name, "colour": colour(fault["fault"])}
-        for name, host in hosts.items()
-        for fault in host["past_faults"]
-    }
-    return list(by_id.values())
+def _solution_top_words(
+    status: Status, job_by_host: Mapping[str, JobFacts], at: float
+) -> SolutionTopWords | None:
+    """Return a solution's most frequent words, according to the first host that has sent them."""
+    for host, job in job_by_host.items():
+        if "solution" in job and "dots" in job:
+            replica = status["replicas"][host]
+            return SolutionTopWords(
+                applied=replica["applied"],
+                digest=replica["digest"],
+                job=job["name"],
+                host=host,
+                at=at,
+                words=job["solution"]["top"],
+            )
+    return None

@@ -5,10 +5,32 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from typing import Any
+from typing import TypedDict
 
-#: How many elections to keep.
-KEPT = 100
+KEPT_ELECTIONS = 100
+
+
+class Election(TypedDict):
+    """The start of a term in which a leader was seen."""
+
+    #: The Unix time at which the leader was first seen.
+    at: float
+    term: int
+    leader: str
+    #: The number of terms just before this one in which no leader was seen.
+    unseen: int
+
+
+class RaftSummary(TypedDict):
+    """The last known leader of a Raft cluster, and the elections so far."""
+
+    #: The leader's host, or "" if no leader has been seen.
+    leader: str
+    term: int
+    #: How many seconds ago the leader was last seen.
+    age: float
+    #: The elections, oldest first.
+    elections: list[Election]
 
 
 class Elections:
@@ -20,33 +42,38 @@ class Elections:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._terms: dict[str, int] = {}  # the term that each host reported last
-        self._leader, self._term, self._seen_at = "", 0, time.monotonic()
-        self._elections: deque[dict[str, Any]] = deque(maxlen=KEPT)
+        self._last_term_by_host: dict[str, int] = {}
+        self._leader = ""
+        self._term = 0
+        self._seen_at = time.monotonic()
+        self._elections: deque[Election] = deque(maxlen=KEPT_ELECTIONS)
 
     def observe(self, host: str, leader: str, term: int) -> None:
-        """Take note that ``host`` has found ``leader`` in charge of ``term``."""
+        """Record that ``host`` has found ``leader`` in charge of ``term``."""
         with self._lock:
-            if term < self._terms.get(host, 0):  # the Raft cluster has been recreated
-                self._terms, self._term = {}, 0
-            self._terms[host] = term
+            # A host's term only decreases if the Raft cluster has been recreated.
+            if term < self._last_term_by_host.get(host, 0):
+                self._last_term_by_host.clear()
+                self._term = 0
+            self._last_term_by_host[host] = term
+
             if term < self._term:  # a late snapshot
                 return
-            if 0 < self._term < term:
-                election = {"at": time.time(), "term": term, "leader": leader}
-                self._elections.append(election | {"unseen": term - self._term - 1})
-            self._leader, self._term, self._seen_at = leader, term, time.monotonic()
 
-    def summary(self) -> dict[str, Any]:
-        """Return the last known `leader` ("" if none) and `term`, and their `age` in seconds.
+            if self._term and term > self._term:
+                skipped_terms = term - self._term - 1
+                election = Election(at=time.time(), term=term, leader=leader, unseen=skipped_terms)
+                self._elections.append(election)
 
-        `elections` lists each `term` and its `leader`, oldest first. `at` is when that leader was
-        first seen, and `unseen` is the number of terms just before it in which none was seen.
-        """
+            self._leader = leader
+            self._term = term
+            self._seen_at = time.monotonic()
+
+    def summary(self) -> RaftSummary:
         with self._lock:
-            return {
-                "leader": self._leader,
-                "term": self._term,
-                "age": time.monotonic() - self._seen_at,
-                "elections": list(self._elections),
-            }
+            return RaftSummary(
+                leader=self._leader,
+                term=self._term,
+                age=time.monotonic() - self._seen_at,
+                elections=list(self._elections),
+            )

@@ -7,15 +7,17 @@ import html
 import json
 import secrets
 import shlex
+import socket
 import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import NotRequired, TypedDict
 from urllib.parse import quote, urlsplit
 
+import uvicorn
 from prometheus_client import CONTENT_TYPE_LATEST
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
@@ -27,51 +29,100 @@ from faultline.cluster.commands.option_types import flag
 from faultline.cluster.dispatch.command_line import parse
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults import registry
-from faultline.cluster.faults.kind import ANY, HOST
+from faultline.cluster.faults.kind import ANY, HOST, Effect, Kind
 from faultline.dashboard import metrics
-from faultline.dashboard.collector import SECONDS, Collector
+from faultline.dashboard.collector import INTERVAL_SECONDS, Collector
+from faultline.dashboard.dashboard_status import DashboardStatus
 from faultline.imports import PREAMBLE
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.output import ProgramName
+from provision.inventory.schema import Inventory
 from provision.inventory.units import listed
 
 #: Commands run in a subprocess, so the page shows the same output as a terminal would.
 PROGRAM = (sys.executable, "-P", "-c", f"{PREAMBLE} from faultline.__main__ import main; main()")
 PAGE = Path(__file__).with_name("page")
-KINDS = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
+MEDIA_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
 #: Buttons can only inject and heal faults, provision the hosts, start jobs and run read repair.
-COMMANDS = (*registry.COMMANDS, "provision", "start-job", "read-repair")
-#: The fault kinds, as sent to the page. Kinds with hitsAny get a button on every process.
-FAULTS = {
-    name: {key: getattr(kind, key) for key in ("effect", "ends", "lasts", "options", "names")}
-    | {"hitsAny": kind.program == ANY}
-    for name, kind in registry.KINDS.items()
-}
+ALLOWED_COMMANDS = (*registry.COMMANDS, "provision", "start-job", "read-repair")
 #: Allow only same-origin resources, plus the inline styles that the charts need.
-POLICY = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:"
+SECURITY_POLICY = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:"
 #: The maximum number of characters of command output to show on the page.
-SHOWN = 2000
+MAX_OUTPUT_LENGTH = 2000
 #: The maximum length of the word that the page can ask for, in characters.
-WORD_LENGTH = 200
+MAX_WORD_LENGTH = 200
 #: The names under which the dashboard can be reached.
-LOCAL = ("127.0.0.1", "localhost", "[::1]")
+LOCAL_NAMES = ("127.0.0.1", "localhost", "[::1]")
+#: How long before each full second to update the page. Every host should have reported by then.
+POLL_LEAD_SECONDS = 0.1
+#: How long to wait for open connections to finish at shutdown.
+SHUTDOWN_SECONDS = 5
 Handler = Callable[[Request], Awaitable[Response]]
+
+
+class FaultButton(TypedDict):
+    """A kind of fault, as it is sent to the page. See `Kind` for the first five keys."""
+
+    effect: Effect
+    ends: str
+    lasts: bool
+    options: str
+    names: list[str]
+    #: True if every process gets a button for this fault.
+    hitsAny: bool
+    #: True if every host gets a button for this fault.
+    hitsHost: NotRequired[bool]
+
+
+def _fault_button(kind: Kind) -> FaultButton:
+    return FaultButton(
+        effect=kind.effect,
+        ends=kind.ends,
+        lasts=kind.lasts,
+        options=kind.options,
+        names=kind.names,
+        hitsAny=kind.program == ANY,
+    )
+
+
+FAULTS = {name: _fault_button(kind) for name, kind in registry.KINDS.items()}
+
+
+def serve(
+    server_socket: socket.socket, inventory: Inventory, inventory_path: str | None, token: str
+) -> None:
+    """Monitor a cluster, and serve its dashboard on a listening socket until interrupted."""
+    collector = Collector(inventory)
+    dashboard = Dashboard(collector, token, inventory_path, should_exit=lambda: server.should_exit)
+    config = uvicorn.Config(
+        dashboard.app, log_level="warning", timeout_graceful_shutdown=SHUTDOWN_SECONDS
+    )
+    server = uvicorn.Server(config)
+
+    with closing(collector):
+        server.run(sockets=[server_socket])
 
 
 class Dashboard:
     """The dashboard web app for a single cluster.
 
-    ``path`` is the inventory path given on the command line. ``should_exit`` returns True once the
+    ``inventory_path`` is the path given on the command line. ``should_exit`` returns True once the
     server is shutting down, at which point the event streams are closed.
     """
 
     def __init__(
-        self, collector: Collector, token: str, path: str | None, should_exit: Callable[[], bool]
+        self,
+        collector: Collector,
+        token: str,
+        inventory_path: str | None,
+        should_exit: Callable[[], bool],
     ) -> None:
-        self._collector, self._token, self._path = collector, token, path
+        self._collector = collector
+        self._token = token
+        self._inventory_path = inventory_path
         self._should_exit = should_exit
+        self._status: DashboardStatus | None = None
         self._updated = asyncio.Event()
-        self._status: dict[str, Any] = {}
         self.app = Starlette(
             routes=[
                 self._route("/", self.page),
@@ -93,48 +144,59 @@ class Dashboard:
             polling.cancel()
 
     async def _poll(self) -> None:
+        """Update the status once per second, and wake the event streams to send it."""
         while True:
             self._status = await run_in_threadpool(self._collector.snapshot)
             self._updated.set()  # wakes every stream that is waiting now
             self._updated.clear()
-            # Wake up just before the next second, when every host should have sent its snapshot.
-            await asyncio.sleep(SECONDS - (time.time() + 0.1) % SECONDS)
+
+            seconds_into_interval = (time.time() + POLL_LEAD_SECONDS) % INTERVAL_SECONDS
+            await asyncio.sleep(INTERVAL_SECONDS - seconds_into_interval)
 
     def _route(self, path: str, handler: Handler, method: str = "GET") -> Route:
         """Return a route that checks a request's token and origin before handling it."""
 
-        async def checked(request: Request) -> Response:
+        async def check_and_handle(request: Request) -> Response:
             token = request.headers.get("x-token") or request.query_params.get("token", "")
-            if reason := refusal(self._token, token, request.headers):
-                return PlainTextResponse(f"{reason}\n", 403)
+            if reason := reason_to_refuse(self._token, token, request.headers):
+                return PlainTextResponse(f"{reason}\n", status_code=403)
             return await handler(request)
 
-        return Route(path, checked, methods=[method])
+        return Route(path, check_and_handle, methods=[method])
 
     async def page(self, request: Request) -> Response:
         """Serve the page or one of its static assets."""
         name = request.url.path.strip("/") or "index.html"
         if name == "plotly.js":
-            return Response(_plotly(), media_type=KINDS[".js"])
+            return Response(_plotly_source(), media_type=MEDIA_TYPES[".js"])
+
         file = PAGE / name
         if file.name not in {path.name for path in PAGE.iterdir()}:
-            return PlainTextResponse("Page not found.\n", 404)
-        # Asset requests need the token too, so insert it into the HTML.
+            return PlainTextResponse("Page not found.\n", status_code=404)
+
         text = file.read_text()
         if file.suffix == ".html":
-            # Show buttons only for the host-level faults that this cluster supports.
-            faults = FAULTS | {
-                name: FAULTS[name] | {"hitsHost": not kind.refusal(self._collector.inventory)}
-                for name, kind in registry.KINDS.items()
-                if kind.program == HOST
-            }
-            text = text.replace("FAULTS", html.escape(json.dumps(faults)))
-            text = text.replace("TOKEN", quote(self._token, safe=""))
-            text = text.replace("PROGRAM", ProgramName.name)
-        headers = {"content-security-policy": POLICY, "referrer-policy": "no-referrer"}
-        return Response(text, media_type=KINDS[file.suffix], headers=headers)
+            text = self._fill_placeholders(text)
+
+        headers = {"content-security-policy": SECURITY_POLICY, "referrer-policy": "no-referrer"}
+        return Response(text, media_type=MEDIA_TYPES[file.suffix], headers=headers)
+
+    def _fill_placeholders(self, page: str) -> str:
+        """Insert the fault kinds, the program's name, and the token that the assets need too."""
+        # Show buttons only for the host-level faults that this cluster supports.
+        faults = dict(FAULTS)
+        for name, kind in registry.KINDS.items():
+            if kind.program == HOST:
+                is_supported = not kind.refusal(self._collector.inventory)
+                faults[name] = FAULTS[name] | {"hitsHost": is_supported}
+
+        page = page.replace("FAULTS", html.escape(json.dumps(faults)))
+        page = page.replace("TOKEN", quote(self._token, safe=""))
+        return page.replace("PROGRAM", ProgramName.name)
 
     async def events(self, _: Request) -> Response:
+        """Stream server-sent events: first the charts' points so far, and then each new status."""
+
         async def stream() -> AsyncIterator[str]:
             yield f"event: points\ndata: {json.dumps(list(self._collector.points))}\n\n"
             while not self._should_exit():
@@ -155,8 +217,10 @@ class Dashboard:
         The request body is the word in UTF-8. An empty body selects a frequent word.
         """
         word = (await request.body()).decode(errors="replace")
-        if len(word) > WORD_LENGTH:
-            return PlainTextResponse(f"The word must be at most {WORD_LENGTH} characters.\n", 400)
+        if len(word) > MAX_WORD_LENGTH:
+            message = f"The word must be at most {MAX_WORD_LENGTH} characters.\n"
+            return PlainTextResponse(message, status_code=400)
+
         self._collector.chosen_word = word or None
         return Response(status_code=204)
 
@@ -167,48 +231,62 @@ class Dashboard:
         {"code": EXIT_CODE, "text": OUTPUT}.
         """
         try:
-            words = allowed(shlex.split((await request.json())["run"]))
+            body = await request.json()
+            arguments = validate_command(shlex.split(body["run"]))
         except (ValueError, KeyError, TypeError, AttributeError):
-            message = 'The request body must be JSON of the form {"run": "COMMAND"}.'
-            return JSONResponse({"code": 2, "text": message}, 400)
+            return _usage_error('The request body must be JSON of the form {"run": "COMMAND"}.')
         except UsageError as error:
-            return JSONResponse({"code": 2, "text": str(error)}, 400)
-        words += [f"--inventory={self._path}"] if self._path else []
+            return _usage_error(str(error))
+
+        if self._inventory_path:
+            arguments.append(f"--inventory={self._inventory_path}")
+
         process = await asyncio.create_subprocess_exec(
             *PROGRAM,
-            *words,
+            *arguments,
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
         )
-        out, _ = await process.communicate()
-        return JSONResponse({"code": process.returncode, "text": out.decode()[-SHOWN:]})
+        output, _ = await process.communicate()
+        end_of_output = output.decode()[-MAX_OUTPUT_LENGTH:]
+        return JSONResponse({"code": process.returncode, "text": end_of_output})
 
 
-def allowed(words: list[str]) -> list[str]:
-    """Validate a command sent by the page and normalize its options to `--name=value`.
+def _usage_error(message: str) -> Response:
+    """Refuse to run a command, with the exit code that `fab` has for a usage error."""
+    return JSONResponse({"code": 2, "text": message}, status_code=400)
 
-    Raises UsageError unless ``words`` is a single command from COMMANDS with valid options.
+
+def validate_command(words: list[str]) -> list[str]:
+    """Validate a command sent by the page, and return it with its options as `--name=value`.
+
+    Raises UsageError unless ``words`` is a single one of ALLOWED_COMMANDS with valid options.
     """
-    if not words or words[0] not in COMMANDS:
-        raise UsageError(f"The dashboard can only run these commands: {', '.join(COMMANDS)}.")
-    command, options = parse(words, CoreCluster.commands())
-    return [command.name] + [
-        flag(command.parameters[name]) + ("" if value is True else f"={item}")
-        for name, value in command.checked(options).items()  # rejects --inventory and --json
-        for item in listed(value, None)
-    ]
+    if not words or words[0] not in ALLOWED_COMMANDS:
+        names = ", ".join(ALLOWED_COMMANDS)
+        raise UsageError(f"The dashboard can only run these commands: {names}.")
+
+    command, raw_options = parse(words, CoreCluster.commands())
+    options = command.checked(raw_options)  # rejects --inventory and --json
+
+    arguments = [command.name]
+    for name, value in options.items():
+        option = flag(command.parameters[name])
+        for item in listed(value, None):  # an option may be repeated
+            arguments.append(option if value is True else f"{option}={item}")
+    return arguments
 
 
 @cache
-def _plotly() -> str:
+def _plotly_source() -> str:
     from plotly.offline import get_plotlyjs  # type: ignore[import-untyped]  # noqa: PLC0415
 
-    text: str = get_plotlyjs()
-    return text
+    source: str = get_plotlyjs()
+    return source
 
 
-def refusal(token: str, request_token: str, headers: Mapping[str, str]) -> str:
+def reason_to_refuse(token: str, request_token: str, headers: Mapping[str, str]) -> str:
     """Return the reason for rejecting a request, or an empty string if it is allowed.
 
     The server only listens on loopback, but any website open in the same browser could reach it
@@ -216,11 +294,14 @@ def refusal(token: str, request_token: str, headers: Mapping[str, str]) -> str:
     local name.
     """
     host = headers.get("host", "")
-    if host.rpartition(":")[0] not in LOCAL:
+    hostname, _, _ = host.rpartition(":")
+    if hostname not in LOCAL_NAMES:
         return "The dashboard is only available at 127.0.0.1 or localhost."
+
     origin = headers.get("origin")
     if origin is not None and urlsplit(origin).netloc != host:
         return "Cross-origin requests are not allowed."
+
     if not secrets.compare_digest(request_token.encode(), token.encode()):
         return "The token is missing or incorrect. Open the URL printed by `fab dashboard`."
     return ""

@@ -19,10 +19,11 @@ STATUS = {
     "faults": [{"host": "h1", "target": "worker-0", "fault": "slow-worker", "seconds_left": 7.5}],
     "replicas": {
         "h1": {"reachable": True, "applied": 3, "missing": 4, "redis": {"memory": 1000}},
-        "h2": {"reachable": False, "applied": 0, "redis": None},
+        "h2": {"reachable": False, "applied": 0, "missing": None, "redis": None},
     },
     "workers": [{"host": "h1", "name": "w", "splits": 2, "speed": 9.0, "cpu": 50, "memory": 7}],
     "converged": False,
+    "pending": [],
     "job": {"name": "books", "applied": 3, "dead": {}, "total": None},
     "figures": {"p50": 2.0, "p99": None},
 }

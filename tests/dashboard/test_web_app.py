@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from faultline.dashboard.web_app import allowed, refusal
+from faultline.dashboard.web_app import reason_to_refuse, validate_command
 from faultline_common.reporting.exit_codes import UsageError
 
 TOKEN = "a-token-of-some-length"
@@ -29,7 +29,7 @@ PAGE = {"host": "127.0.0.1:8787"}
 def test_a_request_is_accepted_only_with_the_token_and_a_local_origin(
     given: str, headers: dict[str, str], reason: str
 ) -> None:
-    message = refusal(TOKEN, given, headers)
+    message = reason_to_refuse(TOKEN, given, headers)
     assert reason in message
     assert bool(message) == bool(reason)
 
@@ -56,6 +56,6 @@ def test_a_command_line_is_accepted_only_if_it_is_a_single_allowed_command(
 ) -> None:
     if expected is None:
         with pytest.raises(UsageError):
-            allowed(typed.split())
+            validate_command(typed.split())
     else:
-        assert sorted(allowed(typed.split())) == sorted(expected)
+        assert sorted(validate_command(typed.split())) == sorted(expected)

@@ -1,0 +1,171 @@
+"""The status that the dashboard sends to its page: that of `fab status`, plus data for charts."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Container, Iterable, Mapping
+from typing import Any, NamedTuple, TypedDict
+
+from faultline.cluster.jobs.progress.worker_statistics import Batch
+from faultline.cluster.observe.cluster_status import Status
+from faultline.cluster.observe.timeline.timeline_chart import colour
+from faultline.cluster.runs.per_second import merged, percentiles
+from faultline.dashboard.elections import RaftSummary
+from wc.protocol.replies import Snapshot, TopWords
+
+#: How many seconds of activity to show for each worker.
+LANE_SECONDS = 15
+#: Rates are averaged over at least this many seconds, however close together two points are.
+MIN_RATE_SECONDS = 0.1
+#: A recent fault as its host recorded it, with the `host` and the `colour` of its band in a chart.
+FaultBand = dict[str, Any]
+
+
+class ChartPoint(TypedDict):
+    """The values of the dashboard's charts at one moment."""
+
+    #: The Unix time.
+    at: float
+    #: The name of the latest job.
+    job: str | None
+    #: How many splits each reachable replica has applied.
+    applied: dict[str, int]
+    #: The number of splits counted per second since the previous point, or None if it is unknown.
+    rate: float | None
+    #: How many splits the replicas have between them. Repairs do not inflate this number.
+    counted: int
+    #: Percentiles of the latency over the last second, in milliseconds.
+    p50: float | None
+    p99: float | None
+    #: How many splits each reachable replica is missing.
+    missing: dict[str, int]
+
+
+class ReplicaTopWords(TopWords):
+    """A job's most frequent words, as read from one replica at the Unix time ``at``."""
+
+    at: float
+
+
+class SolutionTopWords(TypedDict):
+    """A job's most frequent words, as a solution's host reported them at the Unix time ``at``."""
+
+    applied: int
+    digest: str
+    job: str
+    host: str
+    at: float
+    words: list[tuple[str, int]]
+
+
+class LaneBar(NamedTuple):
+    """A batch of splits that a worker has counted. The times are Unix times."""
+
+    start: float
+    end: float
+    splits: int
+
+
+class DashboardStatus(Status):
+    """The cluster's status, with everything else that the page shows."""
+
+    #: How many seconds ago each host sent its snapshot.
+    ages: dict[str, float]
+    #: The word that is counted on each replica.
+    word: str
+    #: The hosts whose state is unknown, because the dashboard has only just started.
+    pending: list[str]
+    #: Sentences about the replicas.
+    explanation: str
+    latest_repair: str
+    #: The current Unix time.
+    at: float
+    #: The newest chart point.
+    figures: ChartPoint
+    #: The most recent log lines.
+    log: list[str]
+    #: The leader and the elections, or None without Raft.
+    raft: RaftSummary | None
+    #: The job's most frequent words according to one replica, or None.
+    top: ReplicaTopWords | SolutionTopWords | None
+    #: The count of `word` in each replica's row of splits, or None if that is not known yet.
+    #: Map-reduce jobs and hosts that run an older version have no counts.
+    counts: dict[str, int | None]
+    #: Each worker's recent activity.
+    lanes: dict[str, list[LaneBar]]
+    #: The recent faults.
+    bands: list[FaultBand]
+
+
+def reader_of(status: Status, replica: str) -> str:
+    """Return the host whose snapshot describes a replica."""
+    return status["replicas"][replica].get("read_by", replica)
+
+
+def chart_point(
+    status: Status,
+    snapshots: Iterable[Snapshot],
+    late_hosts: Container[str],
+    previous: ChartPoint | None,
+) -> ChartPoint:
+    """Return the chart point that follows ``previous``.
+
+    It has no rate if the job has changed, or if all the replicas were read by ``late_hosts``.
+    """
+    job = status["job"]
+    replicas = status["replicas"]
+    reachable = [name for name, replica in replicas.items() if replica["reachable"]]
+    p50, p99 = percentiles(merged(map(_latency_histogram, snapshots)), (50.0, 99.0))
+    point = ChartPoint(
+        at=time.time(),
+        job=job["name"] if job else None,
+        applied={name: replicas[name]["applied"] for name in reachable},
+        rate=None,
+        counted=job["applied"] if job else 0,
+        p50=p50,
+        p99=p99,
+        missing=job["missing"] if job else {},
+    )
+
+    is_current = any(reader_of(status, name) not in late_hosts for name in reachable)
+    if previous and previous["job"] == point["job"] and is_current:
+        point["rate"] = _splits_per_second(previous, point)
+    return point
+
+
+def _latency_histogram(snapshot: Snapshot) -> dict[str, int]:
+    """Return the latencies in a host's latest measurement. Only a stream has any."""
+    measurement = snapshot["row"] or {}
+    histogram: dict[str, int] = measurement.get("latency", {}).get("total", {})
+    return histogram
+
+
+def _splits_per_second(earlier: ChartPoint, later: ChartPoint) -> float:
+    increase = later["counted"] - earlier["counted"]
+    seconds = max(MIN_RATE_SECONDS, later["at"] - earlier["at"])
+    return max(0.0, increase / seconds)
+
+
+def worker_lanes(snapshots: Mapping[str, Snapshot]) -> dict[str, list[LaneBar]]:
+    """Return each worker's recent batches across all jobs, under a key such as "h1 worker-0"."""
+    lanes = {}
+    for host, snapshot in snapshots.items():
+        since = snapshot["at"] - LANE_SECONDS
+        logs = snapshot["work"] or {}
+        for worker, log in logs.items():
+            batches = [Batch(*row) for row in log]
+            lanes[f"{host} {worker}"] = [
+                LaneBar(start=batch.ended - batch.seconds, end=batch.ended, splits=batch.splits)
+                for batch in batches
+                if batch.ended > since
+            ]
+    return lanes
+
+
+def fault_bands(snapshots: Mapping[str, Snapshot]) -> list[FaultBand]:
+    """Return a band for each recent fault. A fault that is on several hosts has only one."""
+    bands_by_id = {}
+    for host, snapshot in snapshots.items():
+        for fault in snapshot["past_faults"]:
+            bands_by_id[fault["id"]] = {**fault, "host": host, "colour": colour(fault["fault"])}
+    return list(bands_by_id.values())
