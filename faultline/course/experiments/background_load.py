@@ -1,7 +1,7 @@
 """Measure how much CPU time other programs use while an experiment runs.
 
 The experiment consists of this process, the daemons it starts and all their descendants (see
-`_ours`). When a process exits, its CPU time is charged to its parent.
+`_our_pids`). When a process exits, its CPU time is charged to its parent.
 
 Background load is the CPU time of all other processes plus hypervisor steal time. We cannot always
 measure it directly. In a container, other processes are hidden. If we are restricted to certain
@@ -17,9 +17,9 @@ import re
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
+from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from typing import NamedTuple
 
 import psutil
 
@@ -27,10 +27,24 @@ from faultline.cluster.dispatch.command_process import server_label
 
 #: The kernel's CPU accounting is too coarse to measure anything shorter than this.
 MIN_SECONDS = 0.1
+INIT_PID = 1
 
 
-class _Process(NamedTuple):
-    """A snapshot of a process. The CPU seconds in ``by_children`` are those of exited children."""
+@dataclass(frozen=True)
+class _CpuTime:
+    """The CPU seconds used by a process itself, and by its children that have exited."""
+
+    itself: float
+    children: float
+
+    @property
+    def total(self) -> float:
+        return self.itself + self.children
+
+
+@dataclass(frozen=True)
+class _Process:
+    """A snapshot of a process."""
 
     identity: psutil.Process  # unlike a PID, this is never reused
     started: float
@@ -38,14 +52,20 @@ class _Process(NamedTuple):
     user: int
     command: str
     is_kernel: bool
-    by_itself: float
-    by_children: float
+    cpu: _CpuTime
+
+    def is_fork_of(self, original: _Process) -> bool:
+        """Return whether this is ``original``, or a younger process that looks the same."""
+        looks_the_same = self.user == original.user and self.command == original.command
+        return looks_the_same and self.started >= original.started
 
 
+#: Snapshots of processes, by PID.
 Processes = Mapping[int, _Process]
 
 
-class _Reading(NamedTuple):
+@dataclass(frozen=True)
+class _Reading:
     """A snapshot of CPU usage, taken at the monotonic time ``at``.
 
     ``idle`` and ``stolen`` are in seconds, summed over the cores available to us. ``sees_all`` is
@@ -58,6 +78,10 @@ class _Reading(NamedTuple):
     stolen: float
     processes: Processes
     sees_all: bool
+
+    def capacity_since(self, earlier: _Reading) -> float:
+        """Return the CPU seconds that our cores have had to offer since an earlier reading."""
+        return (self.at - earlier.at) * self.cores
 
 
 @cache
@@ -75,19 +99,24 @@ class Meter:
     def __init__(self, cluster: str) -> None:
         open_proc()
         self._cluster = cluster
-        self._since: tuple[_Reading, float] | None = None
-        self._taken = self._available = 0.0
-        self.estimates = False
-        """True if the load has had to be estimated from idle time."""
+        self._first_reading: _Reading | None = None  # None while the meter is off
+        self._switched_on_at = 0.0
+        self._background_seconds = 0.0
+        self._capacity_seconds = 0.0
+        #: True if the load has had to be estimated from idle time.
+        self.has_estimated = False
 
     @property
     def share(self) -> float:
         """The fraction of CPU time that other programs used during the last measurement."""
-        return round(self._taken / self._available, 3) if self._taken >= MIN_SECONDS else 0.0
+        if self._background_seconds < MIN_SECONDS:
+            return 0.0
+        return round(self._background_seconds / self._capacity_seconds, 3)
 
     def measuring(self) -> AbstractContextManager[None]:
         """Reset the meter and measure for the duration of a `with` block."""
-        self._taken = self._available = 0.0
+        self._background_seconds = 0.0
+        self._capacity_seconds = 0.0
         return self._switched(on=True)
 
     def paused(self) -> AbstractContextManager[None]:
@@ -100,7 +129,7 @@ class Meter:
 
     @contextmanager
     def _switched(self, *, on: bool) -> Iterator[None]:
-        was_on = self._since is not None
+        was_on = self._first_reading is not None
         self._switch(on=on)
         try:
             yield
@@ -108,66 +137,115 @@ class Meter:
             self._switch(on=was_on)
 
     def _switch(self, *, on: bool) -> None:
-        if on and not self._since:
-            self._since = _read(), time.monotonic()
-        elif self._since and not on:
-            (before, began), self._since = self._since, None
-            if time.monotonic() - began >= MIN_SECONDS:
-                after = _read()
-                self._taken += _taken(before, after, self._cluster)
-                self.estimates |= not after.sees_all
-                self._available += (after.at - before.at) * after.cores
+        first_reading = self._first_reading
+        if on and not first_reading:
+            self._first_reading = _take_reading()
+            self._switched_on_at = time.monotonic()
+        elif first_reading and not on:
+            self._first_reading = None
+            if time.monotonic() - self._switched_on_at >= MIN_SECONDS:
+                self._add_period(first_reading, _take_reading())
+
+    def _add_period(self, before: _Reading, after: _Reading) -> None:
+        self._background_seconds += _background_seconds(before, after, self._cluster)
+        self._capacity_seconds += after.capacity_since(before)
+        if not after.sees_all:
+            self.has_estimated = True
 
 
-def _taken(before: _Reading, after: _Reading, cluster: str) -> float:
+@dataclass(frozen=True)
+class _Usage:
+    """The CPU seconds that the visible processes used in a period.
+
+    ``orphans`` is the time of exited orphans. They are probably ours, so ``others`` omits them.
+    """
+
+    ours: float
+    others: float
+    orphans: float
+
+
+def _background_seconds(before: _Reading, after: _Reading, cluster: str) -> float:
     """Return the CPU seconds that other programs used between two readings."""
-    used = _used(before.processes, after.processes)
-    itself = int(os.readlink(f"{open_proc()}/self"))
-    ours = _ours(after.processes, itself, cluster)
-    # The CPU time of our orphans is charged to the process that adopts them, usually init.
-    adopters = {1, *(after.processes[pid].parent for pid in ours - {itself})} - ours
-    own = sum(sum(used[pid]) for pid in ours)
+    usage = _usage(before.processes, after.processes, cluster)
     stolen = after.stolen - before.stolen
-    left = (after.at - before.at) * after.cores - own
+    not_used_by_us = after.capacity_since(before) - usage.ours
+
     if after.sees_all:
-        taken = stolen + sum(
-            by_itself + (0 if pid in adopters else by_children)
-            for pid, (by_itself, by_children) in used.items()
-            if pid not in ours
-        )
+        background = stolen + usage.others
     elif after.idle:
         idle = after.idle - before.idle
-        orphans = sum(used[pid][1] for pid in adopters & used.keys())
         # Linux samples each core once per tick, and a throttled worker runs until a tick stops it.
         # Work that alternates with idle time can therefore be overstated by up to 50%.
-        taken = max(stolen, left - idle - orphans - min(own, idle) / 2)
+        sampling_error = min(usage.ours, idle) / 2
+        unexplained = not_used_by_us - idle - usage.orphans - sampling_error
+        background = max(stolen, unexplained)
     else:  # some sandboxes show 0 for all times
-        taken = 0
-    return max(0, min(taken, left))
+        background = 0
+
+    return max(0, min(background, not_used_by_us))
 
 
-def _read() -> _Reading:
+def _usage(before: Processes, after: Processes, cluster: str) -> _Usage:
+    """Divide the CPU time between two readings among the experiment and the other programs."""
+    this_pid = int(os.readlink(f"{open_proc()}/self"))
+    our_pids = _our_pids(after, this_pid, cluster)
+
+    # The CPU time of our orphans is charged to the process that adopts them, usually init.
+    adopters = {after[pid].parent for pid in our_pids if pid != this_pid}
+    adopters.add(INIT_PID)
+
+    ours = 0.0
+    others = 0.0
+    orphans = 0.0
+    for pid, cpu in _cpu_time_between(before, after).items():
+        if pid in our_pids:
+            ours += cpu.total
+        elif pid in adopters:
+            others += cpu.itself
+            orphans += cpu.children
+        else:
+            others += cpu.total
+    return _Usage(ours, others, orphans)
+
+
+def _take_reading() -> _Reading:
+    processes = _visible_processes()
+
+    core_numbers = re.findall(r"cpu(\d+)", Path("/proc/stat").read_text())  # psutil omits them
+    times_by_core = dict(zip(map(int, core_numbers), psutil.cpu_times(percpu=True), strict=False))
+
+    # A container may list only its own cores, and may renumber them. Our affinity therefore only
+    # counts if it selects some of the listed cores.
+    allowed_cores = os.sched_getaffinity(0)
+    is_restricted = allowed_cores < set(times_by_core)
+    our_cores = allowed_cores if is_restricted else times_by_core.keys()
+
+    sees_kernel = any(process.is_kernel for process in processes.values())
+    core_times = [times_by_core[core] for core in our_cores]
+    return _Reading(
+        at=time.monotonic(),
+        cores=len(our_cores),
+        idle=sum(times.idle + times.iowait for times in core_times),
+        stolen=sum(times.steal for times in core_times),
+        processes=processes,
+        sees_all=sees_kernel and not is_restricted,
+    )
+
+
+def _visible_processes() -> Processes:
+    """Return a snapshot of every process that we can see, including those outside our namespace."""
+    usual_path = psutil.PROCFS_PATH
+    psutil.PROCFS_PATH = open_proc()
+
     processes = {}
-    usual, psutil.PROCFS_PATH = psutil.PROCFS_PATH, open_proc()
     try:
         for pid in psutil.pids():
             with suppress(psutil.Error):  # the process has exited or is hidden
                 processes[pid] = _snapshot(psutil.Process(pid))
     finally:
-        psutil.PROCFS_PATH = usual
-    online = re.findall(r"cpu(\d+)", Path("/proc/stat").read_text())  # psutil omits their numbers
-    times = dict(zip(map(int, online), psutil.cpu_times(percpu=True), strict=False))
-    allowed = os.sched_getaffinity(0)
-    # A container may list only its own cores, and may renumber them.
-    cores = [times[n] for n in allowed] if allowed < times.keys() else list(times.values())
-    return _Reading(
-        at=time.monotonic(),
-        cores=len(cores),
-        idle=sum(core.idle + core.iowait for core in cores),
-        stolen=sum(core.steal for core in cores),
-        processes=processes,
-        sees_all=len(cores) == len(times) and any(one.is_kernel for one in processes.values()),
-    )
+        psutil.PROCFS_PATH = usual_path
+    return processes
 
 
 def _snapshot(process: psutil.Process) -> _Process:
@@ -180,12 +258,14 @@ def _snapshot(process: psutil.Process) -> _Process:
         user=process.uids().real,
         command=" ".join(info["cmdline"] or ()),
         is_kernel=info["name"] == "kthreadd",  # the parent of all kernel threads
-        by_itself=times.user + times.system,
-        by_children=times.children_user + times.children_system,
+        cpu=_CpuTime(
+            itself=times.user + times.system,
+            children=times.children_user + times.children_system,
+        ),
     )
 
 
-def _ours(processes: Processes, itself: int, cluster: str) -> set[int]:
+def _our_pids(processes: Processes, this_pid: int, cluster: str) -> set[int]:
     """Return the PIDs of the following processes and their descendants.
 
     - This process and its forks, which have the same user and command line and are no older.
@@ -193,15 +273,16 @@ def _ours(processes: Processes, itself: int, cluster: str) -> set[int]:
     - The hosts' daemons, which have the cluster's directory in their command line.
     - Kernel threads, because they do our disk and network I/O.
     """
-    this, label = processes[itself], server_label()
+    this_process = processes[this_pid]
+    label = server_label()
+
     roots = set()
-    for pid, one in processes.items():
-        is_fork = (one.user, one.command) == (
-            this.user,
-            this.command,
-        ) and one.started >= this.started
-        if is_fork or one.command.endswith(label) or f"/{cluster}/" in one.command or one.is_kernel:
+    for pid, process in processes.items():
+        is_server = process.command.endswith(label)
+        is_daemon = f"/{cluster}/" in process.command
+        if process.is_fork_of(this_process) or is_server or is_daemon or process.is_kernel:
             roots.add(pid)
+
     return {pid for pid in processes if roots.intersection(_lineage(pid, processes))}
 
 
@@ -212,20 +293,37 @@ def _lineage(pid: int, processes: Processes) -> Iterator[int]:
         pid = processes[pid].parent
 
 
-def _used(before: Processes, after: Processes) -> dict[int, tuple[float, float]]:
-    """Return the CPU time that each process used between two readings, in seconds.
+def _cpu_time_between(before: Processes, after: Processes) -> dict[int, _CpuTime]:
+    """Return the CPU time that each process used between two readings, by PID."""
+    survivors = {
+        pid for pid in before if pid in after and before[pid].identity == after[pid].identity
+    }
+    earlier_child_seconds = _earlier_child_seconds(before, survivors)
 
-    Each PID maps to a pair: the time used by the process itself, and the time used by any children
-    that have exited.
+    used = {}
+    for pid, process in after.items():
+        if pid in survivors:
+            used[pid] = _CpuTime(
+                itself=process.cpu.itself - before[pid].cpu.itself,
+                children=max(0, process.cpu.children - earlier_child_seconds[pid]),
+            )
+        else:  # the process started after the first reading
+            used[pid] = process.cpu
+    return used
+
+
+def _earlier_child_seconds(before: Processes, survivors: set[int]) -> dict[int, float]:
+    """Return how much of each survivor's child time was used before the first reading.
+
+    When a process exits, all its time is charged to its parent, including the time that it had used
+    by the first reading.
     """
-    lasting = {pid for pid in before.keys() & after if before[pid].identity == after[pid].identity}
-    earlier = {pid: before[pid].by_children for pid in lasting}
-    # Exclude time used before the first reading, which is also charged to the parent on exit.
-    for pid in before.keys() - lasting:
-        if heir := next((one for one in _lineage(pid, before) if one in lasting), None):
-            earlier[heir] += before[pid].by_itself + before[pid].by_children
-    seconds = {}
-    for pid, now in after.items():
-        own = now.by_itself - (before[pid].by_itself if pid in lasting else 0)
-        seconds[pid] = own, max(0, now.by_children - earlier.get(pid, 0))
+    seconds = {pid: before[pid].cpu.children for pid in survivors}
+
+    exited = before.keys() - survivors
+    for pid in exited:
+        for ancestor in _lineage(pid, before):
+            if ancestor in survivors:
+                seconds[ancestor] += before[pid].cpu.total
+                break
     return seconds

@@ -12,17 +12,16 @@ import random
 import statistics
 import time
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from faultline.cluster.runs.this_machine import describe_machine
 from faultline.course.experiments.background_load import Meter
 from faultline.course.experiments.conclusions import answer, format_share
-from faultline.course.experiments.experiment_result import BUSY, ExperimentResult
+from faultline.course.experiments.experiment_result import BUSY_THRESHOLD, ExperimentResult, RunId
 from faultline.course.experiments.lab import FaultMissed, LabCluster
-from faultline.course.experiments.model import Experiment, Measure, groups
+from faultline.course.experiments.model import Experiment, Measure, arm_groups
 from faultline.course.experiments.old_results import is_older_wording
 from faultline.course.experiments.questions.lab4 import predates_raft
 from faultline.course.experiments.theory import agrees, explanation
@@ -33,15 +32,17 @@ from faultline_common.wording import sentence
 from provision import user_files
 
 #: The largest fraction of an experiment's runs that is repeated automatically.
-REPEATED_SHARE = 0.5
+MAX_REPEATED_SHARE = 0.5
 #: How long to wait for the load to drop before repeating runs, as a fraction of the time spent
 #: measuring.
-PATIENCE = 0.1
+PATIENCE_SHARE = 0.1
 #: The upper limit of that wait.
 PATIENCE_SECONDS = 15.0
 #: How long the load must stay low for the machine to be considered idle.
 QUIET_SECONDS = 1.0
+#: A function that shows a progress message.
 Show = Callable[[str], None]
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -61,27 +62,14 @@ class Plan:
 
     def accepts(self, result: ExperimentResult) -> bool:
         """Return whether a stored result was measured at least as thoroughly as requested."""
-        return not (
-            (result.quick and not self.quick)
-            or (self.chose_runs and result.runs < self.runs)
-            or (self.chose_seed and result.seed != self.seed)
-        )
+        has_less_input = result.quick and not self.quick
+        has_fewer_runs = self.chose_runs and result.runs < self.runs
+        has_other_seed = self.chose_seed and result.seed != self.seed
+        return not (has_less_input or has_fewer_runs or has_other_seed)
 
-
-def stored(folder: Path, name: str) -> ExperimentResult | None:
-    """Return the stored result of an experiment, if there is one."""
-    with suppress(FileNotFoundError):
-        return ExperimentResult.of(json.loads((folder / f"{name}.json").read_text()))
-    return None
-
-
-def answers(result: ExperimentResult, experiment: Experiment) -> bool:
-    """Return whether a stored result answers the experiment's question about the same code."""
-    if predates_raft(result):
-        return False
-    return (result.yes, result.code) == (experiment.yes, experiment.code) and (
-        result.question == experiment.question or is_older_wording(result.name, result.question)
-    )
+    def matches(self, result: ExperimentResult) -> bool:
+        """Return whether a stored result was measured with exactly these options."""
+        return result.quick == self.quick and result.runs == self.runs and result.seed == self.seed
 
 
 def run(experiment: Experiment, lab: LabCluster, plan: Plan, show: Show) -> ExperimentResult:
@@ -92,74 +80,224 @@ def run(experiment: Experiment, lab: LabCluster, plan: Plan, show: Show) -> Expe
 
     Raises CommandError if the experiment is invalid or a run fails.
     """
-    result = stored(plan.folder, experiment.name)
-    if (
-        not result
-        or (result.complete and not _is_worth_repeating(result))
-        or not answers(result, experiment)
-        or (result.quick, result.seed, result.runs) != (plan.quick, plan.seed, plan.runs)
-    ):
-        result = _new(experiment, plan)
+    result = load_result(plan.folder, experiment.name)
+    if not result or not _can_resume(result, experiment, plan):
+        result = _empty_result(experiment, plan)
+
     while True:
-        lab.scale = result.scale
-        lab.conditions.clear()
-        lab.explain("")
-        compared = groups(experiment.arms(lab))
-        arms = {label: measure for group in compared for label, measure in group.items()}
-        if len(arms) < 2:
-            raise UsageError(
-                f"The {experiment.name} experiment needs at least two arms to compare, but it has "
-                f"{len(arms)}."
-            )
-        result.base = {label: next(iter(group)) for group in compared for label in group}
-        result.figures = {label: result.figures.get(label, []) for label in arms}
-        result.others = {
-            label: result.others.get(label) or [None] * len(values)
-            for label, values in result.figures.items()
-        }
+        arms = _set_up_arms(experiment, lab, result)
         try:
-            _measure_and_repeat(result, arms, lab, plan.folder, show)
+            _Runner(result, arms, lab, plan.folder, show).run()
         except FaultMissed as missed:
             show(f"{experiment.name}: {missed} Retrying with more input.")
-            result = _new(experiment, plan, scale=2 * result.scale)
+            result = _empty_result(experiment, plan, scale=2 * result.scale)
         else:
             return result
 
 
-def _new(experiment: Experiment, plan: Plan, scale: int = 1) -> ExperimentResult:
+def _empty_result(experiment: Experiment, plan: Plan, scale: int = 1) -> ExperimentResult:
     return ExperimentResult(
-        experiment.name, experiment.lab, experiment.question, experiment.unit, plan.quick,
-        plan.seed, plan.runs, describe_machine(), yes=experiment.yes, speed_up=experiment.speed_up,
-        file=experiment.file, scale=scale, compared=False, code=experiment.code,
-    )  # fmt: skip
+        name=experiment.name,
+        lab=experiment.lab,
+        question=experiment.question,
+        unit=experiment.unit,
+        quick=plan.quick,
+        seed=plan.seed,
+        runs=plan.runs,
+        machine=describe_machine(),
+        yes=experiment.yes,
+        speed_up=experiment.speed_up,
+        file=experiment.file,
+        scale=scale,
+        compared=False,
+        code=experiment.code,
+    )
 
 
-def _measure_and_repeat(
-    result: ExperimentResult, arms: Mapping[str, Measure], lab: LabCluster, folder: Path, show: Show
-) -> None:
-    """Take all measurements, and repeat once any that a passing burst of load has skewed."""
-    began = time.monotonic()
-    _measure(result, arms, lab, folder, show)
-    is_mostly_busy = len(result.disturbed) > REPEATED_SHARE * result.done
-    if is_mostly_busy or not _is_worth_repeating(result):
-        return
+def _set_up_arms(
+    experiment: Experiment, lab: LabCluster, result: ExperimentResult
+) -> dict[str, Measure]:
+    """Return an experiment's arms by label, and give each one a place in ``result``.
 
-    patience = min(PATIENCE_SECONDS, PATIENCE * (time.monotonic() - began))
-    limit = format_duration(max(patience, QUIET_SECONDS))
-    show(f"{result.name}: waiting up to {limit} for background load to drop")
-    if _becomes_quiet(lab.meter, patience):
-        _measure(result, arms, lab, folder, show)
-
-
-def is_reusable(result: ExperimentResult, experiment: Experiment, plan: Plan, meter: Meter) -> bool:
-    """Return whether a report can use a stored result without measuring anything.
-
-    Runs that were skewed by background load are only repeated if the machine is quiet now.
-    Otherwise, resuming a report on a busy machine would start it from the beginning.
+    Raises UsageError if there are fewer than two.
     """
-    if not (result.complete and answers(result, experiment) and plan.accepts(result)):
-        return False
-    return not (_is_worth_repeating(result) and _becomes_quiet(meter, seconds=0))
+    lab.scale = result.scale
+    lab.conditions.clear()
+    lab.explain("")
+
+    arms: dict[str, Measure] = {}
+    baselines = {}
+    for group in arm_groups(experiment.arms(lab)):
+        arms.update(group)
+        labels = list(group)
+        for label in labels:
+            baselines[label] = labels[0]
+
+    if len(arms) < 2:
+        raise UsageError(
+            f"The {experiment.name} experiment needs at least two arms to compare, but it has "
+            f"{len(arms)}."
+        )
+
+    result.base = baselines
+    result.figures = {label: result.figures.get(label, []) for label in arms}
+    # Results from older versions have figures, but no background load to go with them.
+    result.others = {
+        label: result.others.get(label) or [None] * len(values)
+        for label, values in result.figures.items()
+    }
+    return arms
+
+
+@dataclass(frozen=True)
+class _Runner:
+    """Measures an experiment's ``arms``, and saves ``result`` in ``folder`` after each run."""
+
+    result: ExperimentResult
+    arms: Mapping[str, Measure]
+    lab: LabCluster
+    folder: Path
+    show: Show
+
+    def run(self) -> None:
+        """Take all measurements, and repeat once any that a passing burst of load has skewed."""
+        result = self.result
+        began = time.monotonic()
+        self._measure_outstanding_runs()
+
+        is_mostly_busy = len(result.disturbed_runs) > MAX_REPEATED_SHARE * result.completed_runs
+        if is_mostly_busy or not _is_worth_repeating(result):
+            return
+
+        seconds_spent = time.monotonic() - began
+        patience = min(PATIENCE_SECONDS, PATIENCE_SHARE * seconds_spent)
+        longest_wait = format_duration(max(patience, QUIET_SECONDS))
+        self.show(f"{result.name}: waiting up to {longest_wait} for background load to drop")
+        if _becomes_quiet(self.lab.meter, patience):
+            self._measure_outstanding_runs()
+
+    def _measure_outstanding_runs(self) -> None:
+        """Measure the missing runs or, if there are none, repeat those that load has skewed."""
+        result = self.result
+        began = time.monotonic()
+        repeats = result.disturbed_runs if result.is_complete else []
+        runs = self._schedule(repeats)
+        action = "repeating run" if repeats else "run"
+
+        for finished, run_id in enumerate(runs):
+            arm = result.arm_name(run_id.label)
+            message = f"{result.name}: {action} {run_id.round + 1} of {result.runs} ({arm})"
+            if finished:
+                seconds_each = (time.monotonic() - began) / finished
+                message += self._outlook(seconds_each * (len(runs) - finished))
+            self.show(message)
+
+            self._measure(run_id)
+            if repeats:
+                result.repeated += 1
+            if result.is_complete:
+                _add_theory(result, self.lab)
+            save(self.folder, result)
+
+    def _schedule(self, repeats: list[RunId]) -> list[RunId]:
+        """Return the missing runs and the ``repeats``, in the order in which to measure them."""
+        runs = []
+        for round_number in range(self.result.runs):
+            for label in _round_order(self.arms, self.result.seed, round_number):
+                run_id = RunId(round_number, label)
+                is_missing = round_number >= len(self.result.figures[label])
+                if is_missing or run_id in repeats:
+                    runs.append(run_id)
+        return runs
+
+    def _outlook(self, seconds_left: float) -> str:
+        """Return the end of a progress message: the time left, and the load if it is too high."""
+        text = f", about {format_duration(seconds_left)} left"
+        if self.lab.meter.share > BUSY_THRESHOLD:
+            text += f", {format_share(self.lab.meter.share)} background load"
+        return text
+
+    def _measure(self, run_id: RunId) -> None:
+        """Run an arm once, and record its figure together with what the lab observed."""
+        result = self.result
+        lab = self.lab
+        label = run_id.label
+
+        lab.effects.clear()
+        lab.compared = False
+        with lab.meter.measuring():
+            figure = float(self.arms[label]())
+
+        _replace_or_append(result.figures[label], run_id.round, figure)
+        _replace_or_append(result.others[label], run_id.round, lab.meter.share)
+        _replace_or_append(result.effects.setdefault(label, []), run_id.round, list(lab.effects))
+
+        result.compared |= lab.compared
+        result.estimated |= lab.meter.has_estimated
+        for condition in lab.conditions:
+            if condition not in result.conditions:
+                result.conditions.append(condition)
+        self._take_problems_and_charts(label)
+
+    def _take_problems_and_charts(self, label: str) -> None:
+        """Move the latest run's problems and charts from the lab to the result."""
+        result = self.result
+        lab = self.lab
+
+        if lab.wrong:
+            problems = " ".join(sentence(problem) for problem in lab.wrong)
+            result.wrong.append(f"{label}: {problems}")
+            lab.wrong.clear()
+
+        if lab.timeline:
+            arm_number = list(self.arms).index(label) + 1
+            file_name = f"{result.name}-{arm_number}.png"
+            (self.folder / file_name).write_bytes(lab.timeline)
+            result.timelines[label] = file_name
+            lab.timeline = b""
+
+        if lab.divergence:
+            result.divergence[label] = lab.divergence
+            lab.divergence = None
+
+
+def _replace_or_append(values: list[T], index: int, value: T) -> None:
+    if index < len(values):
+        values[index] = value
+    else:
+        values.append(value)
+
+
+def _round_order(arms: Iterable[str], seed: int, round_number: int) -> list[str]:
+    """Return the order in which to run an experiment's arms in one round.
+
+    The list is randomly rotated and possibly reversed, rather than shuffled. Adjacent arms often
+    use the same cluster settings, so keeping them together avoids slow reprovisioning.
+    """
+    rng = random.Random(f"{seed} {round_number}")  # noqa: S311 - must be reproducible
+    labels = list(arms)
+    start = rng.randrange(len(labels))
+    order = labels[start:] + labels[:start]
+
+    is_reversed = rng.choice((False, True))
+    if is_reversed:
+        order.reverse()
+    return order
+
+
+def _add_theory(result: ExperimentResult, lab: LabCluster) -> None:
+    """Add the predictions to a result. Raises UsageError if they refer to an unknown arm."""
+    medians = {label: statistics.median(values) for label, values in result.figures.items()}
+    expected = lab.expected(medians) if callable(lab.expected) else lab.expected
+
+    if unknown_arms := expected.keys() - medians.keys():
+        raise UsageError(
+            f"{result.name}: explain() refers to an unknown arm, {min(unknown_arms)!r}. The arms "
+            f"are {', '.join(medians)}."
+        )
+
+    result.why = lab.why
+    result.expected = dict(expected)
 
 
 def _is_worth_repeating(result: ExperimentResult) -> bool:
@@ -172,88 +310,53 @@ def _is_worth_repeating(result: ExperimentResult) -> bool:
 
 
 def _becomes_quiet(meter: Meter, seconds: float) -> bool:
+    """Wait up to ``seconds`` for the background load to drop, and return whether it did."""
     for _ in attempts(seconds, every=0):
         with meter.measuring():
             time.sleep(QUIET_SECONDS)
-        if meter.share <= BUSY:
+        if meter.share <= BUSY_THRESHOLD:
             return True
     return False
 
 
-def _measure(
-    result: ExperimentResult, arms: Mapping[str, Measure], lab: LabCluster, folder: Path, show: Show
-) -> None:
-    """Take an experiment's remaining measurements.
+# Stored results.
 
-    If the experiment is already complete, repeat the runs that were skewed by background load.
+
+def answers_question(result: ExperimentResult, experiment: Experiment) -> bool:
+    """Return whether a stored result answers the experiment's question about the same code."""
+    if predates_raft(result):
+        return False
+    if result.yes != experiment.yes or result.code != experiment.code:
+        return False
+    return result.question == experiment.question or is_older_wording(result.name, result.question)
+
+
+def _can_resume(result: ExperimentResult, experiment: Experiment, plan: Plan) -> bool:
+    """Return whether a stored result has runs left to measure, and fits what is asked for."""
+    has_runs_left = not result.is_complete or _is_worth_repeating(result)
+    return has_runs_left and answers_question(result, experiment) and plan.matches(result)
+
+
+def is_reusable(result: ExperimentResult, experiment: Experiment, plan: Plan, meter: Meter) -> bool:
+    """Return whether a report can use a stored result without measuring anything.
+
+    Runs that were skewed by background load are only repeated if the machine is quiet now.
+    Otherwise, resuming a report on a busy machine would start it from the beginning.
     """
-    began, again = time.monotonic(), result.disturbed if result.complete else []
-    order = [
-        (number, label)
-        for number in range(result.runs)
-        for label in _round_order(arms, result.seed, number)
-        if number >= len(result.figures[label]) or (number, label) in again
-    ]
-    for done, (number, label) in enumerate(order):
-        action = "repeating run" if again else "run"
-        text = f"{result.name}: {action} {number + 1} of {result.runs} ({result.arm_name(label)})"
-        if done:
-            seconds_each = (time.monotonic() - began) / done
-            text += f", about {format_duration(seconds_each * (len(order) - done))} left"
-            if lab.meter.share > BUSY:
-                text += f", {format_share(lab.meter.share)} background load"
-        show(text)
-        lab.effects.clear()
-        lab.compared = False
-        with lab.meter.measuring():
-            figure = float(arms[label]())
-        place = slice(number, number + 1)
-        result.figures[label][place] = [figure]
-        result.others[label][place] = [lab.meter.share]
-        result.effects.setdefault(label, [])[place] = [[*lab.effects]]
-        if again:
-            result.repeated += 1
-        result.compared |= lab.compared
-        result.estimated |= lab.meter.estimates
-        result.conditions += (text for text in lab.conditions if text not in result.conditions)
-        if lab.wrong:
-            result.wrong.append(f"{label}: {' '.join(map(sentence, lab.wrong))}")
-            lab.wrong.clear()
-        if lab.timeline:
-            picture = f"{result.name}-{list(arms).index(label) + 1}.png"
-            (folder / picture).write_bytes(lab.timeline)
-            result.timelines[label] = picture
-            lab.timeline = b""
-        if lab.divergence:
-            result.divergence[label] = lab.divergence
-            lab.divergence = None
-        if result.complete:
-            _add_theory(result, lab)
-        save(folder, result)
+    if not (result.is_complete and answers_question(result, experiment) and plan.accepts(result)):
+        return False
+
+    should_repeat = _is_worth_repeating(result) and _becomes_quiet(meter, seconds=0)
+    return not should_repeat
 
 
-def _add_theory(result: ExperimentResult, lab: LabCluster) -> None:
-    """Add the predictions to a result. Raises UsageError if they refer to an unknown arm."""
-    medians = {label: statistics.median(values) for label, values in result.figures.items()}
-    expected = lab.expected(medians) if callable(lab.expected) else lab.expected
-    if unknown := expected.keys() - medians.keys():
-        raise UsageError(
-            f"{result.name}: explain() refers to an unknown arm, {min(unknown)!r}. The arms are "
-            f"{', '.join(medians)}."
-        )
-    result.why, result.expected = lab.why, dict(expected)
-
-
-def _round_order(arms: Iterable[str], seed: int, number: int) -> list[str]:
-    """Return the order in which to run an experiment's arms in one round.
-
-    The list is randomly rotated and possibly reversed, rather than shuffled. Adjacent arms often
-    use the same cluster settings, so keeping them together avoids slow reprovisioning.
-    """
-    rng = random.Random(f"{seed} {number}")  # noqa: S311
-    labels = list(arms)
-    start = rng.randrange(len(labels))
-    return [*labels[start:], *labels[:start]][:: rng.choice((1, -1))]
+def load_result(folder: Path, name: str) -> ExperimentResult | None:
+    """Return the stored result of an experiment, if there is one."""
+    try:
+        text = (folder / f"{name}.json").read_text()
+    except FileNotFoundError:
+        return None
+    return ExperimentResult.from_json(json.loads(text))
 
 
 def as_dict(result: ExperimentResult) -> dict[str, Any]:
@@ -263,7 +366,7 @@ def as_dict(result: ExperimentResult) -> dict[str, Any]:
         "answer": answer(result),
         "explanation": explanation(result),
         "agrees": agrees(result),
-        "disturbed": len(result.disturbed),
+        "disturbed": len(result.disturbed_runs),
     }
 
 

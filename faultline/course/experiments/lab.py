@@ -8,7 +8,6 @@ small machines, and makes jobs last long enough to inject faults into them.
 
 from __future__ import annotations
 
-import json
 import shlex
 import shutil
 import subprocess
@@ -17,6 +16,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 from zlib import crc32
@@ -24,15 +24,14 @@ from zlib import crc32
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.dispatch.temporary_cluster import write_inventory
 from faultline.cluster.faults.fault_results import targets_hit
-from faultline.cluster.faults.kind import Kind
-from faultline.cluster.faults.registry import KINDS
 from faultline.cluster.jobs import generated_text
 from faultline.cluster.observe.timeline import timeline_chart
 from faultline.cluster.runs.run_folders import Run, RunFolders
 from faultline.cluster.wc_client.job_hosts import Answer
 from faultline.course.experiments.background_load import Meter
-from faultline.course.experiments.conclusions import UNKNOWN
-from faultline.course.experiments.experiment_result import Divergence, divergence_of
+from faultline.course.experiments.experiment_result import UNKNOWN
+from faultline.course.experiments.fault_effects import FaultTarget, Injection, describe_effect
+from faultline.course.experiments.replica_divergence import Divergence, divergence_of
 from faultline.course.experiments.theory import Expectations
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.waiting import attempts, wait_until
@@ -43,9 +42,11 @@ from provision.software.cache import DATA, PACKAGES
 from wc.host.worker_files import live_workers
 
 #: The CPU limit for each worker in a slow cluster, as a percentage of one core.
-SLOW = 5
+SLOW_PERCENT = 5
 #: The default number of hosts, number of workers per host, and lease duration.
-HOSTS, PER_HOST, LEASE_SECONDS = 3, 2, 2
+HOSTS = 3
+PER_HOST = 2
+LEASE_SECONDS = 2
 WORKERS = HOSTS * PER_HOST
 #: How many seconds to wait for workers or a job to start, or for lost splits to be recounted.
 STARTUP_SECONDS = 30.0
@@ -55,9 +56,33 @@ POLL_SECONDS = 0.02
 UNREPORTED_SETTINGS = ("per_host", "raft_server", "raft_module")
 #: The most that a workload is scaled up when jobs finish before their faults are injected.
 MAX_SCALE = 8
-#: What each kind of run calls its inputs.
-UNITS = {"job": "split", "stream": "file"}
+#: The exit codes of a command that has an answer, whether it is good, bad or unknown.
+ANY_VERDICT = (0, 1, 2)
+#: The settings in one table of an inventory, such as [redis].
+Table = dict[str, Any]
 T = TypeVar("T")
+
+
+def host_in_rotation(turn: int) -> str:
+    """Return h1 for turn 0, h2 for turn 1, and so on, starting again after the last host."""
+    return f"h{1 + turn % HOSTS}"
+
+
+def equal_files(count: int) -> tuple[float, ...]:
+    """Return the ``sizes`` for `LabCluster.text` that divide the text evenly among the files."""
+    return (1,) * count
+
+
+DEFAULT_SIZES = equal_files(16)
+
+
+@dataclass(frozen=True)
+class ClusterSettings:
+    """The arguments of `LabCluster.cluster`."""
+
+    slow: bool
+    hosts: int
+    tables: dict[str, Table]
 
 
 class FaultMissed(CommandError):
@@ -85,7 +110,9 @@ class LabCluster(AbstractContextManager["LabCluster"]):
     ``why`` and ``expected`` are set by `explain`.
     """
 
-    slow_percent = SLOW
+    slow_percent = SLOW_PERCENT
+    #: What the generated files contain, for the report.
+    input_name = "text"
 
     def __init__(self, folder: Path, name: str, *, quick: bool) -> None:
         self.folder = folder
@@ -96,27 +123,34 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         self.workers = 0
         self.meter = Meter(name)
         self.inventory = folder / "inventory.toml"
+        self.why = ""
+        self.expected: Expectations = {}
+
         self.wrong: list[str] = []
         self.effects: list[str] = []
         self.compared = False
         self.timeline = b""
         self.divergence: Divergence | None = None
-        self.why = ""
-        self.expected: Expectations = {}
+
         self._cluster = CoreCluster(self.inventory)
-        self._provisioned: dict[str, Any] | None = None
-        #: Each fault's command line, without `fab`, and the targets that it hit.
-        self._faults: list[tuple[str, list[Answer]]] = []
-        self._jobs = 0
-        self._printed: dict[str, bytes] = {}
+        #: True from the start of provisioning until the cluster is destroyed.
+        self._needs_destroying = False
+        #: The cluster's settings, or None unless provisioning has finished.
+        self._settings: ClusterSettings | None = None
+        self._is_slow = False
+        self._unchecked_faults: list[Injection] = []
+        self._job_count = 0
+        #: What the first script printed for each input.
+        self._first_outputs: dict[str, bytes] = {}
 
     def __exit__(self, *_: object) -> None:
         self.reset()
 
     def pick(self, quick: T, full: T) -> T:
+        """Return the value for the kind of run that the user has asked for."""
         return quick if self.quick else full
 
-    def tell(self, condition: str) -> None:
+    def add_condition(self, condition: str) -> None:
         """Add a detail about the setup to the report, ignoring duplicates."""
         if condition not in self.conditions:
             self.conditions.append(condition)
@@ -127,7 +161,8 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         ``why`` is a two-sentence explanation, and ``expected`` optionally gives a prediction for
         each arm.
         """
-        self.why, self.expected = why, expected or {}
+        self.why = why
+        self.expected = expected or {}
 
     def missed(self, fault: str, reason: str = "") -> None:
         """Handle a fault that was injected too late to affect the job.
@@ -143,17 +178,25 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
     # Input files.
 
-    def text(self, megabytes: float, sizes: Sequence[float] = (1,) * 16) -> str:
+    def text(self, megabytes: float, sizes: Sequence[float] = DEFAULT_SIZES) -> str:
         """Generate text files if necessary, and return a glob that matches them.
 
         ``sizes`` gives their relative sizes, and their total size is ``megabytes`` times ``scale``.
         The experiment increases ``scale`` if a job finishes before a fault can affect it.
         """
         megabytes *= self.scale
-        self.tell(f"{megabytes:,g} MB of text in {plural(len(sizes), 'file')}")
-        folder = self.folder / f"text-{megabytes:g}-{crc32(repr(sizes).encode()):x}"
+        self.add_condition(
+            f"{megabytes:,g} MB of {self.input_name} in {plural(len(sizes), 'file')}"
+        )
+
+        checksum = crc32(repr(sizes).encode())
+        folder = self.folder / f"text-{megabytes:g}-{checksum:x}"
         with self.meter.paused():
-            return generated_text.make(folder, megabytes, sizes)
+            return self._generate_files(folder, megabytes, sizes)
+
+    def _generate_files(self, folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
+        """Fill ``folder`` with input files unless it already has them, and return their glob."""
+        return generated_text.make(folder, megabytes, sizes)
 
     def delete_text(self) -> None:
         """Delete the generated files, which can take up several gigabytes."""
@@ -166,51 +209,69 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         We make the job longer by using many small files rather than more text, because more text
         would also slow down `fab verify`.
         """
-        return self.text(self.pick(120, 240), (1,) * self.pick(800, 1600))
+        megabytes = self.pick(quick=120, full=240)
+        files = self.pick(quick=800, full=1600)
+        return self.text(megabytes, equal_files(files))
 
     # The cluster.
 
-    def cluster(self, *, slow: bool = False, hosts: int = HOSTS, **tables: dict[str, Any]) -> None:
+    def cluster(self, *, slow: bool = False, hosts: int = HOSTS, **tables: Table) -> None:
         """Provision a cluster with the given inventory settings.
 
         The current cluster is reused if its settings are the same. If ``slow`` is true, each worker
         is limited to `slow_percent` of a core.
         """
-        settings = {"slow": slow, "hosts": hosts, **tables}
         workers = {"per_host": PER_HOST, "lease_seconds": LEASE_SECONDS} | tables.get("workers", {})
         self.workers = hosts * workers["per_host"]
-        each = plural(workers["per_host"], "worker")
-        self.tell(f"{hosts} hosts with {each} each" if hosts > 1 else f"one host with {each}")
-        for table, values in tables.items():
-            named = [f"{key} = {values[key]}" for key in values if key not in UNREPORTED_SETTINGS]
-            if named:
-                self.tell(f"[{table}] {', '.join(named)}")
-        if slow:
-            self.tell(f"each worker limited to {self.slow_percent}% of a core")
-        if settings != self._provisioned:
-            tables |= {"runs": {"folder": str(self.folder / "runs")}, "workers": workers}
-            with self.meter.paused():
-                self._provision(tables, hosts, slow=slow)
-            self._provisioned = settings
 
-    def _provision(self, tables: dict[str, Any], hosts: int, *, slow: bool) -> None:
-        accepted = self.inventory.read_text("utf-8") if self._provisioned else ""
+        settings = ClusterSettings(slow, hosts, tables)
+        self._add_cluster_conditions(settings, workers["per_host"])
+        if settings == self._settings:
+            return
+
+        runs = {"folder": str(self.folder / "runs")}
+        with self.meter.paused():
+            self._provision({**tables, "runs": runs, "workers": workers}, hosts)
+            if slow:
+                self.limit_workers()
+        self._settings = settings
+        self._is_slow = slow
+
+    def _add_cluster_conditions(self, settings: ClusterSettings, workers_per_host: int) -> None:
+        workers = plural(workers_per_host, "worker")
+        if settings.hosts > 1:
+            self.add_condition(f"{settings.hosts} hosts with {workers} each")
+        else:
+            self.add_condition(f"one host with {workers}")
+
+        for name, table in settings.tables.items():
+            reported = [f"{key} = {table[key]}" for key in table if key not in UNREPORTED_SETTINGS]
+            if reported:
+                self.add_condition(f"[{name}] {', '.join(reported)}")
+
+        if settings.slow:
+            self.add_condition(f"each worker limited to {self.slow_percent}% of a core")
+
+    def _provision(self, tables: dict[str, Table], hosts: int) -> None:
+        """Write the inventory, provision the cluster, and wait for its workers to start."""
+        previous_inventory = self.inventory.read_text("utf-8") if self._needs_destroying else ""
         write_inventory(self.inventory, self.name, tables, hosts)
-        was_slow = (self._provisioned or {}).get("slow", False)
-        self._provisioned = {"slow": was_slow}  # marks it as incomplete if we are interrupted
-        if was_slow:
+        self._needs_destroying = True
+        self._settings = None  # in case we are interrupted
+
+        if self._is_slow:
             self.fab("restore-worker")  # otherwise the CPU limit would slow down worker restarts
+
         try:
             self.fab("provision")
         except CommandError:
-            if accepted:  # `destroy` needs a valid inventory
-                self.inventory.write_text(accepted, "utf-8")
+            if previous_inventory:  # `destroy` needs a valid inventory
+                self.inventory.write_text(previous_inventory, "utf-8")
             raise
         self._await_workers()
-        if slow:
-            self.limit_workers()
 
     def limit_workers(self) -> None:
+        """Limit every worker to `slow_percent` of a core."""
         limit = ("--cpu", str(self.slow_percent), "--for", "24h", "--unmeasured")
         self.fab("slow-worker", "--all", *limit)
 
@@ -222,7 +283,8 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         """
         folders = self._job_folders()
         for _ in attempts(STARTUP_SECONDS, POLL_SECONDS):
-            if sum(len(live_workers(jobs)) for jobs in folders) >= self.workers:
+            started = sum(len(live_workers(folder)) for folder in folders)
+            if started >= self.workers:
                 break
 
     def _job_folders(self) -> list[Path]:
@@ -234,13 +296,16 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         """Destroy the cluster and discard the latest results. Called after an error and on exit."""
         self.wrong.clear()
         self.effects.clear()
-        self._faults.clear()
+        self._unchecked_faults.clear()
         self.timeline = b""
         self.divergence = None
-        if self._provisioned is not None:
+
+        if self._needs_destroying:
             with self.meter.paused():
                 self.fab("destroy", "--yes")
-            self._provisioned = None
+            self._needs_destroying = False
+            self._settings = None
+            self._is_slow = False
 
     def fab(self, *words: str, codes: Sequence[int] = (0,)) -> Answer:
         """Run a `fab` command and return its JSON output.
@@ -253,22 +318,27 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
     def inject(self, fault: str) -> None:
         """Inject a fault. Call `check_faults` later to confirm that it affected the job."""
-        # Commands that heal a fault have no targets.
-        if targets := targets_hit(self.fab(*fault.split())):
-            self._faults.append((fault, targets))
+        answer = self.fab(*fault.split())
+        targets = [FaultTarget.from_json(hit) for hit in targets_hit(answer)]
+        if targets:  # commands that heal a fault have none
+            self._unchecked_faults.append(Injection(fault, targets))
 
     def fab_with_faults(
         self, words: Sequence[str], job: str, faults: Sequence[str], codes: Sequence[int] = (0,)
     ) -> Answer:
         """Run a `fab` command, and inject the given faults as soon as it has started ``job``."""
-        with ThreadPoolExecutor(1) as background:
-            running = background.submit(self.fab, *words, codes=codes)
+        with ThreadPoolExecutor(max_workers=1) as background:
+            command = background.submit(self.fab, *words, codes=codes)
             if faults:
-                recording = self._job_folders()[0] / job / "samples.jsonl"
-                wait_until(recording.exists, STARTUP_SECONDS, POLL_SECONDS)
+                self._await_recording(job)
             for fault in faults:
                 self.inject(fault)
-            return running.result()
+            return command.result()
+
+    def _await_recording(self, job: str) -> None:
+        """Wait up to STARTUP_SECONDS for the first host to start recording a job's progress."""
+        recording = self._job_folders()[0] / job / "samples.jsonl"
+        wait_until(recording.exists, STARTUP_SECONDS, POLL_SECONDS)
 
     @contextmanager
     def broken(self, fault: str, heal: str) -> Iterator[None]:
@@ -286,24 +356,31 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         """
         if percent == 100:
             return nullcontext()
-        limit = "slow-worker --host h1 --worker 0 --for 24h --unmeasured --cpu"
-        usual = self.slow_percent
-        return self.broken(f"{limit} {usual * percent / 100:g}", f"{limit} {usual}")
+
+        set_limit = "slow-worker --host h1 --worker 0 --for 24h --unmeasured --cpu"
+        lower_limit = self.slow_percent * percent / 100
+        return self.broken(f"{set_limit} {lower_limit:g}", heal=f"{set_limit} {self.slow_percent}")
 
     def check_faults(self, job: str) -> None:
         """Record how the newly injected faults affected a job.
 
         Raises FaultMissed if a fault was injected too late to have any effect.
         """
-        faults, self._faults = self._faults, []
-        if not faults:
+        injections = self._unchecked_faults
+        self._unchecked_faults = []
+        if not injections:
             return
-        run = RunFolders(self.folder / "runs").latest_of(self.name, job.__eq__)
-        for fault, targets in faults:
-            if run and (met := _effect(fault, targets, run, self.workers)):
-                self.effects.append(met)
+
+        run = self._recorded_run(job)
+        for injection in injections:
+            effect = describe_effect(injection, run, self.workers) if run else ""
+            if effect:
+                self.effects.append(effect)
             else:
-                self.missed(fault)
+                self.missed(injection.command_line)
+
+    def _recorded_run(self, job: str) -> Run | None:
+        return RunFolders(self.folder / "runs").latest_of(self.name, lambda name: name == job)
 
     # Jobs and streams.
 
@@ -326,11 +403,13 @@ class LabCluster(AbstractContextManager["LabCluster"]):
             self.await_counts(name)
         for fault in faults:
             self.inject(fault)
+
         answer = self.follow(name)
         if heal:
             self.fab(*heal.split())
             # The last fault may have just rolled back some counts. Wait for them to be recounted.
             self.await_end(name)
+
         self.end(name)
         return answer
 
@@ -373,22 +452,28 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
         The ``faults`` are injected as soon as the stream has started.
         """
-        name, length = self.new_name(), self.pick(6, 12) * self.scale
-        self.tell(f"a stream of {rate:g} files per second for {length:g} s")
-        pattern = self.text(0.2, (1,) * 200)
-        words = ["stream", "--input", pattern, "--loop", "--rate", str(rate), "--name", name]
-        words += ["--duration", str(length), "--top", "0", *options]
+        name = self.new_name()
+        seconds = self.pick(quick=6, full=12) * self.scale
+        self.add_condition(f"a stream of {rate:g} files per second for {seconds:g} s")
+        pattern = self.text(megabytes=0.2, sizes=equal_files(200))
+
+        command = ["stream", "--input", pattern, "--loop", "--rate", str(rate), "--name", name]
+        command += ["--duration", str(seconds), "--top", "0", *options]
         codes = (0, 1) if "shed" in options else (0,)  # 1 means that some files were dropped
-        answer = self.fab_with_faults(words, name, faults, codes)
+        answer = self.fab_with_faults(command, name, faults, codes)
+
         self.plot_timeline(answer["run"])
         self.end(name)
         return answer
 
-    def plot_timeline(self, run: str) -> None:
+    def plot_timeline(self, run_path: str) -> None:
+        """Add the timeline of a recorded run to the report."""
         with self.meter.paused():
-            from faultline.cluster.observe.timeline import timeline_png  # noqa: PLC0415 - slow to import
+            # matplotlib is slow to import.
+            from faultline.cluster.observe.timeline import timeline_png  # noqa: PLC0415
 
-            timeline = timeline_chart.read_timeline(RunFolders(Path(run).parent).find(run))
+            run = RunFolders(Path(run_path).parent).find(run_path)
+            timeline = timeline_chart.read_timeline(run)
             self.timeline = timeline_png.draw(timeline, everything=True)
 
     def plot_divergence(self, name: str, isolated: Sequence[str]) -> None:
@@ -396,12 +481,13 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
         ``isolated`` lists the hosts that were isolated during the job, in order.
         """
-        if run := RunFolders(self.folder / "runs").latest_of(self.name, name.__eq__):
+        if run := self._recorded_run(name):
             self.divergence = divergence_of(timeline_chart.read_timeline(run), isolated)
 
     def new_name(self) -> str:
-        self._jobs += 1
-        return f"{self.name}-{self._jobs}"
+        """Return a job name that has not been used yet."""
+        self._job_count += 1
+        return f"{self.name}-{self._job_count}"
 
     def await_counts(self, name: str) -> None:
         """Wait up to STARTUP_SECONDS for a job to commit its first split."""
@@ -417,7 +503,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         Return None if that does not happen within STARTUP_SECONDS.
         """
         for _ in attempts(STARTUP_SECONDS, every=0):
-            status = self.fab("status", "--job", name, codes=(0, 1, 2))
+            status = self.fab("status", "--job", name, codes=ANY_VERDICT)
             if status.get("job") and condition(status):
                 return status
         return None
@@ -427,71 +513,42 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
         The run is invalid if its output differs from that of an earlier run on the same files.
         """
+        labs = DATA / "labs"
+        command = [sys.executable, str(labs / name), *arguments, str(Path.cwd() / pattern)]
+
         began = time.monotonic()
-        command = [sys.executable, str(DATA / "labs" / name), *arguments, str(Path.cwd() / pattern)]
         # Unless it forks, multiprocessing imports modules from the working directory.
-        printed = subprocess.check_output(command, cwd=DATA / "labs")
+        output = subprocess.check_output(command, cwd=labs)
         seconds = time.monotonic() - began
+
         self.compared = True
-        if self._printed.setdefault(pattern, printed) != printed:
+        first_output = self._first_outputs.setdefault(pattern, output)
+        if output != first_output:
             self.wrong.append(f"{name} printed counts that do not match the first run.")
         return seconds
 
-    def commit_ms(self, name: str) -> float:
+    def commit_ms(self, host_name: str) -> float:
         """Measure the median commit time on a host, in milliseconds."""
         inventory = open_inventory(str(self.inventory))
-        host = inventory.host(name)
-        folder = inventory.folder(host)
+        host = inventory.host(host_name)
+        python = f"{inventory.folder(host)}/env/bin/python"
+        config = f"{inventory.folder(host)}/etc/wc.json"
+
+        # The host does not have this package, so send it the program as text.
         source = (PACKAGES / "faultline/course/experiments/commit_timer.py").read_text()
-        words = [f"{folder}/env/bin/python", "-I", "-c", source, f"{folder}/etc/wc.json"]
+        command = shlex.join([python, "-I", "-c", source, config, self.new_name()])
+
         with Hosts(inventory) as hosts:
-            command, user = shlex.join([*words, self.new_name()]), inventory.worker_user
-            return float(hosts.connector(host).run(command, user=user, timeout=60).stdout)
+            completed = hosts.connector(host).run(command, user=inventory.worker_user, timeout=60)
+            return float(completed.stdout)
 
     def verify(self, name: str) -> None:
         """Check a job against a serial count, and record any failure in ``wrong``."""
         self.compared = True
         with self.meter.paused():
-            answer = self.fab("verify", "--job", name, codes=(0, 1, 2))
-        if answer.get("verdict") != "valid":
-            self.wrong.append(f"{answer.get('verdict')}: {answer.get('reason') or answer}")
+            answer = self.fab("verify", "--job", name, codes=ANY_VERDICT)
 
-
-def _effect(fault: str, targets: list[Answer], run: Run, workers: int) -> str:
-    """Describe how a fault affected a run, or return "" if it came too late to have an effect.
-
-    Workers share their queues, so they are all busy as long as there are more splits than workers.
-    A fault injected into a worker during that time must have affected the job.
-    """
-    lines = (run.path / "events.jsonl").read_text().splitlines()
-    events: list[dict[str, Any]] = [json.loads(line) for line in lines]
-    name = fault.partition(" ")[0]
-    kind = KINDS[name]
-    if kind.firings:
-        died = _died(targets, events)
-        text = f"{died} of {plural(len(targets), 'worker')} crashed"
-        return f"{name}: {text}" if died else ""
-    left = min(_left(kind, target, events) for target in targets)
-    inputs = plural(run.facts["inputs"], run.facts.get("unit") or UNITS[run.facts["kind"]])
-    idle = workers if kind.program == "worker" else 0
-    return f"{name}: {left:,} of {inputs} remaining" if left > idle else ""
-
-
-def _left(kind: Kind, target: Answer, events: list[dict[str, Any]]) -> int:
-    """Return how many inputs were still uncounted when a fault was injected.
-
-    Return 0 if the run had already finished.
-    """
-    name = target.get("id", kind.id(target["target"], ""))
-    on_host = (event for event in events if event["host"] == target["host"])
-    left = (event["left"] for event in on_host if event.get("id", "").startswith(name))
-    return max(left, default=0)
-
-
-def _died(targets: list[Answer], events: list[dict[str, Any]]) -> int:
-    ended = {
-        (event["host"], event["text"].partition(" ")[0])
-        for event in events
-        if event["kind"] in ("worker-gone", "worker-back")
-    }
-    return len(ended & {(target["host"], target["target"]) for target in targets})
+        verdict = answer.get("verdict")
+        if verdict != "valid":
+            reason = answer.get("reason") or answer
+            self.wrong.append(f"{verdict}: {reason}")

@@ -28,7 +28,7 @@ Arms = Mapping[str, Measure] | Sequence[Mapping[str, Measure]]
 #: The modules in ``experiments/questions``, in course order.
 LABS = ("lab0", "lab1", "lab2", "lab3", "lab4", "lab5", "mapreduce")
 #: The heading under which custom experiments are listed.
-OWN = "Your own questions"
+CUSTOM_HEADING = "Your own questions"
 
 
 @dataclass(frozen=True)
@@ -54,7 +54,7 @@ class Experiment:
 
 
 def experiment(
-    lab: str = OWN, unit: str = "seconds", *, yes: Yes = "higher", speed_up: bool = False
+    lab: str = CUSTOM_HEADING, unit: str = "seconds", *, yes: Yes = "higher", speed_up: bool = False
 ) -> Callable[[Callable[[LabCluster], Arms]], Experiment]:
     """Turn a function into an experiment, using its docstring as the question.
 
@@ -65,14 +65,13 @@ def experiment(
 
     Raises ValueError if ``yes`` has any other value, or if the docstring is missing.
     """
-    if yes not in get_args(Yes):
-        raise ValueError(
-            f"The `yes` argument must be one of {', '.join(get_args(Yes))}, got {yes!r}."
-        )
+    choices = get_args(Yes)
+    if yes not in choices:
+        raise ValueError(f"The `yes` argument must be one of {', '.join(choices)}, got {yes!r}.")
 
     def declare(arms: Callable[[LabCluster], Arms]) -> Experiment:
-        question = " ".join((arms.__doc__ or "").split())
         name = arms.__name__.replace("_", "-")
+        question = on_one_line(arms.__doc__ or "")
         if not question:
             raise ValueError(f"{arms.__name__}() needs a docstring that states the question.")
         return Experiment(name, lab, question, unit, yes, speed_up, arms)
@@ -80,20 +79,28 @@ def experiment(
     return declare
 
 
-def groups(arms: Arms) -> list[Mapping[str, Measure]]:
+def on_one_line(text: str) -> str:
+    return " ".join(text.split())
+
+
+def arm_groups(arms: Arms) -> list[Mapping[str, Measure]]:
     """Return an experiment's arms as a list of groups. Only arms in the same group are compared."""
     return [arms] if isinstance(arms, Mapping) else list(arms)
 
 
 def all_experiments(labs: Sequence[str] = LABS) -> dict[str, Experiment]:
     """Return the built-in experiments in course order, keyed by name."""
-    modules = [import_module(f"faultline.course.experiments.questions.{lab}") for lab in labs]
-    return {item.name: item for module in modules for item in _declared(vars(module))}
+    experiments = {}
+    for lab in labs:
+        module = import_module(f"faultline.course.experiments.questions.{lab}")
+        for declared in _experiments_in(vars(module)):
+            experiments[declared.name] = declared
+    return experiments
 
 
-def _declared(names: Mapping[str, object]) -> list[Experiment]:
+def _experiments_in(namespace: Mapping[str, object]) -> list[Experiment]:
     """Return the experiments in a module's namespace."""
-    return [value for value in names.values() if isinstance(value, Experiment)]
+    return [value for value in namespace.values() if isinstance(value, Experiment)]
 
 
 def load_custom(path: str) -> Experiment:
@@ -104,18 +111,27 @@ def load_custom(path: str) -> Experiment:
     """
     if not Path(path).is_file():
         raise UsageError(f"The file {path} does not exist.")
-    names: dict[str, object] = {"__name__": Path(path).stem, "__file__": path}
-    sys.path.insert(0, str(Path(path).absolute().parent))
-    with errors_of(path):
-        exec(compile(read_text(path), path, "exec"), names)  # noqa: S102 - the user's own program
-    sys.path[:] = installed_first()  # the libraries that draw the charts are not imported yet
-    found = _declared(names)
-    if len(found) != 1:
+
+    experiments = _experiments_in(_run_file(path))
+    if len(experiments) != 1:
         raise UsageError(
-            f"{path} must define exactly one experiment, but it defines {len(found)}. "
+            f"{path} must define exactly one experiment, but it defines {len(experiments)}. "
             "Decorate a single function with @experiment(...)."
         )
-    return replace(found[0], file=path)
+    return replace(experiments[0], file=path)
+
+
+def _run_file(path: str) -> dict[str, object]:
+    """Run a user's file, which may import the modules beside it, and return its namespace."""
+    namespace: dict[str, object] = {"__name__": Path(path).stem, "__file__": path}
+    sys.path.insert(0, str(Path(path).absolute().parent))
+    with errors_of(path):
+        code = compile(read_text(path), path, "exec")
+        exec(code, namespace)  # noqa: S102 - the user's own program
+
+    # The libraries for the report are not imported yet, and the user's files must not shadow them.
+    sys.path[:] = installed_first()
+    return namespace
 
 
 @contextmanager
@@ -128,9 +144,19 @@ def errors_of(path: str) -> Iterator[None]:
     except (Exception, SystemExit) as error:
         if not path:  # the experiment is built in
             raise
+        raise UsageError(_describe_error(error, path)) from error
+
+
+def _describe_error(error: BaseException, path: str) -> str:
+    """Return an exception's type and message, after the line of ``path`` that led to it."""
+    if isinstance(error, SyntaxError):
+        line = error.lineno
+        message = error.msg
+    else:
         frames = traceback.extract_tb(error.__traceback__)
-        lines = [frame.lineno for frame in frames if frame.filename == path]
-        line = error.lineno if isinstance(error, SyntaxError) else lines[-1] if lines else None
-        text = error.msg if isinstance(error, SyntaxError) else str(error)
-        where = f"{path}, line {line}" if line else path
-        raise UsageError(f"{where}: {type(error).__name__}: {text}") from error
+        users_frames = [frame for frame in frames if frame.filename == path]
+        line = users_frames[-1].lineno if users_frames else None
+        message = str(error)
+
+    location = f"{path}, line {line}" if line else path
+    return f"{location}: {type(error).__name__}: {message}"

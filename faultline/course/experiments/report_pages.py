@@ -6,39 +6,58 @@ import shlex
 import statistics
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
-from html import escape
+from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
 from textwrap import fill
 
-from faultline.course.experiments import conclusions
+from faultline.course.experiments.arm_comparison import Comparison, compare, verdicts_by_arm
 from faultline.course.experiments.conclusions import (
     BUSY_MARK,
-    format_figure,
+    answer,
+    format_number,
     format_ratio,
     format_share,
 )
-from faultline.course.experiments.experiment_result import ExperimentResult
+from faultline.course.experiments.experiment_result import ExperimentResult, RunId
 from faultline.course.experiments.theory import explanation
 from faultline_common.reporting.formats import format_times
 from faultline_common.reporting.output import with_program_name
 from faultline_common.wording import plural
 
-PAGE = """<!DOCTYPE html>
-<html lang="en"><head><meta charset="utf-8"><title>{title}</title>
-<meta name="viewport" content="width=device-width">
-<style>
-body {{ font: 16px/1.5 sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem }}
-h3 {{ margin-top: 2.5rem }} code {{ background: #eef1f4; padding: 0 .3em }}
-img {{ max-width: 100% }}
-table {{ border-collapse: collapse }} th, td {{ border: 1px solid #ccd; padding: .2em .6em }}
-th {{ text-align: left }}
-</style></head>
-<body>{body}</body></html>
-"""
-TITLE, SKIPPED, OURS = "Experiment results", "Skipped questions", "faultline's own word count"
+TEMPLATES = Path(__file__).with_name("templates")
+TITLE = "Experiment results"
+SKIPPED_HEADING = "Skipped questions"
+BUILT_IN_CODE = "faultline's own word count"
 #: The column at which Markdown paragraphs are wrapped.
-WIDTH = 115
+MARKDOWN_WIDTH = 115
+
+
+@dataclass(frozen=True)
+class _TimelineImage:
+    arm: str
+    file_name: str
+
+
+@dataclass(frozen=True)
+class _Section:
+    """What a report says about one experiment, as plain text."""
+
+    name: str
+    question: str
+    answer: str
+    explanation: str
+    header: list[str]
+    rows: list[list[str]]
+    method: str
+    timelines: list[_TimelineImage]
+    command: str
+
+
+@dataclass(frozen=True)
+class _Chapter:
+    lab: str
+    sections: list[_Section]
 
 
 def write(folder: Path, results: Sequence[ExperimentResult], skipped: Sequence[str] = ()) -> None:
@@ -55,137 +74,219 @@ def write_pages(
 ) -> None:
     """Write NAME.html and NAME.md, using the charts that `write` has drawn."""
     (folder / f"{name}.md").write_text("\n".join(markdown(results, skipped)), "utf-8")
-    body = "\n".join(_html(folder, results, skipped))
-    (folder / f"{name}.html").write_text(PAGE.format(title=TITLE, body=body), "utf-8")
+    (folder / f"{name}.html").write_text(_html(folder, results, skipped), "utf-8")
 
 
 def whose_code(code: str) -> str:
-    return f"These experiments measure {code or OURS}."
+    return f"These experiments measure {code or BUILT_IN_CODE}."
+
+
+# The two formats.
 
 
 def markdown(results: Sequence[ExperimentResult], skipped: Sequence[str] = ()) -> Iterator[str]:
+    """Yield the parts of a Markdown report, to be joined with newlines."""
     yield f"# {TITLE}\n"
-    yield from (f"{whose_code(result.code)}\n" for result in results[:1])
-    for lab, of_lab in groupby(results, key=lambda result: result.lab):
-        yield f"## {lab}\n"
-        for result in of_lab:
-            yield f"### {result.question}\n\n{fill(conclusions.answer(result), WIDTH)}\n"
-            if why := explanation(result):
-                yield f"{fill(why, WIDTH)}\n"
-            yield f"![{result.name}]({result.name}.png)\n"
-            header, *rows = table(result)
-            yield f"| {' | '.join(header)} |\n|{' --- |' * len(header)}"
-            yield from (f"| {' | '.join(row)} |" for row in rows)
-            yield f"\n{fill(method(result), WIDTH)}\n"
-            for label, picture in _timelines(result):
-                yield f'Timeline for "{label}":\n\n![{label}]({picture})\n'
-            yield f"To reproduce this experiment, run `{_command(result)}`.\n"
+    if results:
+        yield f"{whose_code(results[0].code)}\n"
+
+    for chapter in _chapters(results):
+        yield f"## {chapter.lab}\n"
+        for section in chapter.sections:
+            yield from _markdown_section(section)
+
     if skipped:
-        yield f"## {SKIPPED}\n"
-        yield from (f"- {text}" for text in skipped)
+        yield f"## {SKIPPED_HEADING}\n"
+        for question in skipped:
+            yield f"- {question}"
 
 
-def _html(
-    folder: Path, results: Sequence[ExperimentResult], skipped: Sequence[str]
-) -> Iterator[str]:
-    yield f"<h1>{TITLE}</h1>"
-    yield from (f"<p>{escape(whose_code(result.code))}</p>" for result in results[:1])
-    for lab, of_lab in groupby(results, key=lambda result: result.lab):
-        yield f"<h2>{escape(lab)}</h2>"
-        for result in of_lab:
-            yield f'<h3 id="{escape(result.name)}">{escape(result.question)}</h3>'
-            yield f"<p>{escape(conclusions.answer(result))}</p>"
-            if why := explanation(result):
-                yield f"<p>{escape(why)}</p>"
-            yield _image(folder / f"{result.name}.svg", result.name)
-            header, *rows = table(result)
-            yield f"<table><tr><th>{'<th>'.join(map(escape, header))}</tr>"
-            yield from (f"<tr><td>{'<td>'.join(map(escape, row))}</tr>" for row in rows)
-            yield f"</table><p>{escape(method(result))}</p>"
-            for label, picture in _timelines(result):
-                yield f'<p>Timeline for "{escape(label)}":</p>'
-                yield _image(folder / picture, label)
-            command = escape(_command(result))
-            yield f"<p>To reproduce this experiment, run <code>{command}</code>.</p>"
-    if skipped:
-        yield f"<h2>{SKIPPED}</h2><ul>{''.join(f'<li>{escape(text)}' for text in skipped)}</ul>"
+def _markdown_section(section: _Section) -> Iterator[str]:
+    yield f"### {section.question}\n"
+    yield _markdown_paragraph(section.answer)
+    if section.explanation:
+        yield _markdown_paragraph(section.explanation)
+
+    yield f"![{section.name}]({section.name}.png)\n"
+    yield _markdown_table(section.header, section.rows)
+    yield _markdown_paragraph(section.method)
+
+    for timeline in section.timelines:
+        yield f'Timeline for "{timeline.arm}":\n'
+        yield f"![{timeline.arm}]({timeline.file_name})\n"
+    yield f"To reproduce this experiment, run `{section.command}`.\n"
 
 
-def _image(path: Path, text: str) -> str:
-    kind = "svg+xml" if path.suffix == ".svg" else "png"
-    packed = b64encode(path.read_bytes()).decode()
-    return f'<img alt="{escape(text)}" src="data:image/{kind};base64,{packed}">'
+def _markdown_paragraph(text: str) -> str:
+    return f"{fill(text, MARKDOWN_WIDTH)}\n"
+
+
+def _markdown_table(header: list[str], rows: list[list[str]]) -> str:
+    rule = ["---"] * len(header)
+    return "".join(f"| {' | '.join(cells)} |\n" for cells in (header, rule, *rows))
+
+
+def _html(folder: Path, results: Sequence[ExperimentResult], skipped: Sequence[str]) -> str:
+    """Return the HTML report, with the images in ``folder`` embedded in it."""
+    import jinja2  # noqa: PLC0415 - slow to import
+
+    environment = jinja2.Environment(
+        loader=jinja2.FileSystemLoader(TEMPLATES),
+        autoescape=True,  # questions, labels and error messages may come from the user
+        undefined=jinja2.StrictUndefined,
+        trim_blocks=True,
+        lstrip_blocks=True,
+        keep_trailing_newline=True,
+    )
+    return environment.get_template("report.html").render(
+        title=TITLE,
+        introduction=whose_code(results[0].code) if results else "",
+        chapters=_chapters(results),
+        skipped_heading=SKIPPED_HEADING,
+        skipped=skipped,
+        image_url=lambda file_name: _data_url(folder / file_name),
+    )
+
+
+def _data_url(image: Path) -> str:
+    media_type = "image/svg+xml" if image.suffix == ".svg" else "image/png"
+    content = b64encode(image.read_bytes()).decode()
+    return f"data:{media_type};base64,{content}"
+
+
+# The content that they share.
+
+
+def _chapters(results: Sequence[ExperimentResult]) -> list[_Chapter]:
+    """Return a chapter for each series of results that belong to the same lab."""
+    chapters = []
+    for lab, lab_results in groupby(results, key=lambda result: result.lab):
+        chapters.append(_Chapter(lab, [_section(result) for result in lab_results]))
+    return chapters
+
+
+def _section(result: ExperimentResult) -> _Section:
+    header, *rows = table(result)
+    timelines = [
+        _TimelineImage(arm=result.arm_name(label), file_name=result.timelines[label])
+        for label in result.figures
+        if label in result.timelines
+    ]
+    return _Section(
+        name=result.name,
+        question=result.question,
+        answer=answer(result),
+        explanation=explanation(result),
+        header=header,
+        rows=rows,
+        method=method(result),
+        timelines=timelines,
+        command=_command_to_reproduce(result),
+    )
 
 
 def table(result: ExperimentResult) -> list[list[str]]:
     """Return a results table with a header and one row per arm, omitting empty columns."""
-    ratios = {item.label: item for item in conclusions.compare(result)}
-    verdicts = conclusions.verdicts_by_arm(result)
-    rows = [["", "counts", result.unit_name, "individual runs", "ratio", "baseline"]]
-    rows[0] += ["background CPU load", "faults in the last run"]
-    for label, values in result.figures.items():
-        item = ratios.get(label)
-        met = result.effects.get(label) or [[]]
-        shares = result.others.get(label, [])
-        runs = [
-            format_figure(value, is_disturbed=(number, label) in result.disturbed)
-            for number, value in enumerate(values)
-        ]
-        row = [
-            result.arm_name(label),
-            str(verdicts.get(label, "")),
-            format_figure(statistics.median(values), is_disturbed=label in result.disturbed_arms),
-            ", ".join(runs) if len(runs) > 1 else "",
-            _marked_ratio(result, item) if item else "",
-            result.arm_name(item.base) if item else "",
-            ", ".join("?" if share is None else format_share(share) for share in shares),
-            "; ".join(met[-1]),
-        ]
-        rows.append(row)
-    kept = [number for number in range(len(rows[0])) if any(row[number] for row in rows[1:])]
-    return [[row[number] for number in kept] for row in rows]
+    header = [
+        "",
+        "counts",
+        result.unit_name,
+        "individual runs",
+        "ratio",
+        "baseline",
+        "background CPU load",
+        "faults in the last run",
+    ]
+    comparisons = {comparison.label: comparison for comparison in compare(result)}
+    rows = [_table_row(result, label, comparisons.get(label)) for label in result.figures]
+    return _without_empty_columns(header, rows)
 
 
-def _marked_ratio(result: ExperimentResult, comparison: conclusions.Comparison) -> str:
-    is_disturbed = result.disturbed_arms & {comparison.label, comparison.base}
-    return format_ratio(comparison.ratio) + (BUSY_MARK if is_disturbed else "")
+def _table_row(result: ExperimentResult, label: str, comparison: Comparison | None) -> list[str]:
+    """Return the cells for one arm. ``comparison`` is None if the arm has no ratio."""
+    verdicts = verdicts_by_arm(result).get(label)
+    median = format_number(statistics.median(result.figures[label]))
+    effects_by_run = result.effects.get(label)
+    return [
+        result.arm_name(label),
+        str(verdicts) if verdicts else "",
+        _marked(median, is_disturbed=label in result.disturbed_arms),
+        _individual_runs_cell(result, label),
+        _ratio_cell(result, comparison) if comparison else "",
+        result.arm_name(comparison.baseline) if comparison else "",
+        _background_load_cell(result, label),
+        "; ".join(effects_by_run[-1]) if effects_by_run else "",
+    ]
+
+
+def _individual_runs_cell(result: ExperimentResult, label: str) -> str:
+    values = result.figures[label]
+    if len(values) <= 1:  # the median says it all
+        return ""
+
+    figures = []
+    for round_number, value in enumerate(values):
+        is_disturbed = RunId(round_number, label) in result.disturbed_runs
+        figures.append(_marked(format_number(value), is_disturbed=is_disturbed))
+    return ", ".join(figures)
+
+
+def _ratio_cell(result: ExperimentResult, comparison: Comparison) -> str:
+    disturbed = result.disturbed_arms
+    is_disturbed = comparison.label in disturbed or comparison.baseline in disturbed
+    return _marked(format_ratio(comparison.ratio), is_disturbed=is_disturbed)
+
+
+def _background_load_cell(result: ExperimentResult, label: str) -> str:
+    loads = result.others.get(label, [])
+    return ", ".join("?" if load is None else format_share(load) for load in loads)
+
+
+def _marked(figure: str, *, is_disturbed: bool) -> str:
+    """Add a mark to a figure if it was measured on a busy machine."""
+    return figure + BUSY_MARK if is_disturbed else figure
+
+
+def _without_empty_columns(header: list[str], rows: list[list[str]]) -> list[list[str]]:
+    used_columns = [column for column in range(len(header)) if any(row[column] for row in rows)]
+    return [[row[column] for column in used_columns] for row in (header, *rows)]
 
 
 def method(result: ExperimentResult) -> str:
     """Return the report's "Method" paragraph, which describes how a result was measured."""
-    sentences = [
-        *([f"The setup was {'; '.join(result.conditions)}"] if result.conditions else []),
-        f"The arms ran {format_times(result.runs)} each, in random order (seed {result.seed})",
-        *(["Ratios were computed within each round"] if conclusions.compare(result) else []),
-        _background_load(result),
-        *(["Every word was checked against a serial count"] if result.compared else []),
-        f"Measured on {result.machine}",
-    ]
+    sentences = []
+    if result.conditions:
+        sentences.append(f"The setup was {'; '.join(result.conditions)}")
+
+    times = format_times(result.runs)
+    sentences.append(f"The arms ran {times} each, in random order (seed {result.seed})")
+    if compare(result):
+        sentences.append("Ratios were computed within each round")
+
+    sentences.append(_describe_background_load(result))
+    if result.compared:
+        sentences.append("Every word was checked against a serial count")
+
+    sentences.append(f"Measured on {result.machine}")
     return f"Method: {'. '.join(sentences)}."
 
 
-def _background_load(result: ExperimentResult) -> str:
-    if not result.shares:
+def _describe_background_load(result: ExperimentResult) -> str:
+    if not result.background_loads:
         return "The CPU usage of other programs was not measured"
-    text = f"Other programs used up to {format_share(max(result.shares))} of the CPU"
+
+    text = f"Other programs used up to {format_share(max(result.background_loads))} of the CPU"
     if result.estimated:
         text += " (estimated from idle time, so the true figure may be higher)"
     if result.repeated:
         text += f", and {plural(result.repeated, 'run')} had to be repeated due to background load"
-    if result.disturbed:
+    if result.disturbed_runs:
         text += f". Figures marked {BUSY_MARK} were measured while the machine was busy"
     return text
 
 
-def _timelines(result: ExperimentResult) -> list[tuple[str, str]]:
-    """Return an (arm name, image file name) pair for each timeline chart in a result."""
-    arms = [arm for arm in result.figures if arm in result.timelines]
-    return [(result.arm_name(arm), result.timelines[arm]) for arm in arms]
-
-
-def _command(result: ExperimentResult) -> str:
-    quick = " --quick" if result.quick else ""
-    name = shlex.quote(result.file or result.name)
-    return with_program_name(
-        f"fab experiment {name}{quick} --runs {result.runs} --seed {result.seed}"
-    )
+def _command_to_reproduce(result: ExperimentResult) -> str:
+    command = f"fab experiment {shlex.quote(result.file or result.name)}"
+    if result.quick:
+        command += " --quick"
+    return with_program_name(f"{command} --runs {result.runs} --seed {result.seed}")

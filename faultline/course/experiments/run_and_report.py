@@ -5,10 +5,9 @@ from __future__ import annotations
 import difflib
 import secrets
 import tempfile
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
-from functools import partial
+from dataclasses import dataclass, field, replace
 from itertools import groupby
 from pathlib import Path
 from typing import Any, TypedDict
@@ -18,11 +17,18 @@ from faultline.course.experiments import report_pages
 from faultline.course.experiments.background_load import open_proc
 from faultline.course.experiments.conclusions import answer
 from faultline.course.experiments.experiment_result import ExperimentResult
-from faultline.course.experiments.experiment_runner import Plan, as_dict, is_reusable, run, stored
+from faultline.course.experiments.experiment_runner import (
+    Plan,
+    Show,
+    as_dict,
+    is_reusable,
+    load_result,
+    run,
+)
 from faultline.course.experiments.lab import LabCluster
 from faultline.course.experiments.model import Experiment, errors_of, load_custom
 from faultline.course.experiments.old_results import RENAMED
-from faultline.course.experiments.subject import Subject, subject
+from faultline.course.experiments.subject import Subject, current_subject
 from faultline.course.experiments.theory import explanation
 from faultline_common.reporting.exit_codes import CommandError, UsageError, handle_hangup
 from faultline_common.reporting.result import Listener, Result, reasons
@@ -78,197 +84,268 @@ class Report(TypedDict):
     skipped: dict[str, str]
 
 
+@dataclass
+class _Outcome:
+    """The results of the experiments that finished, and the errors of the others by name."""
+
+    results: list[ExperimentResult] = field(default_factory=list)
+    errors: dict[str, CommandError] = field(default_factory=dict)
+
+
 def experiments() -> Result[ExperimentList]:
-    measured = subject()
-    declared, lines = measured.experiments.values(), [report_pages.whose_code(measured.code)]
-    for lab, of_lab in groupby(declared, key=lambda item: item.lab):
-        lines += [lab, *(f"  {item.name:17} {item.question}" for item in of_lab)]
+    """List the experiments that can be run, under their labs."""
+    subject = current_subject()
+    available = subject.experiments.values()
+
+    lines = [report_pages.whose_code(subject.code)]
+    for lab, lab_experiments in groupby(available, key=lambda entry: entry.lab):
+        lines.append(lab)
+        lines += [f"  {entry.name:17} {entry.question}" for entry in lab_experiments]
     lines.append(
         "\nUse `fab experiment NAME --quick` to run one experiment."
         "\nUse `fab report --quick` to run them all."
     )
-    rows = [{"name": item.name, "lab": item.lab, "question": item.question} for item in declared]
+
+    rows = [
+        {"name": entry.name, "lab": entry.lab, "question": entry.question} for entry in available
+    ]
     return Result(ExperimentList(experiments=rows), lines)
 
 
 def experiment(name: str, plan: Plan, listener: Listener) -> Result[dict[str, Any]]:
-    selected = _select(name, measured := subject())
-    results, failed = _run([selected], measured, plan, listener, again=True)
-    for error in failed.values():
-        raise error
-    _write_reports(plan.folder, measured, [selected], failed)
-    files = (
+    """Run one experiment, even if it already has a result, and update the reports."""
+    subject = current_subject()
+    selected = _find_experiment(name, subject)
+    outcome = _run_all([selected], subject, plan, listener, reuse_results=False)
+    if outcome.errors:
+        raise outcome.errors[selected.name]
+
+    _write_reports(plan.folder, subject, [selected], outcome.errors)
+
+    result = outcome.results[0]
+    files_written = (
         f"Wrote {plan.folder}/report.html and report.md, along with {selected.name}.png, .svg and "
         ".json."
     )
-    lines = [report_pages.whose_code(measured.code), *_summary(results[0]), files]
-    return Result(as_dict(results[0]), lines, " ".join(map(sentence, results[0].wrong)))
-
-
-def _summary(result: ExperimentResult) -> list[str]:
-    return [*filter(None, (result.question, answer(result), explanation(result)))]
-
-
-def _select(name: str, measured: Subject) -> Experiment:
-    """Look up a built-in experiment, or load one from a .py file.
-
-    Raises CommandError if the name is unknown, the file cannot be loaded, or the loaded experiment
-    has the same name as a built-in one.
-    """
-    declared = measured.experiments
-    if name.endswith(".py"):
-        experiment = load_custom(name)
-        if experiment.name in declared:
-            raise UsageError(
-                f"{name}: A built-in experiment is already named {experiment.name}. Rename your "
-                "function."
-            )
-        return replace(experiment, code=measured.code)
-    name = RENAMED.get(name, name)
-    for skipped, reason in measured.skipped.items():
-        if skipped.name == name:
-            raise UsageError(f"The {name} experiment cannot measure your solution. {reason}")
-    if name not in declared:
-        similar = difflib.get_close_matches(name, declared, 2)
-        hint = "Run `fab experiments` to see the full list."
-        if similar:
-            hint = f"Did you mean {' or '.join(similar)}?"
-        raise UsageError(f"There is no experiment named {name!r}. {hint}")
-    return declared[name]
+    lines = [report_pages.whose_code(subject.code), *_summary(result), files_written]
+    return Result(as_dict(result), lines, failed=_problems([result]))
 
 
 def report(plan: Plan, listener: Listener, lab: int | None = None) -> Result[Report]:
     """Run and report the experiments of one lab, or all of them if ``lab`` is None."""
-    measured = subject()
-
-    def is_wanted(item: Experiment) -> bool:
-        return lab is None or item.lab == f"Lab {lab}"
-
-    skipped = {item: reason for item, reason in measured.skipped.items() if is_wanted(item)}
-    if not (selected := [*filter(is_wanted, measured.experiments.values())]):
+    subject = current_subject()
+    lab_name = None if lab is None else f"Lab {lab}"
+    selected = [entry for entry in subject.experiments.values() if _is_in_lab(entry, lab_name)]
+    skipped = {entry: why for entry, why in subject.skipped.items() if _is_in_lab(entry, lab_name)}
+    if not selected:
         reason = min(skipped.values())
         raise UsageError(f"No experiment of lab {lab} can measure your solution. {reason}")
-    results, failed = _run(selected, measured, plan, listener, again=False)
-    _write_reports(plan.folder, measured, selected, failed)
-    for name, error in failed.items():
-        listener.warn(f"The {name} experiment failed: {error}")
-    if failed:
-        listener.warn("Run the same command again to retry the failed experiments.")
-    page_name = "report" if lab is None else _page_name(f"Lab {lab}")
-    page = f"{plan.folder}/{page_name}.html"
-    lines = [report_pages.whose_code(measured.code)]
-    lines += ["\n  ".join(_summary(result)) for result in results]
-    lines += [f"Skipped: {item.question} {reason}" for item, reason in skipped.items()]
-    lines.append(f"Wrote the report to {page} and {plan.folder}/{page_name}.md.")
-    if lab is not None:
+
+    outcome = _run_all(selected, subject, plan, listener, reuse_results=True)
+    _write_reports(plan.folder, subject, selected, outcome.errors)
+    _warn_about_errors(outcome.errors, listener)
+
+    page = f"{plan.folder}/{_page_name(lab_name)}"
+    lines = _report_lines(subject, outcome.results, skipped)
+    lines.append(f"Wrote the report to {page}.html and {page}.md.")
+    if lab_name:
         lines.append(f"{plan.folder}/report.html has the results of all labs so far.")
-    facts = Report(
-        page=page,
-        results=[as_dict(result) for result in results],
-        skipped={item.name: reason for item, reason in skipped.items()},
+
+    data = Report(
+        page=f"{page}.html",
+        results=[as_dict(result) for result in outcome.results],
+        skipped={entry.name: reason for entry, reason in skipped.items()},
     )
-    wrong = " ".join(sentence(reason) for result in results for reason in result.wrong)
-    return Result(facts, lines, wrong, reasons(failed))
+    return Result(data, lines, failed=_problems(outcome.results), unknown=reasons(outcome.errors))
 
 
-def _run(
+# Choosing and running the experiments.
+
+
+def _is_in_lab(experiment: Experiment, lab: str | None) -> bool:
+    """Return whether an experiment belongs to ``lab``, where None stands for all labs."""
+    return lab is None or experiment.lab == lab
+
+
+def _find_experiment(name: str, subject: Subject) -> Experiment:
+    """Look up a built-in experiment, or load one from a .py file.
+
+    Raises CommandError if there is no such experiment, or if it cannot measure the subject.
+    """
+    if name.endswith(".py"):
+        return _custom_experiment(name, subject)
+
+    name = RENAMED.get(name, name)
+    for skipped, reason in subject.skipped.items():
+        if skipped.name == name:
+            raise UsageError(f"The {name} experiment cannot measure your solution. {reason}")
+
+    if name not in subject.experiments:
+        hint = _spelling_hint(name, subject.experiments)
+        raise UsageError(f"There is no experiment named {name!r}. {hint}")
+    return subject.experiments[name]
+
+
+def _custom_experiment(path: str, subject: Subject) -> Experiment:
+    """Load a user's experiment. Raises CommandError if that fails or its name is taken."""
+    custom = load_custom(path)
+    if custom.name in subject.experiments:
+        raise UsageError(
+            f"{path}: A built-in experiment is already named {custom.name}. Rename your function."
+        )
+    return replace(custom, code=subject.code)
+
+
+def _spelling_hint(name: str, known_names: Iterable[str]) -> str:
+    if similar := difflib.get_close_matches(name, known_names, n=2):
+        return f"Did you mean {' or '.join(similar)}?"
+    return "Run `fab experiments` to see the full list."
+
+
+def _run_all(
     selected: Sequence[Experiment],
-    measured: Subject,
+    subject: Subject,
     plan: Plan,
     listener: Listener,
     *,
-    again: bool,
-) -> tuple[list[ExperimentResult], dict[str, CommandError]]:
-    """Run the selected experiments and return (results, errors).
+    reuse_results: bool,
+) -> _Outcome:
+    """Run the selected experiments in one temporary lab, and carry on if one of them fails."""
+    _prepare_process()
+    plan.folder.mkdir(parents=True, exist_ok=True)
 
-    The errors are keyed by experiment name. If an experiment has already been completed, its saved
-    result is reused unless ``again`` is true.
-    """
+    outcome = _Outcome()
+    with _temporary_lab(subject, quick=plan.quick) as lab, listener.activity() as show:
+        for position, experiment in enumerate(selected, start=1):
+            stored = load_result(plan.folder, experiment.name)
+            if reuse_results and stored and is_reusable(stored, experiment, plan, lab.meter):
+                outcome.results.append(stored)
+                continue
+
+            show_progress = _with_position(show, position, total=len(selected))
+            try:
+                with errors_of(experiment.file):
+                    outcome.results.append(run(experiment, lab, plan, show_progress))
+            except CommandError as error:
+                outcome.errors[experiment.name] = error
+                lab.reset()
+            finally:
+                lab.delete_text()
+    return outcome
+
+
+def _prepare_process() -> None:
+    """Prepare this process for running a temporary cluster, and for measuring other programs."""
     if is_linux():
-        open_proc()
+        open_proc()  # before the namespaces hide it
     enter_place_of_hosts()
     handle_hangup()  # the hosts would survive a logout
-    plan.folder.mkdir(parents=True, exist_ok=True)
-    results, failed = [], {}
-    with _lab(measured, quick=plan.quick) as lab, listener.activity() as show:
-        for position, item in enumerate(selected, 1):
-            result = stored(plan.folder, item.name)
-            if again or not result or not is_reusable(result, item, plan, lab.meter):
-                place = f"{position}/{len(selected)} " if len(selected) > 1 else ""
-                progress = partial(_show, show, place)
-                try:
-                    with errors_of(item.file):
-                        result = run(item, lab, plan, progress)
-                except CommandError as error:
-                    failed[item.name] = error
-                    lab.reset()
-                    continue
-                finally:
-                    lab.delete_text()
-            results.append(result)
-    return results, failed
+
+
+@contextmanager
+def _temporary_lab(subject: Subject, *, quick: bool) -> Iterator[LabCluster]:
+    with tempfile.TemporaryDirectory(prefix="faultline-lab-", dir="/var/tmp") as path:
+        folder = Path(path)
+        folder.chmod(0o755)
+        cluster_name = f"lab-{secrets.token_hex(3)}"
+        with subject.make_lab(folder, cluster_name, quick=quick) as lab:
+            yield lab
+
+
+def _with_position(show: Show, position: int, total: int) -> Show:
+    """Start progress messages with a position such as "2/5", if there are several experiments."""
+    if total == 1:
+        return show
+    return lambda message: show(f"{position}/{total} {message}")
+
+
+# What the commands print.
+
+
+def _summary(result: ExperimentResult) -> list[str]:
+    paragraphs = (result.question, answer(result), explanation(result))
+    return [paragraph for paragraph in paragraphs if paragraph]
+
+
+def _report_lines(
+    subject: Subject, results: Sequence[ExperimentResult], skipped: Mapping[Experiment, str]
+) -> list[str]:
+    lines = [report_pages.whose_code(subject.code)]
+    for result in results:
+        lines.append("\n  ".join(_summary(result)))
+    for experiment, reason in skipped.items():
+        lines.append(f"Skipped: {experiment.question} {reason}")
+    return lines
+
+
+def _problems(results: Sequence[ExperimentResult]) -> str:
+    """Describe the runs that were wrong or inconclusive, or return "" if there were none."""
+    return " ".join(sentence(problem) for result in results for problem in result.wrong)
+
+
+def _warn_about_errors(errors: Mapping[str, CommandError], listener: Listener) -> None:
+    for name, error in errors.items():
+        listener.warn(f"The {name} experiment failed: {error}")
+    if errors:
+        listener.warn("Run the same command again to retry the failed experiments.")
+
+
+# The files that they write.
 
 
 def _write_reports(
     folder: Path,
-    measured: Subject,
+    subject: Subject,
     selected: Sequence[Experiment],
-    failed: Mapping[str, CommandError],
+    errors: Mapping[str, CommandError],
 ) -> None:
     """Write a report of all results so far, and one for the lab of each selected experiment.
 
     The other labs' reports are left alone, because they may describe an earlier solution.
     """
-    results = _completed(folder, measured)
-    selected_labs = {item.lab for item in selected if not item.file}
-    report_pages.write(folder, results, _unanswered(measured, failed))
+    results = _complete_results(folder, subject)
+    report_pages.write(folder, results, _unanswered_questions(subject, errors))
+
+    # Custom experiments, which have a file, only appear in the overall report.
+    built_in_results = [result for result in results if not result.file]
+    selected_labs = {experiment.lab for experiment in selected if not experiment.file}
     for lab in selected_labs:
-        of_lab = [result for result in results if result.lab == lab and not result.file]
-        unanswered = _unanswered(measured, failed, lab)
-        report_pages.write_pages(folder, _page_name(lab), of_lab, unanswered)
+        lab_results = [result for result in built_in_results if result.lab == lab]
+        unanswered = _unanswered_questions(subject, errors, lab)
+        report_pages.write_pages(folder, _page_name(lab), lab_results, unanswered)
 
 
-def _page_name(lab: str) -> str:
-    """Return the file name of a lab's report without its suffix, such as `lab-3`."""
-    return lab.lower().replace(" ", "-")
+def _page_name(lab: str | None) -> str:
+    """Return the file name of a report without its suffix: `lab-3`, or `report` for all labs."""
+    return "report" if lab is None else lab.lower().replace(" ", "-")
 
 
-def _completed(folder: Path, measured: Subject) -> list[ExperimentResult]:
+def _complete_results(folder: Path, subject: Subject) -> list[ExperimentResult]:
     """Return the complete results for the measured code, with the built-in experiments first."""
-    built_in = measured.experiments
+    built_in = list(subject.experiments)
     custom = sorted(path.stem for path in folder.glob("*.json") if path.stem not in built_in)
+
     results = []
-    for name in (*built_in, *custom):
+    for name in built_in + custom:
         try:
-            result = stored(folder, name)
+            result = load_result(folder, name)
         except (ValueError, TypeError, AttributeError):  # the user keeps other JSON files here
             continue
-        if result and result.complete and result.code == measured.code:
+        if result and result.is_complete and result.code == subject.code:
             results.append(result)
     return results
 
 
-def _unanswered(
-    measured: Subject, failed: Mapping[str, CommandError], lab: str | None = None
+def _unanswered_questions(
+    subject: Subject, errors: Mapping[str, CommandError], lab: str | None = None
 ) -> list[str]:
     """List the skipped and failed questions of one lab, or of all labs, with the reasons."""
-    causes = dict(measured.skipped)
-    for name, error in failed.items():
-        causes[measured.experiments[name]] = f"It failed: {error}"
+    causes = dict(subject.skipped)
+    for name, error in errors.items():
+        causes[subject.experiments[name]] = f"It failed: {error}"
+
     return [
-        f"{item.lab}: {item.question} {cause}"
-        for item, cause in causes.items()
-        if lab is None or item.lab == lab
+        f"{experiment.lab}: {experiment.question} {cause}"
+        for experiment, cause in causes.items()
+        if _is_in_lab(experiment, lab)
     ]
-
-
-def _show(show: Callable[[str], None], place: str, text: str) -> None:
-    show(place + text)
-
-
-@contextmanager
-def _lab(measured: Subject, *, quick: bool) -> Iterator[LabCluster]:
-    with tempfile.TemporaryDirectory(prefix="faultline-lab-", dir="/var/tmp") as folder:
-        Path(folder).chmod(0o755)
-        with measured.lab(Path(folder), f"lab-{secrets.token_hex(3)}", quick=quick) as lab:
-            yield lab

@@ -10,6 +10,7 @@ from faultline.course.experiments.lab import LabCluster
 from faultline.course.experiments.model import Experiment, all_experiments
 from faultline.course.experiments.solution_lab import SolutionLab
 from provision.host import solution_files
+from provision.inventory.schema import Inventory
 from provision.named_inventory import open_inventory
 
 
@@ -22,24 +23,39 @@ class Subject:
 
     code: str
     experiments: dict[str, Experiment]
-    lab: Callable[..., LabCluster] = LabCluster
+    make_lab: Callable[..., LabCluster] = LabCluster
     skipped: dict[Experiment, str] = field(default_factory=dict)
 
 
-def subject() -> Subject:
+def current_subject() -> Subject:
     """Return the solution in the default inventory if there is one, and otherwise our own."""
-    inventory, built_in = open_inventory(None, reaches_hosts=False), all_experiments()
-    if not (lab := inventory.solution.lab):
-        return Subject("", built_in)
+    inventory = open_inventory(None, reaches_hosts=False)
+    built_in = all_experiments()
+    if inventory.solution.lab:
+        return _solution_subject(inventory, built_in)
+    return Subject(code="", experiments=built_in)
+
+
+def _solution_subject(inventory: Inventory, built_in: dict[str, Experiment]) -> Subject:
+    """Return the inventory's solution, with the experiments that can and cannot measure it."""
     checksum = solution_files.version(inventory)
     code = f"the solution in {inventory.path.parent.absolute()} (checksum {checksum})"
-    other_lab, own = "Lab 4" if lab == 5 else "Lab 5", all_experiments(["any_solution"])
-    possible = {n: replace(one, code=code) for n, one in own.items() if one.lab != other_lab}
-    skipped = {
-        one: f"It needs a solution of {other_lab.lower()}."
-        if name in own
-        else "It needs settings or internals that the lab's contract does not include."
-        for name, one in built_in.items()
-        if name not in possible
+
+    # A solution either recovers one Redis server (lab 4) or uses three replicas (lab 5).
+    excluded_lab = "Lab 4" if inventory.solution.lab == 5 else "Lab 5"
+    for_any_solution = all_experiments(["any_solution"])
+    applicable = {
+        name: replace(experiment, code=code)
+        for name, experiment in for_any_solution.items()
+        if experiment.lab != excluded_lab
     }
-    return Subject(code, possible, partial(SolutionLab, original=inventory), skipped)
+
+    skipped = {}
+    for name, experiment in built_in.items():
+        if name not in for_any_solution:
+            reason = "It needs settings or internals that the lab's contract does not include."
+            skipped[experiment] = reason
+        elif name not in applicable:
+            skipped[experiment] = f"It needs a solution of {excluded_lab.lower()}."
+
+    return Subject(code, applicable, partial(SolutionLab, original=inventory), skipped)

@@ -5,8 +5,17 @@ from __future__ import annotations
 import statistics
 from collections.abc import Callable, Mapping
 from math import inf
+from typing import NamedTuple
 
-from faultline.course.experiments import conclusions
+from faultline.course.experiments.arm_comparison import (
+    Finding,
+    Interval,
+    compare,
+    differs,
+    interval,
+    verdict_of_counts,
+)
+from faultline.course.experiments.conclusions import format_number, format_ratio
 from faultline.course.experiments.experiment_result import Expected, ExperimentResult
 from faultline_common.reporting.formats import format_list
 
@@ -40,34 +49,43 @@ def figure(low: float | None, high: float | None) -> Expected:
     return Expected(kind="figure", low=low, high=high)
 
 
-def _checks(result: ExperimentResult) -> dict[str, tuple[float, conclusions.Finding]]:
-    """Check each arm of an experiment against its prediction, skipping arms with invalid runs.
+class _Check(NamedTuple):
+    """An arm's measured value or ratio, and whether that matches the arm's prediction."""
 
-    Return each arm's measured value or ratio, and whether that matches the prediction.
+    measured: float
+    matches: Finding
 
-    The predicted range is first widened by TOLERANCE. An arm agrees with the prediction if its
+
+def _check_predictions(result: ExperimentResult) -> dict[str, _Check]:
+    """Check each arm against its prediction, skipping arms with invalid runs."""
+    comparisons = {comparison.label: comparison for comparison in compare(result)}
+
+    checks = {}
+    for label, expected in result.expected.items():
+        if expected["kind"] == "figure" and result.is_valid(label):
+            values = result.figures[label]
+            checks[label] = _check(expected, statistics.median(values), interval(values))
+        elif comparison := comparisons.get(label):
+            checks[label] = _check(expected, comparison.ratio, comparison.interval)
+    return checks
+
+
+def _check(expected: Expected, median: float, confidence: Interval) -> _Check:
+    """Check one arm against its prediction.
+
+    A predicted range is first widened by TOLERANCE. The arm agrees with the prediction if its
     median is in that range. It disagrees only if its entire confidence interval is out of range.
     """
-    found = {}
-    ratios = {item.label: item for item in conclusions.compare(result)}
-    for label, expected in result.expected.items():
-        if expected["kind"] == "figure" and result.counts(label):
-            values = result.figures[label]
-            measured, limits = statistics.median(values), conclusions.interval(values)
-        elif label in ratios:
-            measured, limits = ratios[label].ratio, ratios[label].interval
-        else:
-            continue
-        low = (expected["low"] or 0) * (1 - TOLERANCE)
-        high = inf if expected["high"] is None else expected["high"] * (1 + TOLERANCE)
-        if expected["kind"] in ("higher", "lower"):
-            found[label] = measured, conclusions.differs(expected["kind"], measured, limits)
-        elif low <= measured <= high:
-            found[label] = measured, "yes"
-        else:
-            is_beyond = limits.high < low or limits.low > high
-            found[label] = measured, "no" if is_beyond else "not clear"
-    return found
+    if expected["kind"] in ("higher", "lower"):
+        return _Check(median, differs(expected["kind"], median, confidence))
+
+    low = 0 if expected["low"] is None else expected["low"] * (1 - TOLERANCE)
+    high = inf if expected["high"] is None else expected["high"] * (1 + TOLERANCE)
+    if low <= median <= high:
+        return _Check(median, "yes")
+    if confidence.high < low or confidence.low > high:
+        return _Check(median, "no")
+    return _Check(median, "not clear")
 
 
 def agrees(result: ExperimentResult) -> bool | None:
@@ -75,71 +93,113 @@ def agrees(result: ExperimentResult) -> bool | None:
 
     Return None if the measurements are inconclusive or the experiment makes no predictions.
     """
-    if not result.why or not result.complete or result.is_withheld:
+    if not result.why or not result.is_complete or result.is_withheld:
         return None
-    found = [finding for _, finding in _checks(result).values()]
-    wanted = len(result.expected)
+
+    checks = _check_predictions(result)
+    findings = [check.matches for check in checks.values()]
     if result.yes == "right":
-        found.append(conclusions.verdict_of_counts(result))
-        wanted += 1
-    if "no" in found:
+        findings.append(verdict_of_counts(result))
+
+    if "no" in findings:
         return False
-    return True if found and found.count("yes") == wanted else None
+    has_unchecked_arms = len(checks) < len(result.expected)
+    if not findings or "not clear" in findings or has_unchecked_arms:
+        return None
+    return True
 
 
 def explanation(result: ExperimentResult) -> str:
     """Describe the theory behind an experiment, and whether the measurements support it."""
-    if not result.why or not result.complete:
+    if not result.why or not result.is_complete:
         return ""
-    verb = "take" if result.is_duration else "be"
-    parts = [
-        f"{_subject(result, label)} should {verb} {_bounds(result, expected)}"
-        for label, expected in result.expected.items()
-    ]
-    if result.yes == "right":
-        parts.insert(0, "the counts should be exact in every run")
-    if not parts:
+
+    predictions = _describe_predictions(result)
+    if not predictions:
         return f"In theory: {result.why}"
-    theory = f"{result.why} By this reasoning, {format_list(parts)}."
-    agreed = agrees(result)
-    if agreed is None:
+
+    theory = f"{result.why} By this reasoning, {format_list(predictions)}."
+    agreement = agrees(result)
+    if agreement is None:
         return f"In theory: {theory} These runs neither confirm nor refute the prediction."
-    if agreed:
-        has_values = any(one["kind"] in ("ratio", "figure") for one in result.expected.values())
-        within = f" to within {TOLERANCE:.0%}" if has_values else ""
-        return f"Why: {theory} The measurements agree{within}."
-    against = [
-        f"{_subject(result, label)} {'took' if result.is_duration else 'was'} "
-        f"{_quantity(result, result.expected[label], measured)}"
-        for label, (measured, finding) in _checks(result).items()
-        if finding == "no"
-    ]
-    chance = (
-        " With only one run, this may be due to chance." if against and result.runs == 1 else ""
-    )
-    observed = format_list(against) or "the counts were wrong"
-    return f"The measurement disagrees with theory: {observed}.{chance} Expected behavior: {theory}"
+    if agreement:
+        return f"Why: {theory} {_describe_agreement(result)}"
+    return f"{_describe_disagreement(result)} Expected behavior: {theory}"
 
 
-def _subject(result: ExperimentResult, label: str) -> str:
+def _describe_predictions(result: ExperimentResult) -> list[str]:
+    """Return a clause for each prediction, such as '"one host" should take longer'."""
+    clauses = []
+    if result.yes == "right":
+        clauses.append("the counts should be exact in every run")
+
+    verb = "take" if result.is_duration else "be"
+    for label, expected in result.expected.items():
+        bounds = _describe_bounds(result, expected)
+        clauses.append(f"{_describe_arm(result, label)} should {verb} {bounds}")
+    return clauses
+
+
+def _describe_agreement(result: ExperimentResult) -> str:
+    kinds = {expected["kind"] for expected in result.expected.values()}
+    if "ratio" in kinds or "figure" in kinds:
+        return f"The measurements agree to within {TOLERANCE:.0%}."
+    return "The measurements agree."
+
+
+def _describe_disagreement(result: ExperimentResult) -> str:
+    """Say what was measured for the arms that contradict their predictions."""
+    verb = "took" if result.is_duration else "was"
+    contradictions = []
+    for label, check in _check_predictions(result).items():
+        if check.matches == "no":
+            quantity = _describe_quantity(result, result.expected[label], check.measured)
+            contradictions.append(f"{_describe_arm(result, label)} {verb} {quantity}")
+
+    observed = format_list(contradictions) or "the counts were wrong"
+    text = f"The measurement disagrees with theory: {observed}."
+    if contradictions and result.runs == 1:
+        text += " With only one run, this may be due to chance."
+    return text
+
+
+def _describe_arm(result: ExperimentResult, label: str) -> str:
     arm = f'"{result.arm_name(label)}"'
     return arm if result.is_duration else f"the result for {arm}"
 
 
-def _bounds(result: ExperimentResult, expected: Expected) -> str:
-    low, high = expected["low"], expected["high"]
-    if low is None and high is None:
-        times = {"higher": "longer", "lower": "less time"} if result.is_duration else {}
-        return times.get(expected["kind"], expected["kind"])
-    if low is None or high is None:
-        word = "at most" if low is None else "at least"
-        return f"{word} {_quantity(result, expected, low or high or 0)}"
-    number = conclusions.format_number if expected["kind"] == "figure" else conclusions.format_ratio
-    return ("" if low == high else f"{number(low)} to ") + _quantity(result, expected, high)
+def _describe_bounds(result: ExperimentResult, expected: Expected) -> str:
+    """Describe a prediction, such as "longer", "at least 20 seconds" or "1 to 3 seconds"."""
+    low = expected["low"]
+    high = expected["high"]
+    if high is None:
+        if low is None:
+            return _describe_direction(result, expected)
+        return f"at least {_describe_quantity(result, expected, low)}"
+
+    upper_bound = _describe_quantity(result, expected, high)
+    if low is None:
+        return f"at most {upper_bound}"
+    if low == high:
+        return upper_bound
+
+    lower_bound = format_number(low) if expected["kind"] == "figure" else format_ratio(low)
+    return f"{lower_bound} to {upper_bound}"
 
 
-def _quantity(result: ExperimentResult, expected: Expected, value: float) -> str:
-    if expected["kind"] != "figure":
-        adjective = "long" if result.is_duration else "high"
-        return f"{conclusions.format_ratio(value)} times as {adjective}"
-    return f"{conclusions.format_number(value)} {result.unit.rpartition(', ')[2]}"
+def _describe_direction(result: ExperimentResult, expected: Expected) -> str:
+    if result.is_duration and expected["kind"] == "higher":
+        return "longer"
+    if result.is_duration and expected["kind"] == "lower":
+        return "less time"
+    return expected["kind"]
+
+
+def _describe_quantity(result: ExperimentResult, expected: Expected, value: float) -> str:
+    """Describe a value in a prediction's terms, such as "20 seconds" or "1.50 times as long"."""
+    if expected["kind"] == "figure":
+        _, _, unit = result.unit.rpartition(", ")  # just the "ms" of "time of a commit, ms"
+        return f"{format_number(value)} {unit}"
+
+    adjective = "long" if result.is_duration else "high"
+    return f"{format_ratio(value)} times as {adjective}"

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 from selenium import webdriver
 
-from faultline.course.experiments.conclusions import answer, conclusion, interval
+from faultline.course.experiments.arm_comparison import interval
+from faultline.course.experiments.conclusions import answer, conclusion
 from faultline.course.experiments.experiment_result import ExperimentResult, Yes
 from faultline.course.experiments.experiment_runner import Plan, run
 from faultline.course.experiments.lab import LabCluster
@@ -121,12 +122,12 @@ from tests.course.experiments.scripted_meter import ScriptedMeter
 
 def save(folder, result, save=experiment_runner.save):
     save(folder, result)
-    if result.done == 1:
+    if result.completed_runs == 1:
         signal.raise_signal(signal.SIGINT)
 
 experiment_runner.save = save
 lab.Meter = lambda _: ScriptedMeter()
-lab.LabCluster.pick = lambda *_: 0.01
+lab.LabCluster.pick = lambda *_, **__: 0.01
 program.run()
 """
 

@@ -238,7 +238,7 @@ def test_an_experiment_can_be_resumed_from_a_result_in_an_older_format(tmp_path:
         "figures": {"single": [4.0], "double": []}, "base": {"single": "single"},
     }  # fmt: skip
     (tmp_path / "mine.json").write_text(json.dumps(stored))
-    assert "not measured" in report_pages.method(ExperimentResult.of(stored))
+    assert "not measured" in report_pages.method(ExperimentResult.from_json(stored))
     result = measured(tmp_path, 0)
     assert result.figures == {"single": [4], "double": [2]}
     assert [row[-1] for row in report_pages.table(result)] == ["background CPU load", "?", "0%"]

@@ -14,7 +14,7 @@ from faultline.cluster.runs.run_folders import RunFolders
 from faultline.course.experiments import report_pages
 from faultline.course.experiments.conclusions import conclusion
 from faultline.course.experiments.experiment_result import ExperimentResult
-from faultline.course.experiments.experiment_runner import Plan, run, stored
+from faultline.course.experiments.experiment_runner import Plan, load_result, run
 from faultline.course.experiments.lab import MAX_SCALE, LabCluster
 from faultline.course.experiments.questions import lab5
 from tests.course.experiments.scripted_meter import ScriptedMeter
@@ -84,7 +84,7 @@ def no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
 def partitions(folder: Path, *behind: str) -> ExperimentResult:
     """Run the `partitions` experiment, and return its result as it was stored."""
     run(lab5.partitions, ScriptedLab(folder, *behind), Plan(folder, True, 1, 1), lambda _: None)
-    result = stored(folder, "partitions")
+    result = load_result(folder, "partitions")
     assert result
     return result
 
@@ -122,7 +122,7 @@ def test_a_result_stored_by_an_older_version_is_drawn_without_divergence(tmp_pat
         "unit": "seconds", "yes": "right", "quick": True, "seed": 1, "runs": 1,
         "machine": "a machine", "figures": {"0 cuts": [11.2], "2 cuts": [12.1]},
     }  # fmt: skip
-    report_pages.write(tmp_path, [ExperimentResult.of(older)])
+    report_pages.write(tmp_path, [ExperimentResult.from_json(older)])
     chart = (tmp_path / "partitions.svg").read_text()
     assert "1 of 1 correct" in chart
     assert "splits missing" not in chart

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import re
 from dataclasses import replace
 from pathlib import Path
@@ -12,11 +13,11 @@ import faultline
 from faultline.all_commands import COMMANDS
 from faultline.course.experiments import report_pages
 from faultline.course.experiments.experiment_result import ExperimentResult
-from faultline.course.experiments.experiment_runner import Plan, answers, as_dict, save
+from faultline.course.experiments.experiment_runner import Plan, answers_question, as_dict, save
 from faultline.course.experiments.model import all_experiments
 
 #: An experiment's result, in the format of an older version of faultline.
-CRASHES = ExperimentResult.of({
+CRASHES = ExperimentResult.from_json({
     "name": "crashes", "lab": "Lab 2", "unit": "seconds", "yes": "right",
     "question": "Are the counts right wherever a worker crashes?",
     "quick": True, "seed": 1, "runs": 3, "machine": "a machine",
@@ -42,8 +43,8 @@ def test_unverified_counts_are_not_shown_as_correct() -> None:
 
 def test_a_stored_result_is_reused_if_its_question_was_only_reworded() -> None:
     crashes = all_experiments()["crashes"]
-    assert answers(CRASHES, crashes)
-    assert not answers(replace(CRASHES, question="How long does a crash take?"), crashes)
+    assert answers_question(CRASHES, crashes)
+    assert not answers_question(replace(CRASHES, question="How long does a crash take?"), crashes)
 
 
 def test_an_arm_keeps_its_json_key_if_the_report_displays_another_label() -> None:
@@ -63,6 +64,16 @@ def test_a_stored_result_is_not_reused_if_the_user_asks_for_more_runs_or_another
 def test_a_dollar_sign_in_a_label_is_drawn_literally(tmp_path: Path) -> None:
     report_pages.write(tmp_path, [replace(CRASHES, figures={"$a_b_c$": [1]}, wrong=[])])
     assert "$a_b_c$" in (tmp_path / "crashes.svg").read_text()
+
+
+def test_markup_in_a_users_text_is_shown_literally(tmp_path: Path) -> None:
+    text = '<b title="x">{{ 1 }}'
+    result = replace(CRASHES, lab=text, question=text, figures={text: [1]}, wrong=[text], file=text)
+    report_pages.write(tmp_path, [result], skipped=[text])
+
+    page = (tmp_path / "report.html").read_text()
+    assert "<b " not in page
+    assert f"<li>{text}</li>" in html.unescape(page)
 
 
 def test_the_report_of_a_second_lab_does_not_replace_the_first(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from faultline.cluster.jobs import generated_text
 from faultline.course.experiments.experiment_result import Expected, ExperimentResult
 from faultline.course.experiments.experiment_runner import Plan, run
 from faultline.course.experiments.lab import LabCluster
-from faultline.course.experiments.model import Arms, all_experiments, experiment, groups
+from faultline.course.experiments.model import Arms, all_experiments, arm_groups, experiment
 from faultline.course.experiments.theory import (
     HIGHER,
     LOWER,
@@ -76,7 +76,7 @@ def test_every_question_has_an_explanation_and_valid_predictions(
     values = {}
     for name, question in all_experiments().items():
         lab = LabCluster(tmp_path, "unused", quick=quick)
-        arms = {label for group in groups(question.arms(lab)) for label in group}
+        arms = {label for group in arm_groups(question.arms(lab)) for label in group}
         expected = lab.expected(defaultdict(lambda: 6)) if callable(lab.expected) else lab.expected
         assert lab.why.count(". ") == 1, name
         assert expected.keys() <= arms, name

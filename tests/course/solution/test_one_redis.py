@@ -108,7 +108,7 @@ def test_a_job_waits_for_workers_that_acknowledge_before_counting(hosts, public,
 
 
 def test_a_job_that_runs_out_of_time_is_unknown_rather_than_wrong(hosts, tmp_path, monkeypatch):
-    monkeypatch.setattr("faultline.course.experiments.solution_lab.JOB_SECONDS", (1, 1))
+    monkeypatch.setattr("faultline.course.experiments.solution_lab.QUICK_JOB_SECONDS", 1)
     lab = SolutionLab(tmp_path, "slow", quick=True, original=hosts.inventory)
     lab.inventory.symlink_to(hosts.path)  # use the shared cluster
     lab.follow(lab.start_stream(1, 200))

@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from faultline.course.experiments import report_pages, run_and_report
-from faultline.course.experiments.experiment_runner import Plan, answers
+from faultline.course.experiments.experiment_runner import Plan, answers_question
 from faultline.course.experiments.model import all_experiments
-from faultline.course.experiments.subject import subject
+from faultline.course.experiments.subject import current_subject
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
 from provision.host.solution_files import code
@@ -63,7 +63,7 @@ def test_hosts_get_the_code_but_not_data_results_or_environments(starter):
 
 
 def test_every_question_is_either_measured_or_skipped_with_a_reason(starter):
-    measured = subject()
+    measured = current_subject()
     skipped = {one.name: reason for one, reason in measured.skipped.items()}
     assert sorted([*measured.experiments, *skipped]) == sorted(all_experiments())
     assert skipped["partitions"] == "It needs a solution of lab 5."
@@ -75,10 +75,10 @@ def test_every_question_is_either_measured_or_skipped_with_a_reason(starter):
 
 
 def test_results_are_not_reused_after_an_edit(starter):
-    before = subject().experiments["crashes"]
+    before = current_subject().experiments["crashes"]
     result = replace(CRASHES, question=before.question, code=before.code)
     for name in ("notes.txt", "verdict.json"):
         starter.with_name(name).write_text("not code")
-    assert answers(result, subject().experiments["crashes"])
+    assert answers_question(result, current_subject().experiments["crashes"])
     starter.with_name("mrds.py").write_text("# edited")
-    assert not answers(result, subject().experiments["crashes"])
+    assert not answers_question(result, current_subject().experiments["crashes"])

@@ -182,6 +182,9 @@ def test_a_host_keeps_its_files_unless_the_new_ones_run_there(inventory, module)
 def test_lab_4_replaces_sentinel_and_its_results_once_raft_is_installed(module):
     result = ExperimentResult("synchronous", "Lab 4", "Why?", "seconds", True, 1, 3, "a machine")
     result.conditions = ["[redis] replication = wait"]
-    assert (lab4.majority(), lab4.predates_raft(result)) == ({"replication": "wait"}, False)
+    assert (lab4.majority_settings(), lab4.predates_raft(result)) == (
+        {"replication": "wait"},
+        False,
+    )
     install(module, SERVER)
-    assert (lab4.majority(), lab4.predates_raft(result)) == ({"replication": "raft"}, True)
+    assert (lab4.majority_settings(), lab4.predates_raft(result)) == ({"replication": "raft"}, True)

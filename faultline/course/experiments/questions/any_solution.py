@@ -9,234 +9,338 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from typing import NamedTuple, cast
 
-from faultline.course.experiments.lab import HOSTS, WORKERS
-from faultline.course.experiments.model import Arms, Experiment
+from faultline.course.experiments.lab import (
+    HOSTS,
+    WORKERS,
+    LabCluster,
+    equal_files,
+    host_in_rotation,
+)
+from faultline.course.experiments.model import Arms, Experiment, on_one_line
 from faultline.course.experiments.questions import lab1, lab2, lab3, lab4, lab5
 from faultline.course.experiments.solution_lab import SolutionLab
 from faultline_common.wording import plural
 
 #: The rate of a stream in files per second, which keeps slow workers busy about half of the time.
 RATE = 80
-#: How long a worker gets to commit its file after it resumes, and how long a partition lasts.
-LATE_SECONDS, PARTITION_SECONDS = 2.0, 3.0
-KILL_TWO, KILL_ALL = "kill-worker --host h2 --all", "kill-worker --all"
+#: The rate of a stream that only has to keep the replicas changing during partitions.
+PARTITIONED_RATE = 6
+#: How long a worker gets to commit its file after it resumes.
+LATE_SECONDS = 2.0
+PARTITION_SECONDS = 3.0
+KILL_TWO = "kill-worker --host h2 --all"
+KILL_ALL = "kill-worker --all"
 SolutionArms = Callable[[SolutionLab], Arms]
 
 
-def answers(original: Experiment, **changes: str) -> Callable[[SolutionArms], Experiment]:
-    """Declare a solution's arms for an experiment. A docstring replaces its question."""
+def variant_of(
+    original: Experiment, *, name: str = "", unit: str = ""
+) -> Callable[[SolutionArms], Experiment]:
+    """Turn a function into the variant of a built-in experiment that measures a solution.
+
+    The variant has the original's name, unit and question, unless they are replaced by the
+    arguments and by the function's docstring.
+    """
 
     def declare(arms: SolutionArms) -> Experiment:
-        question = " ".join((arms.__doc__ or original.question).split())
-        return replace(original, **{"arms": arms, "question": question, **changes})  # type: ignore[arg-type]
+        return replace(
+            original,
+            name=name or original.name,
+            unit=unit or original.unit,
+            question=on_one_line(arms.__doc__ or original.question),
+            # These experiments only ever run in a SolutionLab (see subject.py).
+            arms=cast(Callable[[LabCluster], Arms], arms),
+        )
 
     return declare
 
 
-def seconds(lab: SolutionLab, text: str, *faults: str) -> float:
+def time_job(lab: SolutionLab, text: str, *faults: str) -> float:
+    """Run a job with slow workers, and return its duration in seconds."""
     lab.cluster(slow=True)
-    return float(lab.job(text, faults=faults)["seconds"])
+    return lab.seconds(text, faults=faults)
 
 
-@answers(lab1.cluster, name="workers")
+@variant_of(lab1.cluster, name="workers")
 def workers(lab: SolutionLab) -> Arms:
     """Does a job finish sooner with more workers?"""
-    text = lab.text(lab.pick(2, 8), (1,) * lab.pick(60, 200))
+    megabytes = lab.pick(quick=2, full=8)
+    files = lab.pick(quick=60, full=200)
+    text = lab.text(megabytes, equal_files(files))
 
-    def count(number: int) -> float:
+    def time_with(worker_count: int) -> float:
         lab.cluster(slow=True)
-        for spare in range(number, WORKERS):
-            host, worker = f"h{1 + spare % HOSTS}", str(spare // HOSTS)
-            lab.fab("stop", "--host", host, "--worker", worker, "--for", "1h")
-        result = seconds(lab, text)
+        _stop_spare_workers(lab, keep=worker_count)
+        seconds = time_job(lab, text)
         lab.recover()
-        return result
+        return seconds
 
-    return {plural(n, "worker"): partial(count, n) for n in lab.pick((1, 3, 6), (1, 2, 4, 6))}
+    worker_counts = lab.pick(quick=(1, 3, 6), full=(1, 2, 4, 6))
+    return {plural(count, "worker"): partial(time_with, count) for count in worker_counts}
 
 
-@answers(lab1.file_sizes)
+def _stop_spare_workers(lab: SolutionLab, keep: int) -> None:
+    """Stop all but ``keep`` workers, leaving those spread evenly over the hosts."""
+    for position in range(keep, WORKERS):
+        host = host_in_rotation(position)
+        worker = position // HOSTS
+        lab.fab("stop", "--host", host, "--worker", str(worker), "--for", "1h")
+
+
+@variant_of(lab1.file_sizes)
 def file_sizes(lab: SolutionLab) -> Arms:
-    def rate(size: float) -> float:
-        files = round(min(lab.pick(12, 24) / size, lab.pick(600, 1200)))
-        return files * size * lab.scale / seconds(lab, lab.text(files * size, (1,) * files))
+    max_megabytes = lab.pick(quick=12, full=24)
+    max_files = lab.pick(quick=600, full=1200)
+
+    def throughput(file_megabytes: float) -> float:
+        files = round(min(max_megabytes / file_megabytes, max_files))
+        megabytes = files * file_megabytes
+        text = lab.text(megabytes, equal_files(files))
+        return megabytes * lab.scale / time_job(lab, text)
 
     sizes = {"1 MB": 1, "30 kB": 0.03, "1 kB": 0.001}
-    return {label: partial(rate, size) for label, size in sizes.items()}
+    return {label: partial(throughput, size) for label, size in sizes.items()}
 
 
-@answers(lab1.skew)
+@variant_of(lab1.skew)
 def skew(lab: SolutionLab) -> Arms:
+    megabytes = lab.pick(quick=12, full=24)
+    even_text = lab.text(megabytes, equal_files(110))
     # The large file comes last, which is the worst case.
-    sizes = {"110 equal files": (1,) * 110, "one large file": (1,) * 100 + (10,)}
-    return {k: partial(seconds, lab, lab.text(lab.pick(12, 24), v)) for k, v in sizes.items()}
+    skewed_text = lab.text(megabytes, (*equal_files(100), 10))
+    return {
+        "110 equal files": partial(time_job, lab, even_text),
+        "one large file": partial(time_job, lab, skewed_text),
+    }
 
 
 half_speed = lab1.half_speed
 
 
-@answers(lab2.crashes)
+@variant_of(lab2.crashes)
 def crashes(lab: SolutionLab) -> Arms:
     """Are the counts correct if workers are killed in the middle of a job?"""
-    count = partial(seconds, lab, lab.long_text())
-    killed = {"two workers killed": KILL_TWO, "all workers killed": KILL_ALL}
-    return {"no crash": count} | {label: partial(count, fault) for label, fault in killed.items()}
+    text = lab.long_text()
+    return {
+        "no crash": partial(time_job, lab, text),
+        "two workers killed": partial(time_job, lab, text, KILL_TWO),
+        "all workers killed": partial(time_job, lab, text, KILL_ALL),
+    }
 
 
-@answers(lab2.duplicate_commits, unit="seconds")
+@variant_of(lab2.duplicate_commits, unit="seconds")
 def duplicate_commits(lab: SolutionLab) -> Arms:
     """Are the counts correct if workers freeze, and only resume once the others are done?"""
     text = lab.long_text()
 
-    def frozen() -> float:
+    def time_with_paused_workers() -> float:
         lab.cluster(slow=True)
         name = lab.start(text)
         lab.inject("pause-worker --host h2 --all --for 10m")
         answer = lab.follow(name)
+
         lab.fab("resume-worker")
         time.sleep(LATE_SECONDS)  # a correct solution changes nothing, so there is nothing to await
         lab.end(name)
         return float(answer["seconds"])
 
-    return {"no straggler": partial(seconds, lab, text), "two workers paused": frozen}
+    return {
+        "no straggler": partial(time_job, lab, text),
+        "two workers paused": time_with_paused_workers,
+    }
 
 
-def latency(lab: SolutionLab, figure: str, rate: float, *faults: str) -> float:
+def latency(lab: SolutionLab, statistic: str, rate: float, *faults: str) -> float:
+    """Run a stream, and return a ``statistic`` such as "p99_ms", or 0 if none was measured."""
     lab.cluster(slow=True)
-    return float(lab.stream(rate, faults=faults)["latency"].get(figure) or 0)
+    answer = lab.stream(rate, faults=faults)
+    return float(answer["latency"].get(statistic) or 0)
 
 
-@answers(lab3.rates)
+@variant_of(lab3.rates)
 def rates(lab: SolutionLab) -> Arms:
-    each = lab.pick((20, RATE, 300), (20, RATE, 150, 300))
-    return {f"{rate} files/s": partial(latency, lab, "p99_ms", rate) for rate in each}
+    files_per_second = lab.pick(quick=(20, RATE, 300), full=(20, RATE, 150, 300))
+    return {f"{rate} files/s": partial(latency, lab, "p99_ms", rate) for rate in files_per_second}
 
 
-@answers(lab3.failed_workers)
+@variant_of(lab3.failed_workers)
 def failed_workers(lab: SolutionLab) -> Arms:
-    run = partial(latency, lab, "max_ms", RATE)
-    return {"no crash": run, "two workers killed": partial(run, KILL_TWO)}
+    return {
+        "no crash": partial(latency, lab, "max_ms", RATE),
+        "two workers killed": partial(latency, lab, "max_ms", RATE, KILL_TWO),
+    }
 
 
 slow_workers = lab3.slow_workers
 
 
-@answers(lab4.redis_crash)
+@variant_of(lab4.redis_crash)
 def redis_crash(lab: SolutionLab) -> Arms:
     """Does a job finish with correct counts if its only Redis server crashes?"""
-    count = partial(seconds, lab, lab.long_text())
-    return {"no crash": count, "one crash": partial(count, lab4.KILL)}
+    text = lab.long_text()
+    return {
+        "no crash": partial(time_job, lab, text),
+        "one crash": partial(time_job, lab, text, lab4.KILL),
+    }
 
 
-@answers(lab4.before_reading, unit="seconds")
+@variant_of(lab4.before_reading, unit="seconds")
 def before_reading(lab: SolutionLab) -> Arms:
-    text = lab.text(lab.pick(2, 4), (1,) * 50)
+    megabytes = lab.pick(quick=2, full=4)
+    text = lab.text(megabytes, equal_files(50))
 
-    def read(*faults: str) -> float:
+    def count_and_read(*, crash: bool) -> float:
         lab.cluster(slow=True)
-        answer = lab.follow(name := lab.start(text))
-        for fault in faults:
-            before = lab.fab("top", "--limit", "0")
-            # The course's workers have exited by now, so they cannot count anything again.
-            lab.fab("pause-worker", "--all")
-            lab.fab(fault)
-            lab.fab("wait-ready", "--process", "redis")
-            if lab.fab("top", "--limit", "0") != before:
-                lab.compared = True
-                lab.wrong.append("The job finished before its counts were saved in a checkpoint.")
-            lab.fab("resume-worker")
-            lab.effects.append(f"{fault}: after the job had finished")
+        name = lab.start(text)
+        answer = lab.follow(name)
+        if crash:
+            _check_counts_survive_crash(lab)
         lab.end(name)
         return float(answer["seconds"])
 
-    return {"no crash": read, "one crash": partial(read, lab4.KILL)}
+    return {
+        "no crash": partial(count_and_read, crash=False),
+        "one crash": partial(count_and_read, crash=True),
+    }
 
 
-@answers(lab4.failure_sizes)
+def _check_counts_survive_crash(lab: SolutionLab) -> None:
+    """Kill Redis after a job has finished, and invalidate the run if that changes its result."""
+    result_before = lab.fab("top", "--limit", "0")
+
+    # The course's workers have exited by now, so they cannot count anything again.
+    lab.fab("pause-worker", "--all")
+    lab.fab(lab4.KILL)
+    lab.fab("wait-ready", "--process", "redis")
+
+    result_after = lab.fab("top", "--limit", "0")
+    if result_after != result_before:
+        lab.invalidate("The job finished before its counts were saved in a checkpoint.")
+
+    lab.fab("resume-worker")
+    lab.effects.append(f"{lab4.KILL}: after the job had finished")
+
+
+@variant_of(lab4.failure_sizes)
 def failure_sizes(lab: SolutionLab) -> Arms:
-    texts = {"small files": lab.long_text()}
-    texts["large files"] = lab.text(lab.pick(24, 48), (1,) * lab.pick(30, 60))
+    texts = {
+        "small files": lab.long_text(),
+        "large files": lab.text(
+            megabytes=lab.pick(quick=24, full=48),
+            sizes=equal_files(lab.pick(quick=30, full=60)),
+        ),
+    }
     return [
         {
-            f"{name}, no crash": partial(seconds, lab, text),
-            f"{name}, one crash": partial(seconds, lab, text, lab4.KILL),
+            f"{name}, no crash": partial(time_job, lab, text),
+            f"{name}, one crash": partial(time_job, lab, text, lab4.KILL),
         }
         for name, text in texts.items()
     ]
 
 
-@answers(lab4.kills)
+@variant_of(lab4.kills)
 def kills(lab: SolutionLab) -> Arms:
     text = lab.long_text()
 
-    def count(every: int) -> float:
+    def time_under_kills(interval: int) -> float:
         lab.cluster(slow=True)
-        kill = f"{lab4.KILL} --every {every} --for 10m"
-        return lab.seconds(text, faults=[kill], heal=f"{lab4.KILL} --off")
+        repeated_kills = f"{lab4.KILL} --every {interval} --for 10m"
+        return lab.seconds(text, faults=[repeated_kills], heal=f"{lab4.KILL} --off")
 
-    each = {f"Redis killed every {n} s": partial(count, n) for n in lab.pick((4,), (8, 4))}
-    return {"no crash": partial(seconds, lab, text), **each}
+    arms = {"no crash": partial(time_job, lab, text)}
+    for interval in lab.pick(quick=(4,), full=(8, 4)):
+        arms[f"Redis killed every {interval} s"] = partial(time_under_kills, interval)
+    return arms
 
 
-@answers(lab5.replicas)
+@variant_of(lab5.replicas)
 def replicas(lab: SolutionLab) -> Arms:
     text = lab.long_text()
-    return {
-        label: lab.timed_job(text, slow=True, hosts=hosts, workers={"per_host": WORKERS // hosts})
-        for label, hosts in (("one Redis", 1), ("three replicas", HOSTS))
-    }
+
+    def timed_job_on(hosts: int) -> Callable[[], float]:
+        # Each host has one replica. The total number of workers stays the same.
+        return lab.timed_job(text, slow=True, hosts=hosts, workers={"per_host": WORKERS // hosts})
+
+    return {"one Redis": timed_job_on(1), "three replicas": timed_job_on(HOSTS)}
 
 
 def heal_and_repair(lab: SolutionLab) -> float:
-    """End a partition, and return how long the repair took."""
+    """End a partition, and return how many seconds the repair took."""
     lab.fab("heal")
     answer = lab.fab("read-repair", codes=(0, 1))
-    lab.effects.append(
-        f"partition: {plural(answer['missing'], 'copy', 'copies')} missing before the repair"
-    )
+
+    copies = plural(answer["missing"], "copy", "copies")
+    lab.effects.append(f"partition: {copies} missing before the repair")
     return float(answer["seconds"])
 
 
-def isolated_job(lab: SolutionLab, text: str) -> tuple[float, float]:
-    """Count files while h3 is isolated. Return the durations of the job and of the repair."""
+class Durations(NamedTuple):
+    """How many seconds a job took during a partition, and how many the repair took afterwards."""
+
+    job: float
+    repair: float
+
+
+def isolated_job(lab: SolutionLab, text: str) -> Durations:
+    """Count files while h3 is isolated, and then repair the replicas."""
     lab.cluster()
     lab.fab("partition", "--for", "10m", "--unmeasured")
-    answer = lab.follow(name := lab.start(text))
+    name = lab.start(text)
+    answer = lab.follow(name)
+
     repair_seconds = heal_and_repair(lab)
     lab.end(name)
-    return answer["seconds"], repair_seconds
+    return Durations(job=answer["seconds"], repair=repair_seconds)
 
 
-@answers(lab5.repair)
+@variant_of(lab5.repair)
 def repair(lab: SolutionLab) -> Arms:
-    def copy(files: int) -> float:
-        return isolated_job(lab, lab.text(files * 0.04, (1,) * files))[1]
+    megabytes_per_file = 0.04
 
-    return {plural(n, "file"): partial(copy, n) for n in lab.pick((6, 60), (6, 30, 150))}
+    def time_repair(files: int) -> float:
+        text = lab.text(files * megabytes_per_file, equal_files(files))
+        return isolated_job(lab, text).repair
+
+    file_counts = lab.pick(quick=(6, 60), full=(6, 30, 150))
+    return {plural(count, "file"): partial(time_repair, count) for count in file_counts}
 
 
-@answers(lab5.partitions, unit="seconds spent in read repair")
+@variant_of(lab5.partitions, unit="seconds spent in read repair")
 def partitions(lab: SolutionLab) -> Arms:
-    def count(times: int) -> float:
-        lab.cluster()
-        lab.tell(f"a stream of 6 files per second, and partitions of {PARTITION_SECONDS:g} s")
-        name, total = lab.start_stream(6, 30 * times), 0.0
-        for number in range(times):
-            lab.fab("partition", "--isolate", f"h{1 + number % HOSTS}", "--unmeasured")
-            time.sleep(PARTITION_SECONDS)
-            if number + 1 == times:
-                lab.fab("end-stream")
-                lab.follow(name)
-            total += heal_and_repair(lab)
-        lab.end(name)
-        return total
-
-    return {plural(n, "partition"): partial(count, n) for n in lab.pick((1, 3), (1, 3, 6))}
+    counts = lab.pick(quick=(1, 3), full=(1, 3, 6))
+    return {plural(count, "partition"): partial(_time_repairs, lab, count) for count in counts}
 
 
-@answers(lab5.sides)
+def _time_repairs(lab: SolutionLab, partition_count: int) -> float:
+    """Isolate one host after another during a stream, and return the total seconds of repair."""
+    lab.cluster()
+    lab.add_condition(
+        f"a stream of {PARTITIONED_RATE} files per second, "
+        f"and partitions of {PARTITION_SECONDS:g} s"
+    )
+    # The stream has to outlast the partitions. It is ended during the last one.
+    name = lab.start_stream(PARTITIONED_RATE, seconds=30 * partition_count)
+
+    repair_seconds = 0.0
+    for turn in range(partition_count):
+        lab.fab("partition", "--isolate", host_in_rotation(turn), "--unmeasured")
+        time.sleep(PARTITION_SECONDS)
+        if turn == partition_count - 1:
+            lab.fab("end-stream")
+            lab.follow(name)
+        repair_seconds += heal_and_repair(lab)
+
+    lab.end(name)
+    return repair_seconds
+
+
+@variant_of(lab5.sides)
 def sides(lab: SolutionLab) -> Arms:
-    text = lab.text(1.2, (1,) * 30)
-    unharmed = lab.timed_job(text)
-    return {"no partition": unharmed, "one host isolated": lambda: isolated_job(lab, text)[0]}
+    text = lab.text(megabytes=1.2, sizes=equal_files(30))
+    return {
+        "no partition": lab.timed_job(text),
+        "one host isolated": lambda: isolated_job(lab, text).job,
+    }

@@ -7,20 +7,34 @@ from functools import partial
 from math import ceil
 
 from faultline.cluster.jobs.submit_job import SPLITS_PER_WORKER
-from faultline.course.experiments.lab import WORKERS, LabCluster
+from faultline.course.experiments.lab import WORKERS, LabCluster, equal_files
 from faultline.course.experiments.model import Arms, experiment
 from faultline.course.experiments.theory import LOWER, about, ratio
+
+#: The sizes of file that `file_sizes` compares, in megabytes. A quick run only uses some of them.
+FILE_SIZES = {
+    "1 GB": 1000,
+    "100 MB": 100,
+    "10 MB": 10,
+    "1 MB": 1,
+    "100 kB": 0.1,
+    "10 kB": 0.01,
+    "1 kB": 1e-3,
+    "100 B": 1e-4,
+}
+QUICK_FILE_SIZES = {label: FILE_SIZES[label] for label in ("10 MB", "100 kB", "1 kB", "100 B")}
 
 
 @experiment("Lab 1", yes="lower")
 def cluster(lab: LabCluster) -> Arms:
     """Does using two processes, or the cluster, beat a serial count?"""
-    text = lab.text(lab.pick(50, 300))
+    text = lab.text(megabytes=lab.pick(quick=50, full=300))
+    usable_cores = min(2, len(os.sched_getaffinity(0)))
     lab.explain(
         "Two processes can at best halve the time, provided that each has its own core. The "
         "cluster uses fast C code where possible, but has the overhead of job startup, queues and "
         "three replicas, so it could be either faster or slower than a single process.",
-        {"2 processes": ratio(1 / min(2, len(os.sched_getaffinity(0))), None)},
+        {"2 processes": ratio(low=1 / usable_cores, high=None)},
     )
 
     return {
@@ -33,8 +47,8 @@ def cluster(lab: LabCluster) -> Arms:
 @experiment("Lab 1", yes="lower")
 def commits(lab: LabCluster) -> Arms:
     """Is it faster to send a file's counts in a batch than one word at a time?"""
-    text = lab.text(lab.pick(0.5, 1))
-    names = {
+    text = lab.text(megabytes=lab.pick(quick=0.5, full=1))
+    methods = {
         "ZINCRBY a word": "per-word",
         "a pipeline of ZINCRBY": "pipeline",
         "ZINCRBY in one step": "fcall",
@@ -44,58 +58,69 @@ def commits(lab: LabCluster) -> Arms:
         "A worker that sends words one at a time makes a round trip to Redis for every word. The "
         "other methods count a split in memory and send each distinct word once, so they need "
         "only a few round trips per split.",
-        dict.fromkeys(list(names)[1:], LOWER),
+        {label: LOWER for label, method in methods.items() if method != "per-word"},
     )
-    job = partial(lab.timed_job, text, redis={"replication": "single"})
-    return {label: job("--commit", commit) for label, commit in names.items()}
+
+    return {
+        label: lab.timed_job(text, "--commit", method, redis={"replication": "single"})
+        for label, method in methods.items()
+    }
 
 
 @experiment("Lab 1", "MB a second", yes="lower")
 def file_sizes(lab: LabCluster) -> Arms:
     """Is throughput lower for small files than for large ones?"""
-    max_files = lab.pick(5_000, 20_000)
+    sizes = lab.pick(quick=QUICK_FILE_SIZES, full=FILE_SIZES)
+    max_files = lab.pick(quick=5_000, full=20_000)
+    max_megabytes = lab.pick(quick=50, full=200)
 
-    def rate(size: float) -> float:
-        total = max(size, min(lab.pick(50, 200), max_files * size))
+    def throughput(file_megabytes: float) -> float:
+        megabytes = min(max_megabytes, max_files * file_megabytes)
+        megabytes = max(file_megabytes, megabytes)  # at least one whole file
+
         lab.cluster()
-        text = lab.text(total, (1,) * round(total / size))
-        return total / lab.seconds(text)
+        text = lab.text(megabytes, equal_files(round(megabytes / file_megabytes)))
+        return megabytes / lab.seconds(text)
 
-    sizes = {"10 MB": 10, "100 kB": 0.1, "1 kB": 1e-3, "100 B": 1e-4}
-    if not lab.quick:
-        sizes |= {"1 GB": 1000, "100 MB": 100, "1 MB": 1, "10 kB": 0.01}
-        sizes = dict(sorted(sizes.items(), key=lambda size: -size[1]))
     lab.explain(
         "Every job has a fixed startup cost, and every file has to be listed and opened. These "
         f"jobs have at most {max_files:,g} files, so with small files, both costs are spread over "
         "fewer bytes.",
         {label: LOWER for label, size in sizes.items() if size <= sizes["1 kB"]},
     )
-    return {label: partial(rate, size) for label, size in sizes.items()}
+    return {label: partial(throughput, size) for label, size in sizes.items()}
 
 
 @experiment("Lab 1")
 def skew(lab: LabCluster) -> Arms:
     """Does a job take longer if one file is ten times larger than the other hundred?"""
-    size = lab.pick(100, 200)
-    sizes = (1,) * 100 + (10,)
-    skewed, total, cut = lab.text(size, sizes), sum(sizes), WORKERS * SPLITS_PER_WORKER
+    megabytes = lab.pick(quick=100, full=200)
+    large_file = 10  # in units of a small file
+    skewed_sizes = (*equal_files(100), large_file)
+    total = 100 + large_file
+    skewed_text = lab.text(megabytes, skewed_sizes)
+    even_text = lab.text(megabytes, equal_files(total))
+
+    splits = WORKERS * SPLITS_PER_WORKER
     # Even files of equal size cannot be divided evenly among the workers.
-    least = total / WORKERS / ceil(total / WORKERS)
+    best_case = total / WORKERS / ceil(total / WORKERS)
+    worst_case_if_split = 1 + (WORKERS - 1) / splits
+    worst_case_if_whole = 1 + (WORKERS - 1) * large_file / total
     lab.explain(
         f"With shared queues, a job with {WORKERS} workers takes at most (1 + {WORKERS - 1}f) "
         "times as long as a perfectly balanced job, where f is the fraction of the text in the "
-        f"largest split (Graham's bound). Here f is 1/{cut} if the large file is divided up, and "
-        f"{max(sizes)}/{total} if it is not.",
+        f"largest split (Graham's bound). Here f is 1/{splits} if the large file is divided up, "
+        f"and {large_file}/{total} if it is not.",
         {
-            "one ten times larger": ratio(least, 1 + (WORKERS - 1) / cut),
-            "the same, no file cut": ratio(least, 1 + (WORKERS - 1) * max(sizes) / total),
+            "one ten times larger": ratio(best_case, worst_case_if_split),
+            "the same, no file cut": ratio(best_case, worst_case_if_whole),
         },
     )
+
     return {
-        "110 equal files": lab.timed_job(lab.text(size, (1,) * total), slow=True),
-        "one ten times larger": lab.timed_job(skewed, slow=True),
-        "the same, no file cut": lab.timed_job(skewed, "--split-size", "1GB", slow=True),
+        "110 equal files": lab.timed_job(even_text, slow=True),
+        "one ten times larger": lab.timed_job(skewed_text, slow=True),
+        "the same, no file cut": lab.timed_job(skewed_text, "--split-size", "1GB", slow=True),
     }
 
 
@@ -104,21 +129,24 @@ def half_speed(lab: LabCluster) -> Arms:
     """Does a job take longer if one worker runs at half the speed of the others?"""
     text = lab.long_text()
 
-    def count(percent: int) -> float:
+    def time_job(percent: int) -> float:
         lab.cluster(slow=True)
         with lab.straggler(percent):
             return lab.seconds(text)
 
-    speeds = {f"one at {percent} %": percent for percent in (100, 50, 20)}
+    arms = {}
+    predictions = {}
+    for percent in (100, 50, 20):
+        label = f"one at {percent} %"
+        arms[label] = partial(time_job, percent)
+        if percent < 100:
+            predictions[label] = about(WORKERS / (WORKERS - 1 + percent / 100))
+
     lab.explain(
         "Workers take small splits from shared queues, so the fast workers pick up the slack for "
         f"a slow one. If one of {WORKERS} workers runs at a fraction f of its normal speed, the "
         f"job takes {WORKERS} / ({WORKERS - 1} + f) times as long, assuming that it does not have "
         "to wait for that worker's last splits.",
-        {
-            label: about(WORKERS / (WORKERS - 1 + percent / 100))
-            for label, percent in speeds.items()
-            if percent < 100
-        },
+        predictions,
     )
-    return {label: partial(count, percent) for label, percent in speeds.items()}
+    return arms

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 from faultline.cluster.faults.kinds.crash import REACHED
 from faultline.course.experiments.experiment_result import Expected
-from faultline.course.experiments.lab import WORKERS, LabCluster
-from faultline.course.experiments.model import Arms, experiment
+from faultline.course.experiments.lab import WORKERS, LabCluster, equal_files
+from faultline.course.experiments.model import Arms, Measure, experiment
 from faultline.course.experiments.theory import about, figure
 from faultline_common.waiting import wait_until
 
@@ -19,54 +19,65 @@ LATE_SECONDS = 20.0
 @experiment("Lab 2", yes="right")
 def crashes(lab: LabCluster) -> Arms:
     """Are the counts correct no matter where a worker crashes?"""
-    text = lab.text(lab.pick(20, 100), (1,) * 64)
+    text = lab.text(megabytes=lab.pick(quick=20, full=100), sizes=equal_files(64))
     lab.explain(
         "A split stays in the queue until it is committed, so if a worker crashes, another one "
         "takes over its split. A replica adds the counts and marks the split as done in one "
         "atomic step, which lets it ignore a second commit."
     )
 
-    def count(point: str) -> float:
+    def time_job(point: str) -> float:
         lab.cluster()
         # Each worker crashes once at this crash point.
         crash = f"crash-worker --at {point} --all --for 10m"
-        with lab.broken(crash, "crash-worker --off --all"):
+        with lab.broken(crash, heal="crash-worker --off --all"):
             return lab.seconds(text)
 
-    points = REACHED[::2] if lab.quick else REACHED
-    return {"no crash": lab.timed_job(text), **{point: partial(count, point) for point in points}}
+    arms: dict[str, Measure] = {"no crash": lab.timed_job(text)}
+    for point in lab.pick(quick=REACHED[::2], full=REACHED):
+        arms[point] = partial(time_job, point)
+    return arms
 
 
 @experiment("Lab 2")
 def leases(lab: LabCluster) -> Arms:
     """Does a longer lease (the timeout for dead workers) slow down a job?"""
     text = lab.long_text()
+    lengths = lab.pick(quick=(1, 10), full=(1, 3, 10, 60))  # in seconds, with the baseline first
+    with_kills = {f"{lease:g} s, two killed": lease for lease in lengths}
+    without_kills = {} if lab.quick else {f"{lease:g} s": lease for lease in lengths}
 
-    def count(lease: float, *faults: str) -> float:
+    def time_job(lease: float, *faults: str) -> float:
         lab.cluster(slow=True, workers={"lease_seconds": lease})
         # With speculation, the dead workers' splits would be counted before their leases expire.
-        return float(lab.job(text, "--no-speculation", faults=faults, under_way=True)["seconds"])
+        answer = lab.job(text, "--no-speculation", faults=faults, under_way=True)
+        return float(answer["seconds"])
 
-    seconds = lab.pick((1, 10), (1, 3, 10, 60))
-    kill = "kill-worker --host h1 --all"
-    killed = {f"{lease:g} s, two killed": lease for lease in seconds}
-    unharmed = {} if lab.quick else {f"{lease:g} s": lease for lease in seconds}
+    def predict(medians: Mapping[str, float]) -> dict[str, Expected]:
+        shortest = lengths[0]
+        baseline = medians[f"{shortest:g} s, two killed"]
 
-    def expected(medians: Mapping[str, float]) -> dict[str, Expected]:
-        (first, shortest), *longer = killed.items()
-        base = medians[first]
-        bounds = {label: figure(max(base, s), base + s - shortest) for label, s in longer}
-        return bounds | dict.fromkeys(list(unharmed)[1:], about(1))
+        predictions = {}
+        for label, lease in with_kills.items():
+            if lease > shortest:
+                latest_end = baseline + lease - shortest
+                predictions[label] = figure(low=max(baseline, lease), high=latest_end)
+        for label, lease in without_kills.items():
+            if lease > shortest:
+                predictions[label] = about(1)
+        return predictions
 
     lab.explain(
         "The lease matters only if a worker dies, because that worker's splits are blocked until "
         "the lease expires. The other workers carry on in the meantime, so extending the lease by "
         "one second delays the job by at most one second.",
-        expected,
+        predict,
     )
+
+    kill = "kill-worker --host h1 --all"
     return [
-        {label: partial(count, lease, kill) for label, lease in killed.items()},
-        {label: partial(count, lease) for label, lease in unharmed.items()},
+        {label: partial(time_job, lease, kill) for label, lease in with_kills.items()},
+        {label: partial(time_job, lease) for label, lease in without_kills.items()},
     ]
 
 
@@ -74,34 +85,36 @@ def leases(lab: LabCluster) -> Arms:
 def speculation(lab: LabCluster) -> Arms:
     """Does speculation help if a worker pauses for less time than its lease?"""
     text = lab.long_text()
-    seconds = 20
-    pause = f"pause-worker --host h1 --worker 0 --for {seconds}"
+    pause_seconds = 20
+    pause = f"pause-worker --host h1 --worker 0 --for {pause_seconds}"
 
-    def expected(medians: Mapping[str, float]) -> dict[str, Expected]:
-        base = medians["no straggler"]
+    def predict(medians: Mapping[str, float]) -> dict[str, Expected]:
+        baseline = medians["no straggler"]
+        with_one_worker_less = baseline * WORKERS / (WORKERS - 1)
         return {
-            "without such copies": figure(seconds, None),
-            "with copies of its splits": figure(base, base * WORKERS / (WORKERS - 1)),
+            "without such copies": figure(low=pause_seconds, high=None),
+            "with copies of its splits": figure(low=baseline, high=with_one_worker_less),
         }
 
     lab.explain(
-        f"Without speculation, the job has to wait {seconds} s for the straggler to resume. With "
-        "speculation, idle workers count copies of the straggler's splits, so the job merely "
+        f"Without speculation, the job has to wait {pause_seconds} s for the straggler to resume. "
+        "With speculation, idle workers count copies of the straggler's splits, so the job merely "
         f"loses one of its {WORKERS} workers.",
-        expected,
+        predict,
     )
 
-    def count(*options: str, faults: tuple[str, ...] = (pause,)) -> float:
+    def time_job(*options: str, faults: Sequence[str] = ()) -> float:
         lab.cluster(slow=True, workers={"lease_seconds": 60})
         heal = "resume-worker" if faults else ""
-        return float(lab.job(text, *options, faults=faults, heal=heal, under_way=True)["seconds"])
+        answer = lab.job(text, *options, faults=faults, heal=heal, under_way=True)
+        return float(answer["seconds"])
 
     return [
         {
-            "without such copies": partial(count, "--no-speculation"),
-            "with copies of its splits": count,
+            "without such copies": partial(time_job, "--no-speculation", faults=[pause]),
+            "with copies of its splits": partial(time_job, faults=[pause]),
         },
-        {"no straggler": partial(count, faults=())},
+        {"no straggler": time_job},
     ]
 
 
@@ -115,25 +128,37 @@ def duplicate_commits(lab: LabCluster) -> Arms:
         "commit has no effect."
     )
 
-    def ignored(name: str) -> float:
-        return float(lab.fab("status", "--job", name)["job"]["stats"]["duplicates"])
-
-    def count(*faults: str) -> float:
-        lab.cluster(slow=True)
-        name = lab.start(text)
-        for fault in faults:
-            lab.inject(fault)
-        lab.follow(name)
-        lab.fab("resume-worker")
-        duplicates = wait_until(partial(ignored, name), LATE_SECONDS, every=0) if faults else 0
-        lab.end(name)
-        if faults and not duplicates:
-            lab.missed(faults[0])
-        return duplicates
-
+    pause = "pause-worker --host h1 --worker 0 --for 60"
     return {
-        "no straggler": count,
-        "one stands still until others are done": partial(
-            count, "pause-worker --host h1 --worker 0 --for 60"
-        ),
+        "no straggler": partial(_count_duplicates, lab, text),
+        "one stands still until others are done": partial(_count_duplicates, lab, text, pause),
     }
+
+
+def _count_duplicates(lab: LabCluster, text: str, pause: str = "") -> float:
+    """Run a job, and return how many duplicate commits the replicas ignored.
+
+    ``pause`` is a fault that pauses a worker, which is resumed once the job has finished.
+    """
+    lab.cluster(slow=True)
+    name = lab.start(text)
+    if pause:
+        lab.inject(pause)
+    lab.follow(name)
+    lab.fab("resume-worker")
+
+    duplicates = _await_duplicates(lab, name) if pause else 0
+    lab.end(name)
+    if pause and not duplicates:
+        lab.missed(pause)
+    return duplicates
+
+
+def _await_duplicates(lab: LabCluster, job: str) -> float:
+    """Wait up to LATE_SECONDS for a job to have duplicate commits, and return their number."""
+
+    def duplicates() -> float:
+        status = lab.fab("status", "--job", job)
+        return float(status["job"]["stats"]["duplicates"])
+
+    return wait_until(duplicates, LATE_SECONDS, every=0)

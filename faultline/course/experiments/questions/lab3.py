@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
@@ -13,55 +14,61 @@ from wc.stream.worker_scale import BUSY_SECONDS
 
 #: The default rate in files per second. Even a small machine can easily keep up with it.
 RATE = 100
+#: A rate that slow workers handle easily, and one that they cannot keep up with.
+LIGHT_RATE = 20
+OVERLOAD_RATE = 4000
 LATENCY = "latency of 99 % of the files, ms"
 
 
-def latency(
-    lab: LabCluster, rate: float, *options: str, faults: tuple[str, ...] = (), **settings: Any
+def p99_latency(
+    lab: LabCluster, rate: float, *options: str, faults: Sequence[str] = (), **settings: Any
 ) -> float:
     """Run a stream on a cluster with the given settings, and return its p99 latency in ms."""
     lab.cluster(**settings)
-    return float(lab.stream(rate, *options, faults=faults)["latency"]["p99_ms"])
+    answer = lab.stream(rate, *options, faults=faults)
+    return float(answer["latency"]["p99_ms"])
 
 
 @experiment("Lab 3", LATENCY)
 def rates(lab: LabCluster) -> Arms:
     """Does latency increase as files arrive faster?"""
-    files_per_second = lab.pick((100, 1000, 8000), (100, 500, 1000, 5000, 8000))
+    files_per_second = lab.pick(quick=(100, 1000, 8000), full=(100, 500, 1000, 5000, 8000))
     lab.explain(
         "Each file has to wait for a free worker, and the wait gets longer as the arrival rate "
         "approaches the workers' capacity. Above that rate, the backlog keeps growing for as "
         "long as the stream runs.",
         {f"{max(files_per_second):,} files/s": HIGHER},
     )
-    run = partial(latency, lab, slow=True)
-    return {f"{rate:,} files/s": partial(run, rate) for rate in files_per_second}
+    return {
+        f"{rate:,} files/s": partial(p99_latency, lab, rate, slow=True) for rate in files_per_second
+    }
 
 
 @experiment("Lab 3", "latency of the slowest file, ms")
 def failed_workers(lab: LabCluster) -> Arms:
     """Do worker crashes increase latency?"""
 
-    def longest(*workers: str) -> float:
+    def max_latency(*selections: str) -> float:
         lab.cluster()
         # Workers are mostly idle at this rate, so crash them right after they claim a file.
-        faults = [f"crash-worker --at after-claim {which} --for 10m" for which in workers]
-        latency = lab.stream(RATE, faults=faults)["latency"]
+        faults = [f"crash-worker --at after-claim {workers} --for 10m" for workers in selections]
+        answer = lab.stream(RATE, faults=faults)
         lab.fab("crash-worker", "--off", "--all")
-        return float(latency["max_ms"])
+        return float(answer["latency"]["max_ms"])
 
-    wait = min(STRAGGLER_SECONDS, LEASE_SECONDS)
+    min_delay_ms = 1000 * min(STRAGGLER_SECONDS, LEASE_SECONDS)
+    delayed = figure(low=min_delay_ms, high=None)
     lab.explain(
         "When a worker crashes, its file is delayed until an idle worker starts a speculative "
         f"copy (after {STRAGGLER_SECONDS:g} s) or the lease expires (after {LEASE_SECONDS} s). "
         "Even a single crash therefore raises the maximum latency to at least the shorter of "
         "these times.",
-        dict.fromkeys(("one dies", "all die"), figure(1000 * wait, None)),
+        {"one dies": delayed, "all die": delayed},
     )
     return {
-        "none dies": longest,
-        "one dies": partial(longest, "--host h1 --worker 0"),
-        "all die": partial(longest, "--all"),
+        "none dies": max_latency,
+        "one dies": partial(max_latency, "--host h1 --worker 0"),
+        "all die": partial(max_latency, "--all"),
     }
 
 
@@ -69,11 +76,11 @@ def failed_workers(lab: LabCluster) -> Arms:
 def slow_workers(lab: LabCluster) -> Arms:
     """Do stragglers increase latency?"""
 
-    def slowed() -> float:
+    def with_slow_worker() -> float:
         # Slow the worker for the whole stream, or too few files are delayed to affect the p99.
-        p99 = latency(lab, RATE, faults=("slow-worker --cpu 5 --for 24h --unmeasured",))
+        latency = p99_latency(lab, RATE, faults=["slow-worker --cpu 5 --for 24h --unmeasured"])
         lab.fab("restore-worker")
-        return p99
+        return latency
 
     lab.explain(
         "A slow worker keeps taking files and delays every one of them. A paused worker delays "
@@ -81,9 +88,9 @@ def slow_workers(lab: LabCluster) -> Arms:
         {"one at 5 % of a core": HIGHER, "one stands still": about(1)},
     )
     return {
-        "none": partial(latency, lab, RATE),
-        "one at 5 % of a core": slowed,
-        "one stands still": partial(latency, lab, RATE, faults=("pause-worker --for 3",)),
+        "none": partial(p99_latency, lab, RATE),
+        "one at 5 % of a core": with_slow_worker,
+        "one stands still": partial(p99_latency, lab, RATE, faults=["pause-worker --for 3"]),
     }
 
 
@@ -91,11 +98,10 @@ def slow_workers(lab: LabCluster) -> Arms:
 def backpressure(lab: LabCluster) -> Arms:
     """Does dropping files or adding workers reduce latency under overload?"""
 
-    def run(rate: float, policy: str) -> float:
+    def latency(rate: float, policy: str) -> float:
         options = ("--policy", policy, "--in-flight", "200")
-        return latency(lab, rate, *options, slow=True, workers={"max_per_host": 4})
+        return p99_latency(lab, rate, *options, slow=True, workers={"max_per_host": 4})
 
-    flood = 4000
     lab.explain(
         "When files arrive faster than the workers can count them, latency keeps rising unless "
         "some files are dropped to keep the queue short. Scaling adds a worker only after a host "
@@ -103,7 +109,9 @@ def backpressure(lab: LabCluster) -> Arms:
         "already waiting.",
         {"shed": LOWER},
     )
+
+    policies = ("block", "shed", "scale")
     return [
-        {policy: partial(run, flood, policy) for policy in ("block", "shed", "scale")},
-        {"no flood": partial(run, 20, "block")},
+        {policy: partial(latency, OVERLOAD_RATE, policy) for policy in policies},
+        {"no flood": partial(latency, LIGHT_RATE, "block")},
     ]

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
+import itertools
 import time
-from collections.abc import Callable, Sequence
-from contextlib import closing, nullcontext
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass
 from functools import cache, lru_cache, partial
-from itertools import count as numbers
-from typing import Any
 
 from faultline.cluster.wc_client.job_hosts import Answer
-from faultline.course.experiments.conclusions import UNKNOWN
-from faultline.course.experiments.experiment_result import WORDS_COUNTED
-from faultline.course.experiments.lab import HOSTS, LabCluster
-from faultline.course.experiments.model import Arms, experiment
+from faultline.course.experiments.experiment_result import UNKNOWN, WORDS_COUNTED, Expected
+from faultline.course.experiments.lab import HOSTS, LabCluster, Table, equal_files, host_in_rotation
+from faultline.course.experiments.model import Arms, Measure, experiment
 from faultline.course.experiments.theory import LOWER, figure, ratio
 from faultline_common.reporting.formats import format_size
 from faultline_common.wording import plural
@@ -22,16 +21,26 @@ from wc.crdt.pn_counter import Dot, PNCounter
 from wc.crdt.state_file import Delta, Reader
 
 #: Disable background repair, so that only `fab read-repair` repairs the replicas.
-MANUAL_REPAIR: dict[str, Any] = {"interval_seconds": 0}
+MANUAL_REPAIR: Table = {"interval_seconds": 0}
+#: Put off compaction for a day, which is longer than any experiment.
+NO_COMPACTION: Table = {"compact_after": 86400}
 #: Disable checkpoints and compaction.
-IN_MEMORY: dict[str, Any] = {"durability": "none", "compact_after": 86400}
+IN_MEMORY: Table = {"durability": "none", **NO_COMPACTION}
 #: How many seconds to leave the network intact after a partition. This is long enough for the
 #: hosts to reconnect, and for the chart, which has one sample per second, to show the recovery.
 SETTLE_SECONDS = 2.0
-#: Different ways to merge the states of h1, h2 and h3. The last four must give the same result.
-MERGES: dict[str, Callable[[PNCounter, PNCounter, PNCounter], PNCounter]] = {
-    "h1 alone": lambda h1, _, __: h1,
-    "h3 alone": lambda _, __, h3: h3,
+#: The time to allow for the processes involved in a commit to wake up.
+WAKE_UP_MS = 1
+
+#: A function that combines the states of h1, h2 and h3.
+Merge = Callable[[PNCounter, PNCounter, PNCounter], PNCounter]
+#: The states of the two sides of a partition, each of which lacks the other side's counts.
+SINGLE_SIDES: dict[str, Merge] = {
+    "h1 alone": lambda h1, _h2, _h3: h1,
+    "h3 alone": lambda _h1, _h2, h3: h3,
+}
+#: Different ways to merge all three states, which must give the same result.
+FULL_MERGES: dict[str, Merge] = {
     "h1, h2, h3 merged": lambda h1, h2, h3: h1.merge(h2).merge(h3),
     "h3, h2, h1 merged": lambda h1, h2, h3: h3.merge(h2).merge(h1),
     "h1 merged with h2 and h3": lambda h1, h2, h3: h1.merge(h2.merge(h3)),
@@ -39,7 +48,27 @@ MERGES: dict[str, Callable[[PNCounter, PNCounter, PNCounter], PNCounter]] = {
 }
 
 
-def state(lab: LabCluster, host: str, job: str) -> PNCounter:
+@dataclass(frozen=True)
+class CommitPath:
+    """Where a worker commits from, and how many round trips between hosts that takes."""
+
+    name: str
+    replication: str
+    on_primary: bool
+    round_trips: int
+
+    def label(self, delay_ms: float) -> str:
+        return f"{self.name}, {delay_ms:g} ms"
+
+
+COMMIT_PATHS = (
+    CommitPath("crdt", replication="crdt", on_primary=False, round_trips=1),
+    CommitPath("wait, on the primary's host", replication="wait", on_primary=True, round_trips=1),
+    CommitPath("wait, on another host", replication="wait", on_primary=False, round_trips=2),
+)
+
+
+def export_state(lab: LabCluster, host: str, job: str) -> PNCounter:
     """Export a job's state from a host's replica and return it as a `PNCounter`.
 
     The job must not have any compacted or retracted splits.
@@ -48,10 +77,13 @@ def state(lab: LabCluster, host: str, job: str) -> PNCounter:
     """
     file = lab.folder / "state.sqlite"
     lab.fab("merge-counters", "--export", host, "--job", job, "--file", str(file))
+
+    counts_by_split = {}
     with closing(Reader(file)) as reader:
-        records = [record for _, record in reader.records() if isinstance(record, Delta)]
-    packed = {Dot(record.origin, record.seq): record.packed for record in records}
-    return PNCounter({dot: delta.unpack(data) for dot, data in packed.items()})
+        for _, record in reader.records():
+            if isinstance(record, Delta):
+                counts_by_split[Dot(record.origin, record.seq)] = delta.unpack(record.packed)
+    return PNCounter(counts_by_split)
 
 
 def partitioned_job(lab: LabCluster, text: str, hosts: Sequence[str], duration: str) -> float:
@@ -63,26 +95,36 @@ def partitioned_job(lab: LabCluster, text: str, hosts: Sequence[str], duration: 
 
     Raises FaultMissed if the experiment should be repeated with more input.
     """
-    name, unaffected = lab.start(text), []
+    name = lab.start(text)
     lab.await_counts(name)
-    for number, host in enumerate(hosts):
-        if number:
-            lab.await_status(name, _is_repaired)
-            time.sleep(SETTLE_SECONDS)
-        lab.inject(f"partition --isolate {host} --for {duration}")
-        if not _falls_behind(lab, name, host):
-            unaffected.append(host)
+    unaffected = _isolate_in_turn(lab, name, hosts, duration)
     answer = lab.follow(name)
+
     if hosts:
         lab.fab("heal")
         time.sleep(SETTLE_SECONDS)
     lab.await_end(name)
     lab.end(name)
+
     if unaffected:
         lab.missed("partition", f"The replicas did not diverge while {unaffected[0]} was isolated.")
     else:
         lab.plot_divergence(name, hosts)
     return float(answer["seconds"])
+
+
+def _isolate_in_turn(lab: LabCluster, job: str, hosts: Sequence[str], duration: str) -> list[str]:
+    """Isolate one host after another, and return those whose replicas did not fall behind."""
+    unaffected = []
+    for index, host in enumerate(hosts):
+        if index > 0:
+            lab.await_status(job, _is_repaired)
+            time.sleep(SETTLE_SECONDS)
+
+        lab.inject(f"partition --isolate {host} --for {duration}")
+        if not _falls_behind(lab, job, host):
+            unaffected.append(host)
+    return unaffected
 
 
 def _is_partitioned(status: Answer) -> bool:
@@ -106,53 +148,66 @@ def _falls_behind(lab: LabCluster, job: str, host: str) -> bool:
 @experiment("Lab 5")
 def replicas(lab: LabCluster) -> Arms:
     """Do three replicas slow down a job when there are no faults?"""
-    text = lab.text(lab.pick(100, 400), (1,) * 64)
+    text = lab.text(megabytes=lab.pick(quick=100, full=400), sizes=equal_files(64))
     lab.explain(
         f"Workers count each split once but send its counts to {HOSTS} replicas, which share this "
         f"machine's cores. Storing the counts therefore takes {HOSTS} times as much work, while "
         "the cost of counting stays the same.",
-        {"three replicas": ratio(1, HOSTS)},
+        {"three replicas": ratio(low=1, high=HOSTS)},
     )
-    modes = {"one Redis": "single", "three replicas": "crdt"}
-    return {name: lab.timed_job(text, redis={"replication": mode}) for name, mode in modes.items()}
+    return {
+        "one Redis": lab.timed_job(text, redis={"replication": "single"}),
+        "three replicas": lab.timed_job(text, redis={"replication": "crdt"}),
+    }
 
 
 @experiment("Lab 5", "time of a commit, ms")
 def delays(lab: LabCluster) -> Arms:
     """Does a commit take longer if the links between the hosts are slow?"""
-    # Each value is (replication mode, worker is on the primary's host, round trips per commit).
-    places = {
-        "crdt": ("crdt", False, 1),
-        "wait, on the primary's host": ("wait", True, 1),
-        "wait, on another host": ("wait", False, 2),
-    }
-    one_way = lab.pick((50,), (1, 10, 50))
+    delays_ms = lab.pick(quick=(50,), full=(1, 10, 50))  # in each direction
 
-    def commit(mode: str, on_primary: bool, ms: float) -> float:
-        lab.cluster(redis={"replication": mode})
-        roles = {server["host"]: server["role"] for server in lab.fab("status")["servers"]}
-        host = max(("h1", "h2", "h3"), key=lambda h: (roles.get(h) == "primary") == on_primary)
-        fault = f"partition --groups h1|h2|h3 --delay {ms:g}ms"
-        with lab.broken(fault, "heal") if ms else nullcontext():
-            return lab.commit_ms(host)
+    def predict(medians: Mapping[str, float]) -> dict[str, Expected]:
+        predictions = {}
+        for path in COMMIT_PATHS:
+            undelayed_ms = medians[path.label(0)]
+            for delay_ms in delays_ms:
+                network_ms = 2 * path.round_trips * delay_ms
+                longest_ms = network_ms + undelayed_ms + WAKE_UP_MS
+                predictions[path.label(delay_ms)] = figure(low=network_ms, high=longest_ms)
+        return predictions
 
     lab.explain(
         'In "crdt" mode, a worker writes to all reachable replicas in parallel, so a commit takes '
         'one round trip (twice the delay). In "wait" mode, the primary needs one round trip to '
         "reach a replica, and workers on other hosts need an extra round trip to the primary.",
-        # Allow an extra 1 ms for the processes involved to wake up.
-        lambda medians: {
-            f"{name}, {ms:g} ms": figure(
-                2 * trips * ms, 2 * trips * ms + medians[f"{name}, 0 ms"] + 1
-            )
-            for name, (*_, trips) in places.items()
-            for ms in one_way
-        },
+        predict,
     )
+
     return [
-        {f"{name}, {ms:g} ms": partial(commit, mode, on_primary, ms) for ms in (0, *one_way)}
-        for name, (mode, on_primary, _) in places.items()
+        {path.label(ms): partial(_time_commit, lab, path, ms) for ms in (0, *delays_ms)}
+        for path in COMMIT_PATHS
     ]
+
+
+def _time_commit(lab: LabCluster, path: CommitPath, delay_ms: float) -> float:
+    """Return how many milliseconds a commit takes if every link has the given delay."""
+    lab.cluster(redis={"replication": path.replication})
+    host = _find_host(lab, is_primary=path.on_primary)
+    if not delay_ms:
+        return lab.commit_ms(host)
+
+    with lab.broken(f"partition --groups h1|h2|h3 --delay {delay_ms:g}ms", heal="heal"):
+        return lab.commit_ms(host)
+
+
+def _find_host(lab: LabCluster, *, is_primary: bool) -> str:
+    """Return the first host that runs the primary server, or that does not. The default is h1."""
+    servers = lab.fab("status")["servers"]
+    primaries = [server["host"] for server in servers if server["role"] == "primary"]
+    for host in ("h1", "h2", "h3"):
+        if (host in primaries) == is_primary:
+            return host
+    return "h1"
 
 
 @experiment("Lab 5", "splits counted again", yes="lower")
@@ -180,94 +235,133 @@ def rollback(lab: LabCluster) -> Arms:
 @experiment("Lab 5", "seconds of the repair")
 def repair(lab: LabCluster) -> Arms:
     """Does read repair take longer if more data is missing?"""
-    sizes = lab.pick((5, 50), (5, 50, 500))
-    texts = {size: lab.text(size, (1,) * (size * 4)) for size in sizes}
+    sizes = lab.pick(quick=(5, 50), full=(5, 50, 500))  # in megabytes, with the baseline first
+    texts = {size: lab.text(size, equal_files(4 * size)) for size in sizes}
 
     @cache
-    def jobs() -> dict[int, str]:
-        """Run the jobs before h3 joins, so that h3 can only get their counts from read repair."""
-        lab.reset()
-        lab.cluster(hosts=2, redis=IN_MEMORY, repair=MANUAL_REPAIR)
-        names = {size: lab.new_name() for size in sizes}
-        for size, name in names.items():
-            lab.fab("start-job", "--input", texts[size], "--name", name, "--top", "0")
-        lab.cluster(redis=IN_MEMORY, repair=MANUAL_REPAIR)
-        return names
+    def jobs_by_size() -> dict[int, str]:
+        return _count_before_h3_joins(lab, texts)
 
-    def copy(size: int) -> float:
-        name = jobs()[size]
-        lab.fab("wipe-redis", "--host", "h3", "--yes")
-        answer = lab.fab("read-repair", "--job", name)
-        if answer["copied"]:
-            copied = f"{plural(answer['copied'], 'split')}, {format_size(answer['bytes'])}"
-            lab.effects.append(f"read-repair: copied {copied}")
-        else:
-            lab.wrong.append(f"{UNKNOWN}: Read repair found nothing to copy.")
-        lab.verify(name)
-        return float(answer["seconds"])
+    def time_repair(size: int) -> float:
+        return _time_repair_of_h3(lab, jobs_by_size()[size])
 
     lab.explain(
         "Read repair compares the replicas and copies only the missing splits. It has a fixed "
         "cost plus a cost per missing split, so its duration grows at most linearly with the "
         "amount of text.",
-        {f"{size:g} MB of text": ratio(1, size / sizes[0]) for size in sizes[1:]},
+        {f"{size:g} MB of text": ratio(low=1, high=size / sizes[0]) for size in sizes[1:]},
     )
-    return {f"{size:g} MB of text": partial(copy, size) for size in sizes}
+    return {f"{size:g} MB of text": partial(time_repair, size) for size in sizes}
+
+
+def _count_before_h3_joins(lab: LabCluster, texts: Mapping[int, str]) -> dict[int, str]:
+    """Run a job for each text, and return the jobs' names under the same keys.
+
+    h3 joins the cluster afterwards, so it can only get their counts from read repair.
+    """
+    lab.reset()
+    lab.cluster(hosts=2, redis=IN_MEMORY, repair=MANUAL_REPAIR)
+
+    jobs = {}
+    for size, text in texts.items():
+        jobs[size] = lab.new_name()
+        lab.fab("start-job", "--input", text, "--name", jobs[size], "--top", "0")
+
+    lab.cluster(hosts=3, redis=IN_MEMORY, repair=MANUAL_REPAIR)
+    return jobs
+
+
+def _time_repair_of_h3(lab: LabCluster, job: str) -> float:
+    """Wipe h3's replica, and return how many seconds read repair takes to restore a job on it."""
+    lab.fab("wipe-redis", "--host", "h3", "--yes")
+    answer = lab.fab("read-repair", "--job", job)
+
+    if answer["copied"]:
+        splits = plural(answer["copied"], "split")
+        lab.effects.append(f"read-repair: copied {splits}, {format_size(answer['bytes'])}")
+    else:
+        lab.wrong.append(f"{UNKNOWN}: Read repair found nothing to copy.")
+
+    lab.verify(job)
+    return float(answer["seconds"])
 
 
 @experiment("Lab 5", yes="right")
 def partitions(lab: LabCluster) -> Arms:
     """Are the counts correct if the network is repeatedly partitioned and healed?"""
-    text = lab.text(lab.pick(180, 360), (1,) * lab.pick(1200, 2400))
+    text = lab.text(
+        megabytes=lab.pick(quick=180, full=360),
+        sizes=equal_files(lab.pick(quick=1200, full=2400)),
+    )
     lab.explain(
         "During a partition, workers commit to the replicas they can reach, and repair copies "
         "the missing splits afterwards. A replica applies each split only once, even if both "
         "sides counted it."
     )
 
-    def count(times: int) -> float:
+    def time_job(partition_count: int) -> float:
         # Use few workers and frequent repairs, so that the job outlasts three partitions.
         lab.cluster(slow=True, workers={"per_host": 1}, repair={"interval_seconds": 2})
-        hosts = [f"h{1 + number % 3}" for number in range(times)]
-        return partitioned_job(lab, text, hosts, "3s")
+        hosts = [host_in_rotation(turn) for turn in range(partition_count)]
+        return partitioned_job(lab, text, hosts, duration="3s")
 
-    cuts = lab.pick((0, 2), (0, 1, 3))
-    return {plural(number, "cut"): partial(count, number) for number in cuts}
+    partition_counts = lab.pick(quick=(0, 2), full=(0, 1, 3))
+    return {plural(count, "cut"): partial(time_job, count) for count in partition_counts}
 
 
 @experiment("Lab 5", WORDS_COUNTED, yes="right")
 def merges(lab: LabCluster) -> Arms:
     """Are the counts correct no matter how often or in what order replicas are merged?"""
-    text = lab.text(lab.pick(100, 200), (1,) * 64)
+    text = lab.text(megabytes=lab.pick(quick=100, full=200), sizes=equal_files(64))
     lab.explain(
         "A replica's state is a set of splits with their counts, and a merge is the union of "
         "two sets. A union is commutative, associative and idempotent, so neither order nor "
         "repetition changes the result."
     )
 
-    @lru_cache(1)
-    def diverged_states(_: int) -> list[PNCounter]:
-        """Run a job with h3 isolated, and return each replica's state during the partition."""
-        lab.cluster(slow=True, redis={"compact_after": 86400})
-        name = lab.start(text)
-        lab.inject("partition --isolate h3 --for 10m")
-        lab.await_counts(name)
-        h1, h2, h3 = (state(lab, host, name) for host in ("h1", "h2", "h3"))
-        lab.fab("heal")
-        lab.follow(name)
-        merged = [merge(h1, h2, h3) for merge in MERGES.values()][2:]
-        if any(state != merged[0] for state in merged):
-            lab.wrong.append("The result depends on the order of the merges.")
-        if not merged[0] <= state(lab, "h1", name):
-            lab.wrong.append("The final state is missing counts from one side of the partition.")
-        lab.end(name)
-        return [h1, h2, h3]
+    @lru_cache(maxsize=1)
+    def states_in_round(_round_number: int) -> list[PNCounter]:
+        """Run one job per round, so that all arms merge the same states."""
+        return _diverged_states(lab, text)
 
-    def arm(merge: Callable[[PNCounter, PNCounter, PNCounter], PNCounter]) -> Callable[[], float]:
-        run = numbers()  # within a round, all arms merge the same states
-        return lambda: sum(merge(*diverged_states(next(run))).value().values())
+    def make_arm(merge: Merge) -> Measure:
+        round_numbers = itertools.count()
 
-    return {label: arm(merge) for label, merge in MERGES.items()}
+        def count_words() -> float:
+            states = states_in_round(next(round_numbers))
+            word_counts = merge(*states).value()
+            return sum(word_counts.values())
+
+        return count_words
+
+    return {label: make_arm(merge) for label, merge in (SINGLE_SIDES | FULL_MERGES).items()}
+
+
+def _diverged_states(lab: LabCluster, text: str) -> list[PNCounter]:
+    """Run a job with h3 isolated, and return each replica's state during the partition.
+
+    The run is invalid unless the states merge correctly.
+    """
+    lab.cluster(slow=True, redis=NO_COMPACTION)
+    name = lab.start(text)
+    lab.inject("partition --isolate h3 --for 10m")
+    lab.await_counts(name)
+    states = [export_state(lab, host, name) for host in ("h1", "h2", "h3")]
+
+    lab.fab("heal")
+    lab.follow(name)
+
+    merged, *other_orders = [merge(*states) for merge in FULL_MERGES.values()]
+    if any(other != merged for other in other_orders):
+        lab.wrong.append("The result depends on the order of the merges.")
+
+    final_state = export_state(lab, "h1", name)
+    is_included = merged <= final_state
+    if not is_included:
+        lab.wrong.append("The final state is missing counts from one side of the partition.")
+
+    lab.end(name)
+    return states
 
 
 @experiment("Lab 5", yes="right")
@@ -280,12 +374,13 @@ def sides(lab: LabCluster) -> Arms:
         "wherever it is processed, so nothing is added twice when the partition heals."
     )
 
-    def count(duration: str = "") -> float:
+    def time_job(duration: str = "") -> float:
         lab.cluster(slow=True)
-        return partitioned_job(lab, text, ["h3"] if duration else [], duration)
+        isolated_hosts = ["h3"] if duration else []
+        return partitioned_job(lab, text, isolated_hosts, duration)
 
     return {
-        "no cut": count,
-        "one host cut off for 5 s": partial(count, "5s"),
-        "one cut off until the end": partial(count, "10m"),
+        "no cut": time_job,
+        "one host cut off for 5 s": partial(time_job, "5s"),
+        "one cut off until the end": partial(time_job, "10m"),
     }

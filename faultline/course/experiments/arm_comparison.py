@@ -1,0 +1,171 @@
+"""Decide what an experiment's runs show: how its arms differ, and whether the counts were right."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Sequence
+from math import comb, inf
+from typing import Literal, NamedTuple
+
+from faultline.course.experiments.experiment_result import UNKNOWN, WORDS_COUNTED, ExperimentResult
+
+Finding = Literal["yes", "no", "not clear"]
+#: The target confidence level for intervals. Reaching it takes at least six runs.
+CONFIDENCE = 0.95
+#: Ratios below this are treated as no difference.
+MIN_RATIO = 1.1
+#: The lower threshold that applies if the whole confidence interval is above 1.
+MIN_CLEAR_RATIO = 1.05
+
+
+class Interval(NamedTuple):
+    """A confidence interval. ``level`` is 0 if there is too little data to compute one."""
+
+    low: float
+    high: float
+    level: float
+
+
+def interval(values: Sequence[float]) -> Interval:
+    """Return a confidence interval for the median, with its exact confidence level.
+
+    The level comes from the sign test, so it holds for any distribution. The bounds are chosen from
+    ``values`` to give the narrowest interval with a level of at least CONFIDENCE. If there is no
+    such interval, the minimum and maximum are used.
+    """
+    size = len(values)
+    trimmed = 0  # how many values to leave out at each end
+    for candidate in range(size // 2):
+        if _confidence_level(size, candidate) >= CONFIDENCE:
+            trimmed = candidate
+
+    ordered = sorted(values)
+    return Interval(
+        low=ordered[trimmed],
+        high=ordered[size - 1 - trimmed],
+        level=_confidence_level(size, trimmed),
+    )
+
+
+def _confidence_level(size: int, trimmed: int) -> float:
+    """Return the chance that a sample spans the true median after trimming both of its ends."""
+    # Each value falls below the median with a probability of one half.
+    ways_to_miss_at_one_end = sum(comb(size, below) for below in range(trimmed + 1))
+    return max(0.0, 1 - 2 * ways_to_miss_at_one_end / 2.0**size)
+
+
+class Comparison(NamedTuple):
+    """How the arm ``label`` compares with its baseline, and what that means for the question."""
+
+    label: str
+    baseline: str
+    ratio: float
+    interval: Interval
+    finding: Finding
+
+
+def compare(result: ExperimentResult) -> list[Comparison]:
+    """Compare each arm of an experiment with its baseline.
+
+    Arms with an invalid run are skipped. Return an empty list if the machine was too busy.
+    """
+    if result.is_withheld:
+        return []
+
+    comparisons = []
+    for label, baseline in result.base.items():
+        ratios = _ratios_by_round(result.figures[label], result.figures[baseline])
+        are_valid = result.is_valid(label) and result.is_valid(baseline)
+        if label == baseline or not ratios or not are_valid:
+            continue
+
+        median = statistics.median(ratios)
+        confidence = interval(ratios)
+        finding = differs(result.yes, median, confidence)
+        comparisons.append(Comparison(label, baseline, median, confidence, finding))
+    return comparisons
+
+
+def _ratios_by_round(values: Sequence[float], baseline_values: Sequence[float]) -> list[float]:
+    """Divide each run by the baseline's run from the same round, which saw a similar load."""
+    pairs = zip(values, baseline_values, strict=False)
+    return [_ratio(value, baseline_value) for value, baseline_value in pairs]
+
+
+def _ratio(numerator: float, denominator: float) -> float:
+    if denominator:
+        return numerator / denominator
+    return inf if numerator else 1.0
+
+
+def differs(direction: str, ratio: float, confidence: Interval) -> Finding:
+    """Decide whether a ratio is clearly above 1, or clearly below 1 if ``direction`` is "lower"."""
+    if direction == "lower":
+        # Swap the arm and its baseline, so that the same thresholds apply.
+        ratio = _ratio(1, ratio)
+        confidence = Interval(
+            low=_ratio(1, confidence.high), high=_ratio(1, confidence.low), level=confidence.level
+        )
+
+    if not confidence.level:  # there was only one run
+        return "yes" if ratio >= MIN_RATIO else "no"
+    if confidence.low > 1 and ratio >= MIN_CLEAR_RATIO:
+        return "yes"
+    if confidence.high < MIN_RATIO:
+        return "no"
+    return "not clear"
+
+
+class Verdicts(NamedTuple):
+    """A tally of correct, incorrect and inconclusive runs for one arm of an experiment."""
+
+    correct: int
+    wrong: int
+    unknown: int
+
+    @property
+    def total(self) -> int:
+        return self.correct + self.wrong + self.unknown
+
+    def __str__(self) -> str:
+        text = f"{self.correct} of {self.total} correct"
+        if self.wrong:
+            text += f", {self.wrong} wrong"
+        if self.unknown:
+            text += f", {self.unknown} unknown"
+        return text
+
+
+def verdicts_by_arm(result: ExperimentResult) -> dict[str, Verdicts]:
+    """Tally the correct, incorrect and inconclusive runs for each arm of an experiment.
+
+    Return {} if the experiment does not test correctness. Experiments that measure the word counts
+    directly need no tally either, because their measurements already show the outcome and some of
+    their arms undercount on purpose.
+    """
+    if result.yes != "right" or not result.compared or result.unit == WORDS_COUNTED:
+        return {}
+
+    verdicts = {}
+    for label, values in result.figures.items():
+        problems = result.problems_of(label)
+        inconclusive = [problem for problem in problems if _is_inconclusive(problem)]
+        verdicts[label] = Verdicts(
+            correct=len(values) - len(problems),
+            wrong=len(problems) - len(inconclusive),
+            unknown=len(inconclusive),
+        )
+    return verdicts
+
+
+def verdict_of_counts(result: ExperimentResult) -> Finding:
+    """Return whether the counts were correct in every run."""
+    if any(not _is_inconclusive(problem) for problem in result.wrong):
+        return "no"
+    if result.wrong or not result.compared:
+        return "not clear"
+    return "yes"
+
+
+def _is_inconclusive(problem: str) -> bool:
+    return f": {UNKNOWN}: " in problem

@@ -1,0 +1,95 @@
+"""Work out from a recorded run whether a fault came in time to affect the job."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+
+from faultline.cluster.faults.kind import Kind
+from faultline.cluster.faults.registry import KINDS
+from faultline.cluster.runs.events import Event
+from faultline.cluster.runs.run_folders import Run
+from faultline.cluster.wc_client.job_hosts import Answer
+from faultline_common.wording import plural
+
+#: What each kind of run calls its inputs.
+INPUT_NAMES = {"job": "split", "stream": "file"}
+
+
+@dataclass(frozen=True)
+class FaultTarget:
+    """What a fault has hit, such as `worker-0` on `h1`. Only a lasting fault has an ID."""
+
+    host: str
+    name: str
+    fault_id: str | None
+
+    @classmethod
+    def from_json(cls, hit: Answer) -> FaultTarget:
+        return cls(host=hit["host"], name=hit["target"], fault_id=hit.get("id"))
+
+
+@dataclass(frozen=True)
+class Injection:
+    """A fault's command line, without `fab`, and the targets that it hit."""
+
+    command_line: str
+    targets: list[FaultTarget]
+
+
+def describe_effect(injection: Injection, run: Run, workers: int) -> str:
+    """Describe how a fault affected a run, or return "" if it came too late to have an effect."""
+    events = _read_events(run)
+    command, _, _ = injection.command_line.partition(" ")
+    kind = KINDS[command]
+
+    if kind.firings:  # the fault was only armed, so look for the crashes that it caused
+        crashed = _count_crashed(injection.targets, events)
+        if not crashed:
+            return ""
+        return f"{command}: {crashed} of {plural(len(injection.targets), 'worker')} crashed"
+
+    # Workers share their queues, so they are all busy as long as there are more splits than
+    # workers. A fault injected into a worker during that time must have affected the job.
+    threshold = workers if kind.program == "worker" else 0
+    remaining = min(_inputs_remaining(kind, target, events) for target in injection.targets)
+    if remaining <= threshold:
+        return ""
+    return f"{command}: {remaining:,} of {_describe_inputs(run)} remaining"
+
+
+def _read_events(run: Run) -> list[Event]:
+    lines = (run.path / "events.jsonl").read_text().splitlines()
+    return [json.loads(line) for line in lines]
+
+
+def _describe_inputs(run: Run) -> str:
+    """Return the size of a run's input, such as "800 splits"."""
+    unit = run.facts.get("unit") or INPUT_NAMES[run.facts["kind"]]
+    return plural(run.facts["inputs"], unit)
+
+
+def _inputs_remaining(kind: Kind, target: FaultTarget, events: list[Event]) -> int:
+    """Return how many inputs were still uncounted when a fault was injected.
+
+    Return 0 if the run had already finished.
+    """
+    id_prefix = target.fault_id or kind.id(target.name, "")
+    remaining = [
+        event["left"]
+        for event in events
+        if event["host"] == target.host and event.get("id", "").startswith(id_prefix)
+    ]
+    return max(remaining, default=0)
+
+
+def _count_crashed(targets: list[FaultTarget], events: list[Event]) -> int:
+    """Return how many of the targeted workers exited during a run."""
+    exited = set()
+    for event in events:
+        if event["kind"] in ("worker-gone", "worker-back"):
+            worker, _, _ = event["text"].partition(" ")
+            exited.add((event["host"], worker))
+
+    targeted = {(target.host, target.name) for target in targets}
+    return len(targeted & exited)
