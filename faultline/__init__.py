@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from faultline.history.recording import History
 
 __all__ = ["Cluster", "Error", "History"]
+#: The module that defines each public name.
 _MODULES = {
     "Cluster": "faultline.api",
     "Error": "faultline.cluster.commands.command",
@@ -36,7 +37,10 @@ def __getattr__(name: str) -> object:
     if name == "program":  # imported by every fabfile, whose directory is first on sys.path
         with InstalledFirst():
             return import_module("faultline.program")
+
     if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    value = globals()[name] = getattr(import_module(_MODULES[name]), name)
+
+    value = getattr(import_module(_MODULES[name]), name)
+    globals()[name] = value  # later lookups then bypass this function
     return value

@@ -6,6 +6,7 @@ from faultline.imports import installed_first, load_packages
 
 
 def main() -> None:
+    """Protect our imports from the files in the working directory, and then run the program."""
     sys.path[:] = installed_first()
     load_packages()
     from provision.software.extras import install_command  # noqa: PLC0415 - needs the new path
@@ -14,7 +15,8 @@ def main() -> None:
         from faultline.program import run  # noqa: PLC0415 - needs the optional "control" extra
     except ModuleNotFoundError as error:
         sys.stderr.write(f"{error.name} is not installed. Run:\n{install_command('control')}\n")
-        sys.exit(2)
+        sys.exit(2)  # as for any other usage error
+
     run()
 
 

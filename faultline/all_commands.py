@@ -1,26 +1,23 @@
 """The list of all commands. The cluster and each tool declare their own."""
 
 from faultline.cluster.commands.command import Command
-from faultline.cluster.commands.fault_commands import FaultCommands
-from faultline.cluster.commands.host_commands import HostCommands
-from faultline.cluster.commands.job_commands import JobCommands
-from faultline.cluster.commands.result_commands import ResultCommands
-from faultline.cluster.dispatch.core_cluster import commands_of
+from faultline.cluster.dispatch.core_cluster import CoreCluster, groups_of
 from faultline.course.course_commands import CourseCommands, run_on_solution
 from faultline.dashboard.dashboard_commands import DashboardCommands
 from faultline.testing.testing_commands import ChaosCommands
 
+
+class AllCommands(CoreCluster, ChaosCommands, CourseCommands, DashboardCommands):
+    """The cluster's commands (see faultline/cluster/commands/), followed by those of each tool.
+
+    To add a group of commands to `fab`, `faultline.Cluster` and the manual, add a base class here.
+    """
+
+
 #: The classes that declare commands, in the order of `fab -l`.
-GROUPS = (
-    HostCommands,
-    JobCommands,
-    ResultCommands,
-    FaultCommands,
-    ChaosCommands,
-    CourseCommands,
-    DashboardCommands,
-)
-COMMANDS = {command.name: command for group in GROUPS for command in commands_of(group)}
+GROUPS = groups_of(AllCommands)
+#: Every command by name, in the same order.
+COMMANDS = AllCommands.commands()
 
 # The course lets a student's solution stand in for the word count.
-Command.run_on_solution = staticmethod(run_on_solution)
+Command.run_on_solution = run_on_solution

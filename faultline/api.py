@@ -2,28 +2,19 @@
 
 from __future__ import annotations
 
-import os
-import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, overload
 
-from faultline.all_commands import COMMANDS
+from faultline.all_commands import COMMANDS, AllCommands
 from faultline.cluster.commands.command import Error
-from faultline.cluster.dispatch import command_process
-from faultline.cluster.dispatch.core_cluster import CoreCluster
-from faultline.course.course_commands import CourseCommands
-from faultline.dashboard.dashboard_commands import DashboardCommands
-from faultline.testing import host_network
-from faultline.testing.testing_commands import ChaosCommands
+from faultline.testing.chaos_call import ChaosCall
+from faultline.testing.inside_host import enter_host_network
 from faultline_common.reporting import output
 from faultline_common.reporting.exit_codes import CommandError
-from provision.connect.factory import capabilities
-from provision.connect.local_connectors import NAMESPACES
 from provision.inventory.schema import Inventory
-from provision.inventory.units import ListOption, count, duration, number
-from provision.named_inventory import named_hosts
+from provision.inventory.units import ListOption
 from provision.software.cache import IN_CHECKOUT
 
 if TYPE_CHECKING:
@@ -32,14 +23,11 @@ if TYPE_CHECKING:
     from faultline.history.recording import NoAnswer
     from faultline.testing.chaos.chaos_and_check import ChaosResult
     from faultline.testing.chaos.search.chaos_verdict import ChaosVerdict
-    from faultline.testing.clients.block import ClientPlan, Clients
+    from faultline.testing.clients.block import Clients
     from faultline.testing.clients.client_process import ClientHistory, Host
 
-#: The arguments of `Cluster.clients` that `Cluster.chaos` accepts too.
-CLIENT_OPTIONS = ("hosts", "per_host", "rate", "no_answer", "timeout", "allow")
 
-
-class Cluster(CoreCluster, ChaosCommands, CourseCommands, DashboardCommands):
+class Cluster(AllCommands):
     """A cluster described by an inventory file.
 
     If you do not pass an inventory, the default is the same as for `fab`.
@@ -118,45 +106,20 @@ class Cluster(CoreCluster, ChaosCommands, CourseCommands, DashboardCommands):
         includes the client's traceback.
         """
         __tracebackhide__ = True
-        from faultline.testing.clients.block import clients  # noqa: PLC0415 - few programs need it
+        from faultline.testing.client_arguments import plan_clients  # noqa: PLC0415 - slow
+        from faultline.testing.clients.block import clients  # noqa: PLC0415 - slow
 
-        plan = self._client_plan(function, hosts, per_host, rate, no_answer, timeout, allow)
+        plan = plan_clients(
+            self._inventory,
+            function,
+            hosts=hosts,
+            per_host=per_host,
+            rate=rate,
+            no_answer=no_answer,
+            timeout=timeout,
+            allow=allow,
+        )
         return clients(self, self._inventory, plan)
-
-    def _client_plan(
-        self,
-        function: Callable[[ClientHistory, Host], object],
-        hosts: ListOption = None,
-        per_host: int = 1,
-        rate: float = 50,
-        no_answer: NoAnswer = (),
-        timeout: float = 20,
-        allow: ListOption = None,
-    ) -> ClientPlan:
-        __tracebackhide__ = True
-        from faultline.history.circumstances import allowances  # noqa: PLC0415 - slow
-        from faultline.testing.clients.block import ClientPlan  # noqa: PLC0415 - slow
-
-        inventory = self._inventory
-        if not capabilities(inventory).is_local:
-            raise Error(
-                "clients() only works with local hosts. For SSH hosts, run your clients in threads"
-                " and record their operations with faultline.History."
-            )
-        try:
-            chosen = named_hosts(inventory, "hosts", hosts)
-            per_host = count(1, 100).option("per_host", per_host)
-            rate = number(0.01, 1e6).option("rate", rate)
-            timeout = duration(0.1).option("timeout", timeout)
-            allow = allowances(allow)
-        except (CommandError, ValueError) as error:
-            raise Error(str(error)) from None
-        places = {
-            f"{host.name}.{number}" if per_host > 1 else host.name: host.name
-            for host in chosen
-            for number in range(1, per_host + 1)
-        }
-        return ClientPlan(function, places, no_answer, rate, timeout, allow=allow)
 
     @overload
     def chaos(
@@ -210,25 +173,13 @@ class Cluster(CoreCluster, ChaosCommands, CourseCommands, DashboardCommands):
         Raises Error if an argument is invalid, if the programs do not start, or if a client fails.
         """
         __tracebackhide__ = True
-        for_clients = {name: options.pop(name) for name in CLIENT_OPTIONS if name in options}
-        extras = {"leader": leader, "setup": setup, "availability": availability}
-        given = {name: value for name, value in extras.items() if value is not None} | for_clients
+        call = ChaosCall(
+            options, leader=leader, setup=setup, availability=availability, shrink_for=shrink_for
+        )
         if clients is None:
-            if given or shrink_for is not None:
-                name = next(iter(given), "shrink_for")
-                raise Error(f"{name} requires a client function. Pass it as clients=FUNCTION.")
-            return super().chaos(**options)
-        from faultline.testing.chaos.search.bug_search import search  # noqa: PLC0415 - slow
-
-        plan = self._client_plan(clients, **for_clients)
-        arguments = {"clients": clients, **given}
-        try:
-            command = COMMANDS["chaos"]
-            return search(self._inventory, command, plan, shrink_for, options, arguments)
-        except Error:
-            raise
-        except CommandError as error:
-            raise Error(str(error)) from None
+            call.refuse_client_arguments()
+            return super().chaos(**call.command_options)
+        return call.search(self._inventory, clients)
 
     @contextmanager
     def inside(self, host: str) -> Iterator[None]:
@@ -241,36 +192,9 @@ class Cluster(CoreCluster, ChaosCommands, CourseCommands, DashboardCommands):
         event loop is running in this thread.
         """
         __tracebackhide__ = True  # pytest then shows the caller's line
-        hosts, asyncio = self._inventory, sys.modules.get("asyncio")
-        if asyncio and asyncio._get_running_loop():
-            raise Error(
-                "inside() would affect every task on this event loop. Start the loop inside the"
-                f" block instead: `with cluster.inside({host!r}): asyncio.run(...)`."
-            )
-        if not capabilities(hosts).is_local:
-            raise Error(f"{host} is a remote machine. Use ssh to run your program there.")
-        if host not in self.addresses:
-            raise Error(f"Unknown host {host!r}. Choose from {', '.join(self.addresses)}.")
-        if not capabilities(hosts).has_namespace:  # the hosts already share this process's network
-            yield
-            return
-        namespace = NAMESPACES / hosts.namespace(hosts.host(host))
-        command_process.start()  # the fork server must start outside the host's network
-        with ExitStack() as stack:
-            try:
-                stack.enter_context(host_network.inside(namespace))
-            except OSError as error:
-                program = "fab" if IN_CHECKOUT else "faultline"
-                raise Error(
-                    f"Cannot enter {host}'s namespace without root."
-                    f" Run your tests with `{program} exec pytest`."
-                    if os.geteuid()
-                    else f"Cannot enter {host}'s namespace: {error.strerror}."
-                    f" Run `{program} provision`."
-                ) from None
-            host_network.register_names(self.addresses)
+        with enter_host_network(self._inventory, host):
             yield
 
 
-if not IN_CHECKOUT:
+if not IN_CHECKOUT:  # there is no fabfile, so messages must suggest the `faultline` program
     output.ProgramName.called("faultline", COMMANDS)

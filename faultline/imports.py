@@ -22,12 +22,27 @@ def installed_first() -> list[str]:
     These are the entries that precede the standard library, except those named in PYTHONPATH. They
     include a source checkout, because users also keep their files there.
     """
-    named = {os.path.abspath(one) for one in os.getenv("PYTHONPATH", "").split(os.pathsep) if one}
-    if not os.path.exists(f"{_ROOT}/setup.py"):
-        named.add(_ROOT)  # our dependencies are installed here too
-    library = os.path.dirname(os.__file__)
-    local = set(sys.path[: sys.path.index(library)]) - named if library in sys.path else set()
-    return sorted(sys.path, key=lambda entry: entry in local)
+    standard_library = os.path.dirname(os.__file__)
+    if standard_library not in sys.path:
+        return list(sys.path)
+
+    leading_entries = sys.path[: sys.path.index(standard_library)]
+    user_directories = set(leading_entries) - _trusted_directories()
+
+    installed = [entry for entry in sys.path if entry not in user_directories]
+    demoted = [entry for entry in sys.path if entry in user_directories]
+    return installed + demoted
+
+
+def _trusted_directories() -> set[str]:
+    """Return the directories that may stay ahead of the standard library."""
+    python_path = os.getenv("PYTHONPATH", "").split(os.pathsep)
+    directories = {os.path.abspath(entry) for entry in python_path if entry}
+
+    is_source_checkout = os.path.exists(f"{_ROOT}/setup.py")
+    if not is_source_checkout:
+        directories.add(_ROOT)  # our dependencies are installed here too
+    return directories
 
 
 class InstalledFirst:
@@ -53,10 +68,17 @@ def load_packages(names: tuple[str, ...] = ("provision", "cgroups", "wc")) -> No
         modules = [import_module(name) for name in names]
     finally:
         sys.path.remove(_ROOT)
+
     for module in modules:
-        parents = map(os.path.dirname, getattr(module, "__path__", ()))
-        if not any(os.path.isdir(f"{parent}/faultline_common") for parent in parents):
+        if not _is_our_package(module):
             raise ImportError(
                 f"faultline needs its own {module.__name__} package, but {module} is already"
                 " imported. Rename that module, or move it into a package."
             )
+
+
+def _is_our_package(module: object) -> bool:
+    """Return True if a module is a package that lives next to faultline_common."""
+    package_directories = getattr(module, "__path__", ())
+    parents = [os.path.dirname(directory) for directory in package_directories]
+    return any(os.path.isdir(f"{parent}/faultline_common") for parent in parents)

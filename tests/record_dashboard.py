@@ -11,7 +11,7 @@ from PIL import Image
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 
-from faultline.cluster.dispatch.temporary_cluster import own_cluster
+from faultline.cluster.dispatch.temporary_cluster import temporary_cluster
 from faultline_common.reporting.exit_codes import handle_interruptions
 from tests.browser import dashboard, resize, start_browser
 from tests.netns import CHECKOUT, TestCluster, poll
@@ -84,7 +84,7 @@ def as_gif(frames: list[tuple[Image.Image, int]]) -> bytes:
 def main(folder: Path | None) -> None:
     handle_interruptions()
     print("provisioning a temporary cluster", flush=True)
-    with own_cluster("demo") as own, start_browser() as browser:
+    with temporary_cluster("demo") as own, start_browser() as browser:
         resize(browser, 1366, 768)
         with dashboard(TestCluster(own.inventory), own.inventory.parent) as page:
             browser.get(page)

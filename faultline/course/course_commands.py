@@ -4,7 +4,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-from faultline.cluster.commands.command import Commands, command, no_cluster, own_process
+from faultline.cluster.commands.command import Commands
+from faultline.cluster.commands.decorators import command, no_cluster, own_process
 from faultline.cluster.commands.option_types import (
     Duration,
     File,
@@ -27,16 +28,8 @@ if TYPE_CHECKING:
 
 Quick = Annotated[bool, "Use smaller inputs and shorter runs."]
 Runs = Annotated[Number, "Number of runs per configuration (default: 3, or 1 with --quick)."]
-Order = Annotated[Number, "Random seed for the order of the runs (default: 1)."]
+OrderSeed = Annotated[Number, "Random seed for the order of the runs (default: 1)."]
 Folder = Annotated[File, "Output directory (default: report)."]
-
-
-def _plan(folder: File, quick: bool, runs: Number, seed: Number) -> "Plan":
-    from faultline.course.experiments.experiment_runner import Plan
-
-    number = units.count(1, 1000).optional("--runs", runs, 1 if quick else 3)
-    order = units.count().optional("--seed", seed, 1)
-    return Plan(Path(folder or ""), quick, number, order, runs is not None, seed is not None)
 
 
 def run_on_solution(
@@ -44,12 +37,12 @@ def run_on_solution(
     inventory: Inventory,
     options: Mapping[str, object],
     listener: Listener,
-    usual: Callable[[], AnyResult],
+    run_normally: Callable[[], AnyResult],
 ) -> AnyResult:
     """Run one of the cluster's commands on the student's solution that the inventory names."""
     from faultline.course.solution.solution_operations import perform
 
-    return perform(name, inventory, options, listener, usual)
+    return perform(name, inventory, options, listener, run_normally)
 
 
 class CourseCommands(Commands):
@@ -77,7 +70,7 @@ class CourseCommands(Commands):
         *,
         quick: Quick = False,
         runs: Runs = None,
-        seed: Order = None,
+        seed: OrderSeed = None,
         folder: Folder = "report",
     ) -> "Result[dict[str, Any]]":
         """Run an experiment that answers a lab question.
@@ -89,7 +82,8 @@ class CourseCommands(Commands):
         """
         from faultline.course.experiments.run_and_report import experiment
 
-        return experiment(name or "", _plan(folder, quick, runs, seed), self._listener)
+        plan = _experiment_plan(folder, quick, runs, seed)
+        return experiment(name or "", plan, self._listener)
 
     @no_cluster
     @own_process
@@ -99,7 +93,7 @@ class CourseCommands(Commands):
         *,
         quick: Quick = False,
         runs: Runs = None,
-        seed: Order = None,
+        seed: OrderSeed = None,
         folder: Folder = "report",
         lab: Annotated[Number, "Run and report only the experiments of this lab (0 to 5)."] = None,
     ) -> "Result[Report]":
@@ -112,8 +106,9 @@ class CourseCommands(Commands):
         """
         from faultline.course.experiments.run_and_report import report
 
-        number = units.count(0, 5).optional("--lab", lab, None)
-        return report(_plan(folder, quick, runs, seed), self._listener, number)
+        lab_number = units.count(0, 5).optional("--lab", lab, default=None)
+        plan = _experiment_plan(folder, quick, runs, seed)
+        return report(plan, self._listener, lab_number)
 
     @no_cluster
     @own_process
@@ -179,23 +174,47 @@ class CourseCommands(Commands):
 
         if not self._listener.is_person:
             self._warn_ignored("with --json", csv=csv)
-        if SEARCH not in (tested := grade_command.faults_to_test(lab, faults)):
+
+        tested_faults = grade_command.faults_to_test(lab, faults)
+        if SEARCH not in tested_faults:
             self._warn_ignored("without the search test", schedules=schedules)
+
+        default_runs = grade_command.default_runs(tested_faults)
         settings = Settings(
-            faults=tested,
-            runs=units.count(1, 1000).optional("--runs", runs, grade_command.default_runs(tested)),
+            faults=tested_faults,
+            runs=units.count(1, 1000).optional("--runs", runs, default_runs),
             seed=units.count().option("--seed", seed),
-            seconds=units.duration(1, 86400).option("--timeout", timeout),
+            seconds=units.duration(1, units.DAY).option("--timeout", timeout),
             keep_client=keep_client,
             all_runs=all_runs,
             data=user_paths.pattern(str(data)) if data else "",
             python=path_of(python) or "",
             requirements=path_of(requirements) or "",
             schedules=units.count(0, 10**7).optional("--schedules", schedules, SCHEDULES),
-            replay=grade_command.schedule_to_replay(replay, tested),
+            replay=grade_command.schedule_to_replay(replay, tested_faults),
         )
         return grade_command.grade(
-            str(folder or ""), Path(output or ""), settings, self._listener, as_csv=csv,
-            points=path_of(points), jobs=units.count(1, 100).optional("--jobs", jobs, None),
+            str(folder or ""),
+            Path(output or ""),
+            settings,
+            self._listener,
+            as_csv=csv,
+            points=path_of(points),
+            jobs=units.count(1, 100).optional("--jobs", jobs, default=None),
             trusted=trusted,
-        )  # fmt: skip
+        )
+
+
+def _experiment_plan(folder: File, quick: bool, runs: Number, seed: Number) -> "Plan":
+    """Validate the options that `experiment` and `report` share."""
+    from faultline.course.experiments.experiment_runner import Plan
+
+    default_runs = 1 if quick else 3
+    return Plan(
+        folder=Path(folder or ""),
+        quick=quick,
+        runs=units.count(1, 1000).optional("--runs", runs, default_runs),
+        seed=units.count().optional("--seed", seed, default=1),
+        chose_runs=runs is not None,
+        chose_seed=seed is not None,
+    )

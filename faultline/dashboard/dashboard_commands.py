@@ -2,7 +2,8 @@
 
 from typing import TYPE_CHECKING, Annotated
 
-from faultline.cluster.commands.command import Commands, command, own_process
+from faultline.cluster.commands.command import Commands
+from faultline.cluster.commands.decorators import command, own_process
 from faultline.cluster.commands.option_types import File, Number, path_of
 from faultline_common.reporting.result import Result
 from provision.inventory import units
@@ -35,5 +36,6 @@ class DashboardCommands(Commands):
         """
         from faultline.dashboard.dashboard_server import dashboard
 
-        number, file = units.count(0, 65535).option("--port", port), path_of(token_file)
-        return dashboard(self._path, number, file, self._listener, open_page=open)
+        port_number = units.count(0, 65535).option("--port", port)
+        token_path = path_of(token_file)
+        return dashboard(self._path, port_number, token_path, self._listener, open_page=open)

@@ -1,8 +1,10 @@
 """The commands for testing a system: `chaos` and `check`."""
 
+from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
-from faultline.cluster.commands.command import Commands, command, own_process
+from faultline.cluster.commands.command import Commands
+from faultline.cluster.commands.decorators import command, own_process
 from faultline.cluster.commands.option_types import (
     Duration,
     File,
@@ -67,11 +69,19 @@ class ChaosCommands(Commands):
         if schedule or replay:
             reason = "because the scenario determines the faults"
             self._warn_ignored(reason, seed=seed, interval=interval, intensity=intensity)
+
         inventory = self._open()
         options = ChaosOptions.parse(
-            duration=duration, seed=seed, faults=faults, interval=interval, intensity=intensity,
-            runs=runs, schedule=schedule, replay=replay, no_shrink=no_shrink,
-        )  # fmt: skip
+            duration=duration,
+            seed=seed,
+            faults=faults,
+            interval=interval,
+            intensity=intensity,
+            runs=runs,
+            schedule=schedule,
+            replay=replay,
+            no_shrink=no_shrink,
+        )
         return chaos(inventory, self._listener, options, workload=workload, inputs=path_of(input))
 
     @command
@@ -88,4 +98,5 @@ class ChaosCommands(Commands):
         """
         from faultline.testing.chaos.chaos_and_check import check
 
-        return check(lambda: self._open(reaches_hosts=False), path_of(run))
+        open_inventory = partial(self._open, reaches_hosts=False)
+        return check(open_inventory, path_of(run))

@@ -9,7 +9,7 @@ from contextlib import suppress
 from random import Random
 
 from faultline import Cluster, Error
-from faultline.cluster.dispatch.temporary_cluster import own_cluster
+from faultline.cluster.dispatch.temporary_cluster import temporary_cluster
 from faultline.cluster.jobs import generated_text
 from faultline.history.operation import UNKNOWN, read
 from faultline.testing.chaos import scenario
@@ -85,7 +85,7 @@ def main() -> int:
     seed = secrets.randbits(32) if given.seed is None else given.seed
     rng, end, rounds, findings = Random(seed), time.monotonic() + given.seconds, 0, []
     handle_interruptions()
-    with suppress(KeyboardInterrupt), own_cluster(name, **TABLES) as own:
+    with suppress(KeyboardInterrupt), temporary_cluster(name, **TABLES) as own:
         own.inventory.parent.chmod(0o755)  # let the workers read the input in this folder
         print(f"seed {seed}, inventory {own.inventory}, {given.seconds} s", flush=True)
         try:

@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack
 
-from faultline.cluster.commands.command import Commands, alias, command, for_solutions, own_process
+from faultline.cluster.commands.command import Commands
+from faultline.cluster.commands.decorators import alias, command, for_solutions, own_process
 from faultline.cluster.commands.injected_fault import lasting_command
 from faultline.cluster.commands.option_types import (
     DryRun,
@@ -36,9 +37,9 @@ if TYPE_CHECKING:
     )
     from faultline.cluster.faults.past_faults import Faults
 
-Links = Annotated[Nested, Value("FROM:TO", several=True, joint=":")]
+Links = Annotated[Nested, Value("FROM:TO", several=True, separator=":")]
 Ports = Annotated[float | str | Sequence[int | str] | None, Value("PORTS", several=True)]
-For = Annotated[
+HealAfter = Annotated[
     Duration, "Heal the fault automatically after this long, such as 90s, 20m or 1h (default: 60s)."
 ]
 
@@ -56,20 +57,20 @@ class Targets(TypedDict, total=False):
     dry_run: DryRun
 
 
-class WholeHosts(Targets, total=False):
+class HostTargets(Targets, total=False):
     all: Annotated[bool, "Target all hosts."]
 
 
-class Workers(Targets, total=False):
+class WorkerTargets(Targets, total=False):
     worker: Annotated[Number, "Worker number (default: 0, or every worker with --all or --random)."]
     all: Annotated[bool, "Target every process that matches the other options."]
 
 
-class LastingWorkers(Workers, total=False):
-    for_: For
+class TimedWorkerTargets(WorkerTargets, total=False):
+    for_: HealAfter
 
 
-class Process(Workers, total=False):
+class ProcessTargets(WorkerTargets, total=False):
     process: Annotated[
         Text,
         "Process name as shown by `fab status`, such as redis or worker-0. Defaults to your"
@@ -77,12 +78,14 @@ class Process(Workers, total=False):
     ]
 
 
-class LastingProcess(Process, total=False):
-    for_: For
+class TimedProcessTargets(ProcessTargets, total=False):
+    for_: HealAfter
 
 
 Cpu = Annotated[Percent, "CPU limit as a percentage of one core (50 is half a core)."]
-To = Annotated[Percent, "CPU limit relative to what the process can currently use, such as 50%."]
+RelativeCpu = Annotated[
+    Percent, "CPU limit relative to what the process can currently use, such as 50%."
+]
 Unmeasured = Annotated[bool, "Do not measure the fault's effect. This saves a few seconds."]
 OnlyHosts = Annotated[
     Hosts, "Limit the command to these hosts, such as h1,h2 (default: all affected hosts)."
@@ -90,6 +93,8 @@ OnlyHosts = Annotated[
 
 
 class AffectedProcess(TypedDict, total=False):
+    """Options that select the processes whose fault a command ends."""
+
     process: Annotated[Text, "Limit the command to this process (default: all affected processes)."]
     host: OnlyHosts
     worker: Annotated[
@@ -98,7 +103,7 @@ class AffectedProcess(TypedDict, total=False):
     all: Annotated[bool, "Select all matching processes (the default)."]
 
 
-class Shape(TypedDict, total=False):
+class PartitionShape(TypedDict, total=False):
     """Options that select which links a partition affects, and how."""
 
     isolate: Annotated[
@@ -106,12 +111,12 @@ class Shape(TypedDict, total=False):
     ]
     groups: Annotated[
         Nested,
-        Value("GROUPS", several=True, joint=","),
+        Value("GROUPS", several=True, separator=","),
         "Split the hosts into groups that cannot reach each other, such as 'h1|h2,h3'.",
     ]
     between: Annotated[
         Nested,
-        Value("HOST:HOST", several=True, joint=":"),
+        Value("HOST:HOST", several=True, separator=":"),
         "Cut the link between two hosts in both directions, such as h1:h2 or h1:h2,h1:h3.",
     ]
     one_way: Annotated[
@@ -163,7 +168,7 @@ class FaultCommands(Commands):
             "Kill Redis repeatedly at this interval (such as 2s or 500ms) until --for expires.",
         ] = None,
         off: Annotated[bool, "Stop the repeated Redis kills started by --every."] = False,
-        **options: Unpack[Process],
+        **options: Unpack[ProcessTargets],
     ) -> "Result[KillResult | TimedKillResult | StartedFault | EndedFault]":
         """Kill a process with SIGKILL and let supervisord restart it.
 
@@ -177,11 +182,12 @@ class FaultCommands(Commands):
             raise UsageError("--off and --primary cannot be used together. Use --host instead.")
         if primary and not options.get("random"):
             self._warn_ignored("with --primary", seed=options.get("seed"))
-        request = FaultCall(self._open(), self._listener, for_=for_, **options)
-        return kill(request, primary=primary, every=every, off=off)
+
+        call = FaultCall(self._open(), self._listener, for_=for_, **options)
+        return kill(call, primary=primary, every=every, off=off)
 
     @lasting_command
-    def pause(self, **options: Unpack[LastingProcess]) -> "Result[StartedFault]":
+    def pause(self, **options: Unpack[TimedProcessTargets]) -> "Result[StartedFault]":
         """Pause a process temporarily with SIGSTOP.
 
         The process resumes when --for expires or you run `fab resume`.
@@ -209,9 +215,9 @@ class FaultCommands(Commands):
         self,
         *,
         cpu: Cpu = None,
-        to: To = None,
+        to: RelativeCpu = None,
         unmeasured: Unmeasured = False,
-        **options: Unpack[LastingProcess],
+        **options: Unpack[TimedProcessTargets],
     ) -> "Result[StartedFault]":
         """Limit a process's CPU usage and measure the effect.
 
@@ -222,7 +228,8 @@ class FaultCommands(Commands):
         """
         from faultline.cluster.faults.kinds.slow import slow
 
-        return slow(FaultCall(self._open(), self._listener, **options), cpu, to, unmeasured)
+        call = FaultCall(self._open(), self._listener, **options)
+        return slow(call, cpu, to, unmeasured)
 
     @own_process
     @command
@@ -237,7 +244,7 @@ class FaultCommands(Commands):
         return end(FaultCall(self._open(), self._listener, **options), SLOW)
 
     @lasting_command
-    def stop(self, **options: Unpack[LastingProcess]) -> "Result[StartedFault]":
+    def stop(self, **options: Unpack[TimedProcessTargets]) -> "Result[StartedFault]":
         """Stop a process temporarily.
 
         The process restarts when --for expires or you run `fab start`.
@@ -259,7 +266,8 @@ class FaultCommands(Commands):
         from faultline.cluster.faults.kinds.kill import lasting_kill
         from faultline.cluster.faults.kinds.stop import STOP
 
-        return end(FaultCall(self._open(), self._listener, **options), STOP, lasting_kill())
+        call = FaultCall(self._open(), self._listener, **options)
+        return end(call, STOP, lasting_kill())
 
     slow_worker = alias(slow, "slow-worker", process="worker", example="--cpu 50 --host h2")
     restore_worker = alias(restore, "restore-worker", process="worker", example="--host h1")
@@ -286,7 +294,7 @@ class FaultCommands(Commands):
             Number, "Probability (0 to 1) of crashing each time the worker reaches the crash point."
         ] = None,
         off: Annotated[bool, "Disarm the crash point."] = False,
-        **options: Unpack[LastingWorkers],
+        **options: Unpack[TimedWorkerTargets],
     ) -> "Result[StartedFault | EndedFault]":
         """Crash a worker at a specific point in its code.
 
@@ -296,8 +304,9 @@ class FaultCommands(Commands):
 
         if off:
             self._warn_ignored("with --off", for_=options.get("for_"))
-        request = FaultCall(self._open_counting(), self._listener, **options)
-        return crash_worker(request, at=at, once=once, probability=probability, off=off)
+
+        call = FaultCall(self._open_counting(), self._listener, **options)
+        return crash_worker(call, at=at, once=once, probability=probability, off=off)
 
     @own_process
     @command
@@ -317,17 +326,17 @@ class FaultCommands(Commands):
         """
         from faultline.cluster.faults.kinds.wipe import wipe_redis
 
-        request = FaultCall(self._open_counting(), self._listener, **options)
-        return wipe_redis(request, yes=yes, force=force)
+        call = FaultCall(self._open_counting(), self._listener, **options)
+        return wipe_redis(call, yes=yes, force=force)
 
     @lasting_command
     def partition(
         self,
         *,
         unmeasured: Annotated[bool, "Skip measuring the effect."] = False,
-        for_: For = None,
+        for_: HealAfter = None,
         dry_run: DryRun = False,
-        **shape: Unpack[Shape],
+        **shape: Unpack[PartitionShape],
     ) -> "Result[PartitionResult]":
         """Block, reset or slow down network links and measure the effect.
 
@@ -339,8 +348,8 @@ class FaultCommands(Commands):
         from faultline.cluster.faults.kinds.partition import partition
         from faultline.cluster.faults.network.partition_options import PartitionOptions
 
-        request = FaultCall(self._open(), self._listener, for_=for_, dry_run=dry_run)
-        return partition(request, PartitionOptions(**shape), unmeasured)
+        call = FaultCall(self._open(), self._listener, for_=for_, dry_run=dry_run)
+        return partition(call, PartitionOptions(**shape), unmeasured)
 
     @lasting_command
     def power_cut(
@@ -350,7 +359,7 @@ class FaultCommands(Commands):
             Duration,
             "Keep the host off for this long, such as 5s or 20m (default: restart immediately).",
         ] = None,
-        **options: Unpack[WholeHosts],
+        **options: Unpack[HostTargets],
     ) -> "Result[PowerCut]":
         """Kill all processes on a host and discard unsynced writes.
 
@@ -380,8 +389,8 @@ class FaultCommands(Commands):
         self,
         *,
         off: Annotated[bool, "End the fault and free the disk space."] = False,
-        for_: For = None,
-        **options: Unpack[WholeHosts],
+        for_: HealAfter = None,
+        **options: Unpack[HostTargets],
     ) -> "Result[StartedFault | EndedFault]":
         """Fill up a host's disk temporarily.
 
@@ -393,7 +402,9 @@ class FaultCommands(Commands):
 
         if off:
             self._warn_ignored("with --off", seed=options.get("seed"))
-        return fill_disk(FaultCall(self._open(), self._listener, for_=for_, **options), off=off)
+
+        call = FaultCall(self._open(), self._listener, for_=for_, **options)
+        return fill_disk(call, off=off)
 
     @command
     def faults(
@@ -409,9 +420,9 @@ class FaultCommands(Commands):
         """
         from faultline.cluster.faults.past_faults import faults
 
-        return faults(
-            self._open(), units.duration(0).optional("--last", last, 3600.0), self._listener
-        )
+        inventory = self._open()
+        seconds = units.duration(0).optional("--last", last, default=3600.0)
+        return faults(inventory, seconds, self._listener)
 
     @for_solutions
     @own_process

@@ -2,13 +2,8 @@
 
 from typing import TYPE_CHECKING, Annotated
 
-from faultline.cluster.commands.command import (
-    Commands,
-    command,
-    for_solutions,
-    no_cluster,
-    own_process,
-)
+from faultline.cluster.commands.command import Commands
+from faultline.cluster.commands.decorators import command, for_solutions, no_cluster, own_process
 from faultline.cluster.commands.option_types import (
     Duration,
     File,
@@ -20,10 +15,11 @@ from faultline.cluster.commands.option_types import (
     Text,
     path_of,
 )
-from faultline.cluster.jobs import option_values as allowed
+from faultline.cluster.jobs import option_values
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.inventory import units
+from provision.inventory.schema import Inventory
 from provision.named_inventory import named_host, named_hosts
 from provision.own_namespaces import NoNamespaces
 
@@ -75,8 +71,14 @@ class HostCommands(Commands):
 
         inventory = self._open()
         hosts = named_hosts(inventory, "--limit", limit)
-        size = units.count(1, 999).optional("--serial", serial, 0)
-        options = Options(check, diff, size, verbose, take_over, force)
+        options = Options(
+            check=check,
+            diff=diff,
+            serial=units.count(1, 999).optional("--serial", serial, default=0),
+            verbose=verbose,
+            take_over=take_over,
+            force=force,
+        )
         return provisioning.run(inventory, hosts, options, self._listener)
 
     @own_process
@@ -105,10 +107,11 @@ class HostCommands(Commands):
             raise UsageError("--orphans and --limit cannot be used together.")
         if forget and not orphans:
             raise UsageError("--forget requires --orphans.")
-        chosen = [] if orphans else hosts
+
+        hosts_to_remove = [] if orphans else hosts
         return destroy.run(
             inventory,
-            chosen,
+            hosts_to_remove,
             self._listener,
             yes=yes,
             force=force,
@@ -153,12 +156,14 @@ class HostCommands(Commands):
         """
         from provision.software import raft_install
 
-        if not (path := path_of(module)):
+        module_path = path_of(module)
+        if not module_path:
             raise UsageError(
                 "--module is required. Pass the path of redisraft.so (see"
                 " docs/explanation/replication.md)."
             )
-        return raft_install.run(path, path_of(server), path_of(redis_source), self._listener)
+
+        return raft_install.run(module_path, path_of(server), path_of(redis_source), self._listener)
 
     @command
     def status(
@@ -180,12 +185,13 @@ class HostCommands(Commands):
         """
         from faultline.cluster.observe.show_status import status
 
-        inventory, pause = self._open(), allowed.EVERY.optional("--every", every, 2.0)
+        inventory = self._open()
+        seconds = option_values.EVERY.optional("--every", every, default=2.0)
         if not watch:
             self._warn_ignored("without --watch", every=every)
-        return status(
-            inventory, job or "", self._listener, every=pause if watch else None, everything=all
-        )
+
+        refresh_seconds = seconds if watch else None
+        return status(inventory, job or "", self._listener, every=refresh_seconds, everything=all)
 
     @command
     def wait_ready(
@@ -206,7 +212,7 @@ class HostCommands(Commands):
         """
         from provision.restart import wait_ready
 
-        seconds = units.duration(0).optional("--timeout", timeout, None)
+        seconds = units.duration(0).optional("--timeout", timeout, default=None)
         inventory = self._open()
         hosts = named_hosts(inventory, "--host", host)
         return wait_ready(inventory, hosts, units.listed(process), seconds, self._listener)
@@ -259,22 +265,25 @@ class HostCommands(Commands):
             raise UsageError(
                 "--follow never returns, so it cannot be used with --json or from Python."
             )
-        inventory, count = self._open(), units.count(0, 999_999).option("--lines", lines)
+
+        inventory = self._open()
+        line_count = units.count(0, 999_999).option("--lines", lines)
         if job is not None:
             if process or follow:
                 raise UsageError("--job cannot be used with --process or --follow.")
             hosts = named_hosts(inventory, "--host", host)
-            return logs.of_tasks(inventory, hosts, job, count, self._listener)
-        if process is None and len(inventory.programs) == 1:
-            process = inventory.programs[0].name
+            return logs.of_tasks(inventory, hosts, job, line_count, self._listener)
+
         if process is None:
-            example = "worker-0" if inventory.has_word_count else "supervisord"
-            raise UsageError(f"Specify --process, as in `fab logs --process {example}`.")
-        hosts = named_hosts(inventory, "--host", host)
+            process = _only_program(inventory)
         if host is None:
             hosts = logs.hosts_of(inventory, process)
-        show = logs.follow if follow else logs.of_program
-        return show(inventory, hosts, process, count, self._listener)
+        else:
+            hosts = named_hosts(inventory, "--host", host)
+
+        if follow:
+            return logs.follow(inventory, hosts, process, line_count, self._listener)
+        return logs.of_program(inventory, hosts, process, line_count, self._listener)
 
     @for_solutions
     @command
@@ -290,9 +299,8 @@ class HostCommands(Commands):
         from faultline.cluster.replicas.connect import connect
 
         inventory = self._open_counting()
-        return connect(
-            inventory, named_host(inventory, "--host", host, inventory.redis_hosts), self._listener
-        )
+        target = named_host(inventory, "--host", host, inventory.redis_hosts)
+        return connect(inventory, target, self._listener)
 
     @command
     def checkpoint(
@@ -307,7 +315,8 @@ class HostCommands(Commands):
         from faultline.cluster.replicas.checkpoint import checkpoint
 
         inventory = self._open_counting()
-        return checkpoint(inventory, named_hosts(inventory, "--host", host, inventory.redis_hosts))
+        hosts = named_hosts(inventory, "--host", host, inventory.redis_hosts)
+        return checkpoint(inventory, hosts)
 
     @own_process
     @command
@@ -330,8 +339,9 @@ class HostCommands(Commands):
         inventory = self._open()
         if command is None:
             raise UsageError("Specify a program to run, as in `fab exec --host h1 ip address`.")
-        one = named_host(inventory, "--host", host) if host else None
-        return shell.run(inventory, one, command, self._listener)
+
+        target = named_host(inventory, "--host", host) if host else None
+        return shell.run(inventory, target, command, self._listener)
 
     @command
     def shell(
@@ -344,6 +354,14 @@ class HostCommands(Commands):
         from provision import shell
 
         inventory = self._open()
-        shell.shell(
-            inventory, named_host(inventory, "--host", host) if host else None, self._listener
-        )
+        target = named_host(inventory, "--host", host) if host else None
+        shell.shell(inventory, target, self._listener)  # never returns
+
+
+def _only_program(inventory: Inventory) -> str:
+    """Return the default for --process. Raises UsageError unless the user has just one program."""
+    if len(inventory.programs) == 1:
+        return inventory.programs[0].name
+
+    example = "worker-0" if inventory.has_word_count else "supervisord"
+    raise UsageError(f"Specify --process, as in `fab logs --process {example}`.")

@@ -1,24 +1,60 @@
-"""Context manager support for faults, so that a `with` block heals its fault on exit."""
+"""Context manager support for faults, so that a `with` block heals its fault on exit.
+
+A fault command may affect several targets. The fault on each of them is called a part.
+"""
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Self
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, NamedTuple, ParamSpec, Self, cast
 
-from faultline.cluster.commands.command import Error, command, own_process
+from faultline.cluster.commands.command import Commands, Error, ResultData
+from faultline.cluster.commands.decorators import Group, command, own_process
+from faultline_common.reporting.exit_codes import FAILED
 from faultline_common.reporting.result import Result
 
 if TYPE_CHECKING:
-    from faultline.cluster.faults.fault_results import Answer, Lasting
+    from faultline.cluster.faults.fault_results import Answer, Gone, Lasting
 
 P = ParamSpec("P")
-#: Every key that an `InjectedFault` can contain (see faults/answers.py).
+#: Every key that an `InjectedFault` can contain (see faults/fault_results.py).
 Key = Literal[
-    "faults", "dry_run", "seed", "errors", "measured", "killed", "shortened", "healed", "vanished",
-    "id", "seconds", "cuts", "links", "firewall", "left_open", "reachability", "round_trip_ms",
-]  # fmt: skip
-#: The faults that are held by open `with` blocks, by `id()`.
-_held: dict[int, "InjectedFault"] = {}
+    "faults",
+    "dry_run",
+    "seed",
+    "errors",
+    "measured",
+    "killed",
+    "shortened",
+    "healed",
+    "vanished",
+    "id",
+    "seconds",
+    "cuts",
+    "links",
+    "firewall",
+    "left_open",
+    "reachability",
+    "round_trip_ms",
+]
+#: The kinds of faults that end when a host's programs are restarted.
+ENDED_BY_RESTART = ("pause", "stop", "kill", "power-cut")
+#: How the names of the commands that kill processes begin.
+KILLING_COMMANDS = ("kill", "stop", "wipe", "power-cut")
+
+#: The faults that are held by open `with` blocks, by `id()`. Any thread may change this.
+_held_faults: dict[int, "InjectedFault"] = {}
+
+
+class _PartId(NamedTuple):
+    """Identifies a part in the results of different commands."""
+
+    fault_id: str
+    host: str
+
+    @classmethod
+    def of(cls, part: "Lasting | Gone") -> Self:
+        return cls(part["id"], part["host"])
 
 
 class InjectedFault(dict[Key, Any]):
@@ -30,11 +66,13 @@ class InjectedFault(dict[Key, Any]):
 
     def __init__(self, cluster: Any, answer: Mapping[Any, object], began: float) -> None:
         super().__init__(answer)
-        self._cluster, self._began = cluster, began
-        faults = [] if self.get("dry_run") else self.get("faults", [])
-        self._parts: list[Lasting] = faults
-        self._vanished: dict[tuple[str, str], str] = {}  # the reasons, by fault ID and host
-        self._released: list[Lasting] = []  # the parts that the caller's own commands have ended
+        self._cluster = cluster
+        self._began = began
+        self._parts: list[Lasting] = [] if self.get("dry_run") else self.get("faults", [])
+        #: The parts that the caller's own commands have ended.
+        self._ended_by_caller: list[Lasting] = []
+        #: For each part that had disappeared by the time it was healed, the reason.
+        self._vanish_reasons: dict[_PartId, str] = {}
 
     def __enter__(self) -> Self:
         """Keep the fault active until the `with` block exits.
@@ -42,12 +80,14 @@ class InjectedFault(dict[Key, Any]):
         Kills and power cuts need a duration (`for_`), because the processes would otherwise restart
         immediately. Raises `Error` if the duration is missing, unless only Redis was killed.
         """
-        if not self._parts and any(hit["target"] != "redis" for hit in self.get("killed", ())):
+        killed_processes = {process["target"] for process in self.get("killed", ())}
+        if not self._parts and killed_processes - {"redis"}:
             raise Error(
                 "Killed processes restart immediately. Pass for_=SECONDS to keep them down during"
                 " the block."
             )
-        _held[id(self)] = self
+
+        _held_faults[id(self)] = self
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
@@ -58,23 +98,31 @@ class InjectedFault(dict[Key, Any]):
         must not pass.
         """
         __tracebackhide__ = True
-        lasted = time.monotonic() - self._began
-        early = [part for part in self.end() if part not in self._released]
-        if error is not None or not early:
-            return
-        for part in early:
-            if reason := self._vanished.get((part["id"], part["host"])):
-                raise Error(
+        elapsed_seconds = time.monotonic() - self._began
+        already_ended = self.end()
+
+        ended_early = [part for part in already_ended if part not in self._ended_by_caller]
+        if ended_early and error is None:
+            raise Error(self._explain_early_end(ended_early, elapsed_seconds))
+
+    def _explain_early_end(self, parts: list["Lasting"], elapsed_seconds: float) -> str:
+        """Say why these parts of the fault did not last until the end of the block."""
+        for part in parts:
+            if reason := self._vanish_reasons.get(_PartId.of(part)):
+                return (
                     f"The fault {part['id']} on {part['host']} ended before the block finished,"
                     f" because {reason}. Make sure that nothing else is changing this host."
                 )
-        if lasted > (limit := min(part["seconds_left"] for part in early)):
-            raise Error(
-                f"The fault expired after {limit:g} s, before the block finished."
+
+        shortest_duration = min(part["seconds_left"] for part in parts)
+        if elapsed_seconds > shortest_duration:
+            return (
+                f"The fault expired after {shortest_duration:g} s, before the block finished."
                 " Pass a longer duration as for_=SECONDS."
             )
-        raise Error(
-            f"The fault {early[0]['id']} on {early[0]['host']} ended before the block finished."
+
+        return (
+            f"The fault {parts[0]['id']} on {parts[0]['host']} ended before the block finished."
             " Someone else healed it or restarted its target. Make sure that nothing else is using"
             " this cluster."
         )
@@ -85,80 +133,131 @@ class InjectedFault(dict[Key, Any]):
         Return a list of dictionaries describing any targets where the fault had already expired or
         been healed. Raises `Error` if a host is unreachable or fails to heal the fault.
         """
-        _held.pop(id(self), None)
+        _held_faults.pop(id(self), None)
         if not self._parts:
             return []
+
+        answer = self._heal()
+        vanished = answer.get("vanished", ())
+        self._vanish_reasons = {_PartId.of(part): part["reason"] for part in vanished}
+
+        healed = {_PartId.of(part) for part in answer["healed"]}
+        self._ended_by_caller += [part for part in self._parts if _PartId.of(part) in healed]
+        return [part for part in self._parts if _PartId.of(part) not in healed]
+
+    def _heal(self) -> ResultData:
+        """Run `heal` for this fault alone, and return the command's data."""
+        fault_ids = {part["id"] for part in self._parts}
         try:
-            answer = self._cluster.heal(only={part["id"] for part in self._parts})
+            answer: ResultData = self._cluster.heal(only=fault_ids)
         except Error as error:
+            # `heal` also fails if links are down for other reasons, such as the partition of an
+            # outer block. That is not a problem, as long as this fault has been healed.
             answer = error.answer
-            # Links may be down for other reasons, such as the partition of an outer block.
-            if error.exit_code != 1 or "not_healed" in answer or "healed" not in answer:
+            is_healed = "healed" in answer and "not_healed" not in answer
+            if error.exit_code != FAILED or not is_healed:
                 raise
-        self._vanished = {(f["id"], f["host"]): f["reason"] for f in answer.get("vanished", ())}
-        ended = {(fault["id"], fault["host"]) for fault in answer["healed"]}
-        self._released += [part for part in self._parts if (part["id"], part["host"]) in ended]
-        return [part for part in self._parts if (part["id"], part["host"]) not in ended]
+        return answer
 
 
-def note_command(cluster: object, name: str, answer: Mapping[str, Any]) -> None:
+def note_command(cluster: Commands, name: str, answer: ResultData) -> None:
     """Record which held faults a command has ended, so that their blocks do not raise an error."""
-    for fault in [*_held.values()]:
-        if fault._cluster is cluster and not answer.get("dry_run"):
-            fault._released += [part for part in fault._parts if _ends(name, answer, part)]
+    if answer.get("dry_run"):
+        return
+
+    for fault in list(_held_faults.values()):
+        if fault._cluster is cluster:
+            ended_parts = [part for part in fault._parts if _may_have_ended(part, name, answer)]
+            fault._ended_by_caller += ended_parts
 
 
-def _ends(name: str, answer: Mapping[str, Any], part: "Lasting") -> bool:
-    """Return True if a command with the given result may have ended a fault on one target."""
-    if name in ("restart", "provision"):
-        return part["fault"].startswith(("pause", "stop", "kill", "power-cut"))
-    healed = [one if isinstance(one, str) else one["id"] for one in answer.get("healed", ())]
-    if part["id"] in healed or name == "destroy":
+def _may_have_ended(part: "Lasting", command_name: str, answer: ResultData) -> bool:
+    """Return True if a command with the given result may have ended one part of a fault."""
+    if command_name == "destroy":
         return True
-    if not name.startswith(("kill", "stop", "wipe", "power-cut")):
-        return False
-    hits = (hit for key in ("killed", "wiped", "faults") for hit in answer.get(key, ()))
-    is_hit = any((hit["host"], hit["target"]) == (part["host"], part["target"]) for hit in hits)
-    return is_hit and part["fault"].startswith("pause")  # a pause ends when its process dies
+    if command_name in ("restart", "provision"):
+        return part["fault"].startswith(ENDED_BY_RESTART)
+    if part["id"] in _healed_ids(answer):
+        return True
+
+    # A pause also ends when its process dies.
+    if part["fault"].startswith("pause") and command_name.startswith(KILLING_COMMANDS):
+        return _was_killed(part["host"], part["target"], answer)
+    return False
 
 
-def _place(cluster: Any, part: "Lasting") -> tuple[object, ...]:
-    return cluster._path, part["fault"], part["host"], part["target"]
+def _healed_ids(answer: ResultData) -> list[str]:
+    """Return the IDs of the faults that a command healed. Some commands list only the IDs."""
+    return [fault if isinstance(fault, str) else fault["id"] for fault in answer.get("healed", ())]
+
+
+def _was_killed(host: str, process: str, answer: ResultData) -> bool:
+    """Return True if the result of a command that kills processes mentions this process."""
+    victims = [*answer.get("killed", ()), *answer.get("wiped", ()), *answer.get("faults", ())]
+    return any(victim["host"] == host and victim["target"] == process for victim in victims)
+
+
+class _Slot(NamedTuple):
+    """A process can only have one fault of each kind. A second one replaces the first."""
+
+    inventory: str | None
+    fault_kind: str
+    host: str
+    process: str
+
+    @classmethod
+    def of(cls, cluster: Commands, part: "Lasting") -> Self:
+        return cls(cluster._path, part["fault"], part["host"], part["target"])
+
+
+def _held_slots() -> set[_Slot]:
+    """Return the slots that the faults of open `with` blocks occupy."""
+    slots = set()
+    for fault in list(_held_faults.values()):
+        for part in fault._parts:
+            # Link and host faults have their own ID as the target, and can overlap safely.
+            if part["target"] != part["id"]:
+                slots.add(_Slot.of(fault._cluster, part))
+    return slots
+
+
+def _refuse_to_replace(
+    held_slots: set[_Slot], cluster: Commands, planned_parts: Iterable["Lasting"]
+) -> None:
+    for part in planned_parts:
+        if _Slot.of(cluster, part) in held_slots:
+            raise Error(
+                f"{part['host']} {part['target']} already has a {part['fault']} fault from"
+                " an outer block. Call end() on that fault before replacing it."
+            )
 
 
 def lasting_command(
-    body: Callable[Concatenate[Any, P], Result["Answer"]],
-) -> Callable[Concatenate[Any, P], InjectedFault]:
+    body: Callable[Concatenate[Group, P], Result["Answer"]],
+) -> Callable[Concatenate[Group, P], InjectedFault]:
     """Declare a command that runs in its own process and gives Python callers an `InjectedFault`.
 
     If injection fails on any target, the fault is rolled back on the other targets. The command
     raises `Error` rather than replace a fault that a `with` block is still using.
     """
-    method = own_process(command(body))
+    run_command = cast(Callable[..., ResultData], own_process(command(body)))
 
-    @wraps(method)
-    def run(self: Any, /, *values: P.args, **options: P.kwargs) -> InjectedFault:
-        held = [
-            _place(fault._cluster, part)
-            for fault in [*_held.values()]
-            for part in fault._parts
-            if part["target"] != part["id"]  # link and host faults can overlap safely
-        ]
-        if held and not options.get("dry_run"):
-            plan: Any = method(self, *values, **options | {"dry_run": True})  # type: ignore[arg-type]
-            for part in plan.get("faults", ()):
-                if _place(self, part) in held:
-                    raise Error(
-                        f"{part['host']} {part['target']} already has a {part['fault']} fault from"
-                        " an outer block. Call end() on that fault before replacing it."
-                    )
+    @wraps(run_command)
+    def inject(self: Group, /, *args: P.args, **options: P.kwargs) -> InjectedFault:
+        held_slots = _held_slots()
+        if held_slots and not options.get("dry_run"):
+            plan = run_command(self, *args, **{**options, "dry_run": True})
+            _refuse_to_replace(held_slots, self, plan.get("faults", ()))
             if "seed" in plan:
                 options["seed"] = plan["seed"]  # pick the same targets as the dry run
+
         began = time.monotonic()
         try:
-            return InjectedFault(self, method(self, *values, **options), began)
+            answer = run_command(self, *args, **options)
         except Error as error:
-            InjectedFault(self, error.answer, began).end()
+            partial_fault = InjectedFault(self, error.answer, began)
+            partial_fault.end()
             raise
+        return InjectedFault(self, answer, began)
 
-    return run
+    return inject

@@ -4,7 +4,8 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Unpack
 
-from faultline.cluster.commands.command import Commands, command, for_solutions, own_process
+from faultline.cluster.commands.command import Commands, Options
+from faultline.cluster.commands.decorators import command, for_solutions, own_process
 from faultline.cluster.commands.option_types import (
     DryRun,
     Duration,
@@ -16,10 +17,11 @@ from faultline.cluster.commands.option_types import (
     Several,
     Text,
     Value,
+    flag_for,
 )
-from faultline.cluster.jobs import option_values as allowed
+from faultline.cluster.jobs import option_values
 from faultline_common.reporting.exit_codes import UsageError
-from faultline_common.reporting.result import Result
+from faultline_common.reporting.result import Listener, Result
 from provision.inventory.schema import Inventory
 from provision.inventory.units import listed, one_of
 from wc.jobs.job_options import MAP_REDUCE_OPTIONS, CountingOptions, JobOptions, MapReduceOptions
@@ -76,16 +78,6 @@ class StreamOptions(CountingOptions, total=False):
         Duration,
         "Also track the most frequent words in time windows of this length, such as 10s or 1m.",
     ]
-
-
-def _warn_of_unused(
-    call: Commands, inventory: Inventory, top: Number, no_wait: bool, repair: Text
-) -> None:
-    """Warn if a job's or stream's --top or --repair can have no effect."""
-    if no_wait and top is not None and allowed.WORDS.option("--top", top):
-        call._warn_ignored("with --no-wait, which returns before the words are counted", top=top)
-    if repair == "manual" and len(inventory.replicas) == 1:
-        call._warn_ignored("because this cluster has no replicas to reconcile", repair=repair)
 
 
 class JobCommands(Commands):
@@ -154,54 +146,48 @@ class JobCommands(Commands):
         """
         if force and not (update or replace):
             raise UsageError("--force requires --update or --replace.")
-        on_engine = {"output": output, "address": address, "reduces": reduces, "folder": folder}
-        if ENGINE.optional("--engine", engine, "cluster") != "cluster":
-            from faultline.cluster.jobs.count_on_engine import count_on_engine
 
-            inventory = self._open(reaches_hosts=False)
-            words = allowed.WORDS.optional("--top", top, inventory.job.top)
-            on_cluster = {"name": name, "update": update, "replace": replace, "no_wait": no_wait}
-            given = {"engine": engine, **on_engine, **on_cluster, **options}
-            return count_on_engine(inventory, listed(input, None), given, words, self._listener)
-        if output is not None:
-            raise UsageError(
-                "--output requires --engine processes, dask or spark. To export the counts of a "
-                "job on the cluster, use `fab top --output`."
-            )
-        for option, value in on_engine.items():
-            if value is not None:
-                raise UsageError(f"--{option} requires --engine processes, dask or spark.")
-        from faultline.cluster.jobs import input_patterns, revise_job, start_job
+        engine_only = {"output": output, "address": address, "reduces": reduces, "folder": folder}
+        if ENGINE.optional("--engine", engine, default="cluster") != "cluster":
+            cluster_only = {"name": name, "update": update, "replace": replace, "no_wait": no_wait}
+            all_options = {"engine": engine, **engine_only, **cluster_only, **options}
+            return _count_on_engine(self, input, top, all_options)
+        _refuse_engine_options(engine_only)
+
+        from faultline.cluster.jobs import revise_job, start_job
         from faultline.cluster.jobs.job_request import job_request
 
-        inventory, listener, wait = self._open(), self._listener, not no_wait
-        words = allowed.WORDS.optional("--top", top, inventory.job.top)
-        inputs = listed(input, None)
-        _warn_of_unused(self, inventory, top, no_wait, options.get("repair"))
+        inventory = self._open()
+        listener = self._listener
+        wait = not no_wait
+        word_limit = _word_limit(inventory, top)
+        patterns = listed(input, separator=None)
+        _warn_of_unused(self, inventory, top=top, no_wait=no_wait, repair=options.get("repair"))
         if input == [] and not name:
             raise UsageError("`input` is an empty list. Specify the files to count.")
-        if not inputs and name is None and not (replace or update):
+
+        refers_to_job = name is not None or replace or update
+        if not patterns and not refers_to_job:
             if inventory.job.input:
-                inputs = input_patterns.of_inventory(inventory)
-                named = input_patterns.format_globs("\n".join(inputs))
-                listener.say(f"Counting {named} (from [job] input in {inventory.path}).")
-                listener.say("To count other files, run `fab start-job --input '/path/*.txt'`.")
-            elif not options.keys() & NOT_FOR_SAMPLE:
-                request = job_request(inventory, [], name="sample", **options)
-                result = start_job.start_sample(inventory, request, listener, top=words, wait=wait)
-                if wait and words and result.answer.get("sample"):
-                    self._warn_ignored("because the sample job runs in the background", top=top)
-                return result
-        request = job_request(inventory, inputs, name=name, update=update, **options)
-        if replace and (update or not name or not inputs):
-            raise UsageError(
-                "--replace requires --name and --input, and cannot be used with --update."
-            )
+                patterns = _input_from_inventory(inventory, listener)
+            elif NOT_FOR_SAMPLE.isdisjoint(options):
+                return _start_sample(self, inventory, options, top=top, wait=wait)
+
+        request = job_request(inventory, patterns, name=name, update=update, **options)
+        if replace:
+            _check_replacement(name, patterns, update=update)
+
         if update:
             change = partial(revise_job.update, request=request, warn=listener.warn, force=force)
-            return start_job.revise(inventory, change, listener, top=words, wait=wait)
+            return start_job.revise(inventory, change, listener, top=word_limit, wait=wait)
         return start_job.start_job(
-            inventory, request, listener, top=words, wait=wait, from_scratch=replace, force=force
+            inventory,
+            request,
+            listener,
+            top=word_limit,
+            wait=wait,
+            from_scratch=replace,
+            force=force,
         )
 
     @for_solutions
@@ -225,20 +211,28 @@ class JobCommands(Commands):
         from faultline.cluster.jobs import run_stream
         from faultline.cluster.jobs.job_request import stream_request
 
-        inventory, is_search = self._open(), options.get("rate") == "max"
-        words = allowed.WORDS.optional("--top", top, inventory.job.top)
-        request = stream_request(inventory, listed(input, None), name, options)
-        _warn_of_unused(self, inventory, top, no_wait and not is_search, options.get("repair"))
-        if is_search:
+        inventory = self._open()
+        word_limit = _word_limit(inventory, top)
+        request = stream_request(inventory, listed(input, separator=None), name, options)
+
+        finds_highest_rate = options.get("rate") == "max"
+        returns_early = no_wait and not finds_highest_rate
+        _warn_of_unused(
+            self, inventory, top=top, no_wait=returns_early, repair=options.get("repair")
+        )
+
+        if finds_highest_rate:
             self._warn_ignored(
                 "with --rate max, which runs temporary streams and reports only their rate",
                 name=name,
-                top=top if words else None,
+                top=top if word_limit else None,
                 no_wait=no_wait,
                 window=options.get("window"),
             )
             return run_stream.highest_rate(inventory, request, self._listener)
-        return run_stream.stream(inventory, request, self._listener, top=words, wait=not no_wait)
+        return run_stream.stream(
+            inventory, request, self._listener, top=word_limit, wait=not no_wait
+        )
 
     @for_solutions
     @command
@@ -267,7 +261,7 @@ class JobCommands(Commands):
         ] = None,
         arg: Annotated[
             Mapping[str, object] | Several,
-            Value(several=True, joint="="),
+            Value(several=True, separator="="),
             "Pass KEY=VALUE to the app. Can be repeated.",
         ] = (),
         engine: Annotated[
@@ -281,26 +275,34 @@ class JobCommands(Commands):
         """
         from faultline.cluster.jobs import run_map_reduce
 
-        inputs, arguments = listed(input, None), listed(arg, None)
-        for name, value in (("app", app), ("input", inputs), ("output", output)):
+        patterns = listed(input, separator=None)
+        app_arguments = listed(arg, separator=None)
+        required = {"--app": app, "--input": patterns, "--output": output}
+        for flag, value in required.items():
             if not value:
-                raise UsageError(f"--{name} is missing. Run `fab --help map-reduce` for usage.")
-        file = run_map_reduce.app_file(str(app))
-        for name in sorted(options):
-            flag, engines = f"--{name.replace('_', '-')}", MAP_REDUCE_OPTIONS[name].engines
-            if engines == "cluster" and engine != "cluster":
-                raise UsageError(f"{flag} requires --engine cluster.")
-            if engines == "local" and engine == "cluster" and options.get(name):
-                raise UsageError(f"{flag} cannot be used with --engine cluster.")
+                raise UsageError(f"{flag} is missing. Run `fab --help map-reduce` for usage.")
+
+        app_file = run_map_reduce.app_file(str(app))
+        _check_engine_supports(engine, options)
+
         if engine != "cluster":
-            values = {"app": file, "input": inputs, "output": output, "arg": arguments, **options}
-            return run_map_reduce.on_this_machine(values | {"engine": engine}, self._listener)
+            job_options = {
+                "app": app_file,
+                "input": patterns,
+                "output": output,
+                "arg": app_arguments,
+            }
+            all_options = {**job_options, **options, "engine": engine}
+            return run_map_reduce.on_this_machine(all_options, self._listener)
+
         from faultline.cluster.jobs.mapreduce.cluster_engine import on_cluster
         from faultline.cluster.jobs.mapreduce.cluster_request import cluster_request
 
         inventory = self._open()
-        job = cluster_request(inventory, file, inputs, str(output), arguments, options)
-        return on_cluster(inventory, job, self._listener)
+        request = cluster_request(
+            inventory, app_file, patterns, str(output), app_arguments, options
+        )
+        return on_cluster(inventory, request, self._listener)
 
     @command
     def retract(
@@ -322,11 +324,14 @@ class JobCommands(Commands):
         from faultline.cluster.jobs.start_job import revise
 
         inventory = self._open_counting()
-        if not (inputs := listed(input, None)):
+        patterns = listed(input, separator=None)
+        if not patterns:
             raise UsageError(
                 "--input is missing. Specify the files to retract, as in --input '/path/*.txt'."
             )
-        change = partial(revise_job.retract, name=job or "", pattern=input_patterns.joined(inputs))
+
+        pattern = input_patterns.joined(patterns)
+        change = partial(revise_job.retract, name=job or "", pattern=pattern)
         return revise(inventory, change, self._listener, wait=not no_wait)
 
     @command
@@ -375,15 +380,18 @@ class JobCommands(Commands):
         from faultline.cluster.jobs.list_and_delete import delete_job, delete_old
 
         inventory = self._open()
-        if [job, older_than, all_but].count(None) != 2 or job == "":
+        selectors = [value for value in (job, older_than, all_but) if value is not None]
+        if len(selectors) != 1 or job == "":
             raise UsageError(
                 "Specify the jobs to delete with exactly one of --job, --older-than or --all-but."
             )
+
         if job:
             return delete_job(inventory, job, dry_run=dry_run)
-        age = allowed.AGE.optional("--older-than", older_than, None)
-        kept = allowed.ROWS.optional("--all-but", all_but, None)
-        return delete_old(inventory, age, kept, dry_run=dry_run)
+
+        minimum_age = option_values.AGE.optional("--older-than", older_than, default=None)
+        jobs_to_keep = option_values.ROWS.optional("--all-but", all_but, default=None)
+        return delete_old(inventory, minimum_age, jobs_to_keep, dry_run=dry_run)
 
     @command
     def cancel_job(self, *, job: Annotated[Text, "Job name."] = None) -> "Result[DeletedJobs]":
@@ -399,3 +407,88 @@ class JobCommands(Commands):
         if not job:
             raise UsageError("--job is missing. Specify the job to cancel with --job NAME.")
         return delete_job(inventory, job, running=True)
+
+
+def _word_limit(inventory: Inventory, top: Number) -> int:
+    """Return the number of words to show when a job ends, from --top or else the inventory."""
+    return option_values.WORDS.optional("--top", top, default=inventory.job.top)
+
+
+def _warn_of_unused(
+    context: Commands, inventory: Inventory, *, top: Number, no_wait: bool, repair: Text
+) -> None:
+    """Warn if a job's or stream's --top or --repair can have no effect."""
+    asks_for_words = top is not None and _word_limit(inventory, top) > 0
+    if no_wait and asks_for_words:
+        context._warn_ignored("with --no-wait, which returns before the words are counted", top=top)
+
+    if repair == "manual" and len(inventory.replicas) == 1:
+        context._warn_ignored("because this cluster has no replicas to reconcile", repair=repair)
+
+
+def _count_on_engine(
+    context: Commands, input: Globs, top: Number, options: Options
+) -> "Result[JobResult]":
+    """Run `start-job --engine`, which does not use the cluster's hosts."""
+    from faultline.cluster.jobs.count_on_engine import count_on_engine
+
+    inventory = context._open(reaches_hosts=False)
+    word_limit = _word_limit(inventory, top)
+    patterns = listed(input, separator=None)
+    return count_on_engine(inventory, patterns, options, word_limit, context._listener)
+
+
+def _refuse_engine_options(engine_options: Options) -> None:
+    """Raise UsageError if a job on the cluster was given an option that needs --engine."""
+    if engine_options["output"] is not None:
+        raise UsageError(
+            "--output requires --engine processes, dask or spark. To export the counts of a "
+            "job on the cluster, use `fab top --output`."
+        )
+
+    for name, value in engine_options.items():
+        if value is not None:
+            raise UsageError(f"--{name} requires --engine processes, dask or spark.")
+
+
+def _input_from_inventory(inventory: Inventory, listener: Listener) -> list[str]:
+    """Return the inventory's default input patterns, and tell the user where they came from."""
+    from faultline.cluster.jobs import input_patterns
+
+    patterns = input_patterns.of_inventory(inventory)
+    description = input_patterns.format_globs("\n".join(patterns))
+    listener.say(f"Counting {description} (from [job] input in {inventory.path}).")
+    listener.say("To count other files, run `fab start-job --input '/path/*.txt'`.")
+    return patterns
+
+
+def _start_sample(
+    context: Commands, inventory: Inventory, options: JobOptions, *, top: Number, wait: bool
+) -> "Result[JobResult]":
+    """Start the sample job in the background, or attach to it if it is already running."""
+    from faultline.cluster.jobs.job_request import job_request
+    from faultline.cluster.jobs.start_job import start_sample
+
+    word_limit = _word_limit(inventory, top)
+    request = job_request(inventory, [], name="sample", **options)
+    result = start_sample(inventory, request, context._listener, top=word_limit, wait=wait)
+
+    expects_words = wait and word_limit > 0
+    if expects_words and result.answer.get("sample"):
+        context._warn_ignored("because the sample job runs in the background", top=top)
+    return result
+
+
+def _check_replacement(name: Text, patterns: list[str], *, update: bool) -> None:
+    if update or not name or not patterns:
+        raise UsageError("--replace requires --name and --input, and cannot be used with --update.")
+
+
+def _check_engine_supports(engine: Text, options: Mapping[str, object]) -> None:
+    """Raise UsageError if a map-reduce option only works with a different engine."""
+    for name in sorted(options):
+        supported_engines = MAP_REDUCE_OPTIONS[name].engines
+        if supported_engines == "cluster" and engine != "cluster":
+            raise UsageError(f"{flag_for(name)} requires --engine cluster.")
+        if supported_engines == "local" and engine == "cluster" and options[name]:
+            raise UsageError(f"{flag_for(name)} cannot be used with --engine cluster.")

@@ -2,9 +2,10 @@
 
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
-from faultline.cluster.commands.command import Commands, command, for_solutions, own_process
+from faultline.cluster.commands.command import Commands
+from faultline.cluster.commands.decorators import command, for_solutions, own_process
 from faultline.cluster.commands.option_types import (
     File,
     Hosts,
@@ -15,7 +16,7 @@ from faultline.cluster.commands.option_types import (
     Value,
     path_of,
 )
-from faultline.cluster.jobs import option_values as allowed
+from faultline.cluster.jobs import option_values
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
 from provision.inventory.schema import Host, Inventory
@@ -36,27 +37,6 @@ WINDOW_WORDS = 20
 
 Replicas = Annotated[Hosts, "Replicas to query, such as h1,h3 (default: the first that responds)."]
 Each = Annotated[bool, "Query every replica and show the counts side by side."]
-
-
-def _replicas(inventory: Inventory, option: str, given: Several) -> list[str]:
-    """Return the replica names given in an option, or [] if the option is not set."""
-    hosts = [] if given is None else named_hosts(inventory, option, given, inventory.replicas)
-    return [host.name for host in hosts]
-
-
-def _to_ask(inventory: Inventory, host: Several, each: bool) -> tuple[list[Host], bool]:
-    """Return the replicas selected by --host or --each, and whether to query all of them."""
-    if host is not None and each:
-        raise UsageError("--host and --each cannot be used together.")
-    hosts = named_hosts(inventory, "--host", host, inventory.replicas)
-    return hosts, each or (host is not None and len(hosts) > 1)
-
-
-def _in_utf8(word: str) -> str:
-    try:  # in an ASCII locale, Python leaves non-ASCII bytes undecoded
-        return word.encode(errors="surrogateescape").decode()
-    except UnicodeError:
-        raise UsageError(f"--words must be valid UTF-8, got {word!r}.") from None
 
 
 class ResultCommands(Commands):
@@ -87,17 +67,23 @@ class ResultCommands(Commands):
         from faultline.cluster.counts.export import export
         from faultline.cluster.counts.words import top
 
-        inventory, path = self._open_counting(), path_of(output)
-        rows = allowed.ROWS.optional("--limit", limit, inventory.job.top if path is None else 0)
-        hosts, each = _to_ask(inventory, host, each)
+        inventory = self._open_counting()
+        path = path_of(output)
+        default_limit = inventory.job.top if path is None else 0  # a file gets all the words
+        word_limit = option_values.ROWS.optional("--limit", limit, default_limit)
+        replicas, side_by_side = _replicas_to_query(inventory, host, each)
+
         if path is None:
-            return top(inventory, job or "", rows, hosts, each=each, repair=repair)
-        if each:
+            return top(inventory, job or "", word_limit, replicas, each=side_by_side, repair=repair)
+
+        if side_by_side:
             raise UsageError(
                 "--output writes the counts of one replica, so it cannot be used with --each or "
                 "several hosts. Export each replica separately with --host."
             )
-        return export(inventory, job or "", rows, hosts, self._listener, output=path, repair=repair)
+        return export(
+            inventory, job or "", word_limit, replicas, self._listener, output=path, repair=repair
+        )
 
     @command
     def count(
@@ -125,14 +111,9 @@ class ResultCommands(Commands):
         from faultline.cluster.counts.words import count
 
         inventory = self._open_counting()
-        hosts, each = _to_ask(inventory, host, each)
-        requested = [
-            *(words.split() if isinstance(words, str) else words or ()),
-            *listed(word, None),
-        ]
-        if not requested:
-            raise UsageError("--words is missing. List the words to count, as in --words 'the of'.")
-        return count(inventory, job or "", [*map(_in_utf8, requested)], hosts, each=each)
+        replicas, side_by_side = _replicas_to_query(inventory, host, each)
+        requested_words = _requested_words(words, exact_words=word)
+        return count(inventory, job or "", requested_words, replicas, each=side_by_side)
 
     @command
     def windows(
@@ -150,10 +131,11 @@ class ResultCommands(Commands):
         """
         from faultline.cluster.jobs.run_stream import windows
 
-        words = allowed.WORDS.optional("--limit", limit, 5)
-        if WINDOW_WORDS < words < allowed.ALL_WORDS:
+        word_limit = option_values.WORDS.optional("--limit", limit, default=5)
+        if WINDOW_WORDS < word_limit < option_values.ALL_WORDS:
             self._warn_ignored(f"beyond the {WINDOW_WORDS} words that a window keeps", limit=limit)
-        return windows(self._open(), job or "", words)
+
+        return windows(self._open(), job or "", word_limit)
 
     @for_solutions
     @command
@@ -177,20 +159,23 @@ class ResultCommands(Commands):
 
         Example: fab verify --job books
         """
-        shown = allowed.ROWS.optional("--limit", limit, 10)
+        max_differences = option_values.ROWS.optional("--limit", limit, default=10)
         if output is not None:
             if job or without:
                 raise UsageError("--output cannot be used with --job or --without.")
+
             from faultline.cluster.counts.verify_output import verify_output
 
-            return verify_output(str(output), shown, self._listener)
+            return verify_output(str(output), max_differences, self._listener)
+
         from faultline.cluster.counts.verify import verify
 
         inventory = self._open_counting()
-        lost = _replicas(inventory, "--without", without or None)
-        if len(lost) == len(inventory.replicas):
+        lost_replicas = _replica_names(inventory, "--without", without or None)
+        if len(lost_replicas) == len(inventory.replicas):
             raise UsageError("--without must leave at least one replica to compare.")
-        return verify(inventory, job or "", shown, lost, self._listener)
+
+        return verify(inventory, job or "", max_differences, lost_replicas, self._listener)
 
     @for_solutions
     @command
@@ -211,8 +196,8 @@ class ResultCommands(Commands):
         from faultline.cluster.replicas.read_repair_command import read_repair
 
         inventory = self._open_counting()
-        sources = _replicas(inventory, "--from", from_ or None)
-        targets = _replicas(inventory, "--to", to or None)
+        sources = _replica_names(inventory, "--from", from_ or None)
+        targets = _replica_names(inventory, "--to", to or None)
         return read_repair(inventory, job or "", sources, targets, self._listener, check=check)
 
     @command
@@ -241,29 +226,34 @@ class ResultCommands(Commands):
         from faultline.cluster.replicas import merge_counters
 
         inventory = self._open_counting()
-        given = {
+        job_name = job or ""
+        targets = _replica_names(inventory, "--to", to)
+
+        values = {
             "--from": from_,
             "--to": to,
             "--export": export,
             "--file": file,
             "--import": import_,
         }
-        used = {option for option, value in given.items() if value is not None}
-        targets = _replicas(inventory, "--to", to)
-        if used == {"--from", "--to"}:
-            return merge_counters.merge(
-                inventory, job or "", _replicas(inventory, "--from", from_), targets
-            )
-        if used == {"--export", "--file"}:
+        flags = {flag for flag, value in values.items() if value is not None}
+
+        if flags == {"--from", "--to"}:
+            sources = _replica_names(inventory, "--from", from_)
+            return merge_counters.merge(inventory, job_name, sources, targets)
+
+        if flags == {"--export", "--file"}:
             source = named_host(inventory, "--export", export, inventory.replicas)
-            return merge_counters.export(inventory, job or "", source.name, Path(file or ""))
-        if used == {"--import", "--to"}:
-            return merge_counters.merge_file(
-                inventory, job or "", Path(import_ or ""), targets, self._listener
-            )
+            return merge_counters.export(inventory, job_name, source.name, Path(file or ""))
+
+        if flags == {"--import", "--to"}:
+            backup = Path(import_ or "")
+            return merge_counters.merge_file(inventory, job_name, backup, targets, self._listener)
+
+        received = ", ".join(sorted(flags)) or "no options"
         raise UsageError(
             "Expected `--from HOSTS --to HOSTS`, `--export HOST --file FILE` or"
-            f" `--import FILE --to HOSTS`, got {', '.join(sorted(used)) or 'no options'}."
+            f" `--import FILE --to HOSTS`, got {received}."
         )
 
     @command
@@ -287,7 +277,9 @@ class ResultCommands(Commands):
         inventory = self._open()
         if not file:
             raise UsageError("FILE is missing. Specify a file written by History.save().")
-        return record_history(inventory, Path(file), self._listener, Path(logs) if logs else None)
+
+        log_folder = Path(logs) if logs else None
+        return record_history(inventory, Path(file), self._listener, log_folder)
 
     @command
     def runs(
@@ -305,9 +297,8 @@ class ResultCommands(Commands):
 
         open_inventory = partial(self._open, reaches_hosts=False)
         if delete:
-            return run_commands.remove(
-                find_run(str(delete), open_inventory), self._listener, yes=yes
-            )
+            run = find_run(str(delete), open_inventory)
+            return run_commands.remove(run, self._listener, yes=yes)
         return run_commands.runs(open_inventory())
 
     @for_solutions
@@ -331,7 +322,50 @@ class ResultCommands(Commands):
 
         if run and job:
             raise UsageError("--run and --job cannot be used together.")
+
+        # Only --job needs the hosts, because its run may have to be recorded first.
         open_inventory = partial(self._open, reaches_hosts=bool(job))
         return timeline(
             open_inventory, path_of(run), job, self._listener, show=open, everything=all
         )
+
+
+def _replica_names(inventory: Inventory, flag: str, value: Several) -> list[str]:
+    """Return the replica names given in an option, or [] if the option is not set."""
+    if value is None:
+        return []
+    return [host.name for host in named_hosts(inventory, flag, value, inventory.replicas)]
+
+
+class _ReplicaQuery(NamedTuple):
+    replicas: list[Host]
+    #: True to query all the replicas. Otherwise, the first one that responds is enough.
+    side_by_side: bool
+
+
+def _replicas_to_query(inventory: Inventory, host: Several, each: bool) -> _ReplicaQuery:
+    """Interpret --host and --each. Naming several hosts implies --each."""
+    if host is not None and each:
+        raise UsageError("--host and --each cannot be used together.")
+
+    replicas = named_hosts(inventory, "--host", host, inventory.replicas)
+    names_several = host is not None and len(replicas) > 1
+    return _ReplicaQuery(replicas, side_by_side=each or names_several)
+
+
+def _requested_words(words: Several, exact_words: Several) -> list[str]:
+    """Combine --words, which is split at whitespace, with the exact strings from --word."""
+    requested = words.split() if isinstance(words, str) else list(words or ())
+    requested += listed(exact_words, separator=None)
+    if not requested:
+        raise UsageError("--words is missing. List the words to count, as in --words 'the of'.")
+
+    return [_decode_as_utf8(word) for word in requested]
+
+
+def _decode_as_utf8(word: str) -> str:
+    """Decode the non-ASCII bytes that Python leaves undecoded in an ASCII locale."""
+    try:
+        return word.encode(errors="surrogateescape").decode()
+    except UnicodeError:
+        raise UsageError(f"--words must be valid UTF-8, got {word!r}.") from None

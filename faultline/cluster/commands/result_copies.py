@@ -29,5 +29,6 @@ def save(command: str, answer: Mapping[str, object]) -> None:
 
 
 def _first_items(long_list: LongList) -> object:
+    """Return the first chunk of a long list, which is enough to check the type of its items."""
     items = next(long_list.json_items(), "")
     return json.loads(f"[{items}]")

@@ -1,4 +1,4 @@
-"""Wrap commands as Invoke tasks, and turn Invoke's parse errors into helpful messages.
+"""Wrap commands as Invoke tasks, and parse their command lines.
 
 Invoke parses all command lines, whether they come from `fab`, `Cluster.run`, a scenario or the
 dashboard.
@@ -6,15 +6,9 @@ dashboard.
 
 from __future__ import annotations
 
-import difflib
-import os
-import re
-import shlex
-import shutil
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from inspect import Parameter, Signature
 from os.path import expanduser
-from typing import Any
 
 from invoke.collection import Collection
 from invoke.exceptions import Exit, ParseError
@@ -23,196 +17,121 @@ from invoke.parser.parser import Parser
 from invoke.tasks import Task
 
 from faultline.cluster.commands.command import Command, Options
+from faultline.cluster.commands.option_types import help_of, is_repeatable, is_switch
+from faultline.cluster.dispatch.usage_hints import explain, unknown_word_error
+from faultline.cluster.dispatch.value_escapes import escape_values, unescape_options
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.output import with_program_name
 from faultline_common.reporting.printer import AnyResult, Printer
 from faultline_common.reporting.result import Listener
-from faultline_common.wording import sentence
 
+#: The help for --inventory and --json, which commands do not have to declare.
 INVENTORY = (
     "Inventory file. Defaults to $FAULTLINE_INVENTORY, then ./inventory.toml, then the inventory"
     " bundled with faultline."
 )
 JSON = "Print the result as JSON. Messages go to stderr."
-#: The parameter kind that Invoke expects for options.
-ANY = Parameter.POSITIONAL_OR_KEYWORD
-#: A prefix that escapes values starting with a hyphen. NUL cannot occur in a real command line.
-VALUE = "\0"
-#: Options that select a command's target, and options that go by another name in some commands.
-SELECTORS = ("--job", "--host", "--run", "--name")
-SYNONYMS = {
-    "--job": "--name", "--name": "--job", "--for": "--duration",
-    "--host": "--limit", "--hosts": "--limit",
-}  # fmt: skip
-#: For each command, the option that a stray positional argument was most likely meant for.
-MEANT = {
-    "partition": "--isolate", "count": "--words", "heal": "--only", "crash-worker": "--at",
-    "start-job": "--input", "stream": "--input", "retract": "--input",
-    "provision": "--limit", "destroy": "--limit",
-}  # fmt: skip
-#: The options that a stray number may have been meant for, most likely first.
-NUMBERS = ("--cpu", "--worker", "--for", "--limit")
-#: An example for each option whose value is likely to be typed with spaces.
-LISTS = {
-    "--between": "h1:h2", "--one-way": "h1:h2", "--links": "h1:h2",
-    "--isolate": "h1,h2", "--faults": "delay,loss",
-}  # fmt: skip
-UNKNOWN_WORD = re.compile(r"No idea what '(.*)' is!")
-WITHOUT_VALUE = re.compile(r"Flag <Argument: (\S+).*> needed value and was not given one!")
 
 
-class _CommandTask(Task[Any]):
-    """A task that never changes, so Invoke need not copy it when it loads the fabfile."""
+class CommandTask(Task[Callable[..., None]]):
+    """An Invoke task that runs a command, prints its result, and exits with its code."""
 
-    def __deepcopy__(self, memo: object) -> _CommandTask:
+    def __init__(self, command: Command) -> None:
+        def run(_context: object, **options: object) -> None:
+            _run_and_print(command, options)
+
+        run.__doc__ = with_program_name(command.doc)
+        self._signature = _task_signature(command)
+
+        parameters = command.parameters.values()
+        super().__init__(
+            run,
+            name=command.name,
+            help=_help_by_option(command),
+            iterable=[option.name for option in parameters if is_repeatable(option)],
+            positional=[option.name for option in parameters if _is_positional(option)],
+            auto_shortflags=False,  # the generated letters would differ between commands
+        )
+
+    def argspec(self, body: object) -> Signature:  # noqa: ARG002
+        """Tell Invoke the task's options. It would otherwise look for them in ``body``."""
+        return self._signature
+
+    def __deepcopy__(self, memo: object) -> CommandTask:
+        """The task never changes, so Invoke need not copy it when it loads the fabfile."""
         return self
 
 
-def task_of(command: Command) -> Task[Any]:
-    """Return a task that runs a command, prints its result, and exits with its code."""
-    options = command.parameters
-    common = {"json": JSON} if command.no_cluster else {"inventory": INVENTORY, "json": JSON}
-    help = {name: option.annotation.__metadata__[-1] for name, option in options.items()} | common
+def _is_positional(option: Parameter) -> bool:
+    return option.kind is Parameter.POSITIONAL_OR_KEYWORD
+
+
+def _help_by_option(command: Command) -> dict[str, str]:
+    """Return the help for each of a command's options, including --inventory and --json."""
+    texts = {name: help_of(option) for name, option in command.parameters.items()}
+    if not command.no_cluster:
+        texts["inventory"] = INVENTORY
+    texts["json"] = JSON
+    return {name: with_program_name(text) for name, text in texts.items()}
+
+
+def _task_signature(command: Command) -> Signature:
+    """Describe a command's options to Invoke, including --inventory and --json."""
     # Invoke casts values to the type of their default. Use None so that commands get raw strings.
-    defaults = {name: False if one.default is False else None for name, one in options.items()}
-    defaults |= {name: False if name == "json" else None for name in common}
+    defaults = {}
+    for name, option in command.parameters.items():
+        defaults[name] = False if is_switch(option) else None
+    if not command.no_cluster:
+        defaults["inventory"] = None
+    defaults["json"] = False
 
-    def run(_: object, **typed: Any) -> None:
-        values = _given(typed)
-        printer, path = Printer(as_json=values.pop("json", False)), values.pop("inventory", None)
+    parameters = [
+        Parameter(name, Parameter.POSITIONAL_OR_KEYWORD, default=default)
+        for name, default in defaults.items()
+    ]
+    return Signature(parameters)
 
-        def operation(listener: Listener) -> AnyResult:
-            return command.run(path and expanduser(path), command.checked(values), listener)
 
-        if code := printer.run(operation):
-            raise Exit(code=code)
+def _run_and_print(command: Command, parsed_options: Options) -> None:
+    """Run a command with the options that Invoke has parsed. Raises Exit if the command fails."""
+    options = _without_defaults(parsed_options)
+    printer = Printer(as_json=options.pop("json", False))
+    inventory = options.pop("inventory", None)
+    if inventory:
+        inventory = expanduser(inventory)
 
-    typed = [Parameter(name, ANY, default=value) for name, value in defaults.items()]
-    run.__signature__ = Signature([Parameter("c", ANY), *typed])  # type: ignore[attr-defined]
-    run.__doc__ = with_program_name(command.doc)
-    return _CommandTask(
-        run,
-        name=command.name,
-        help={name: with_program_name(text) for name, text in help.items()},
-        iterable=[name for name, option in options.items() if option.default == ()],
-        positional=[name for name, option in options.items() if option.kind is ANY],
-        auto_shortflags=False,  # the generated letters would differ between commands
-    )
+    def operation(listener: Listener) -> AnyResult:
+        return command.run(inventory, command.checked(options), listener)
+
+    if exit_code := printer.run(operation):
+        raise Exit(code=exit_code)
+
+
+def _without_defaults(options: Options) -> Options:
+    """Drop the values that Invoke fills in for options that were not on the command line."""
+    return {name: value for name, value in options.items() if value not in (None, False, [])}
 
 
 def parse(words: Sequence[str], commands: Mapping[str, Command]) -> tuple[Command, Options]:
     """Parse a command line into a single command and its options. Raises UsageError if invalid."""
-    command = commands.get(words[0]) if words else None
+    name = words[0] if words else ""
     try:
-        if command is None:
-            raise ParseError(f"No idea what {''.join(words[:1])!r} is!")
-        contexts = Collection(task_of(command)).to_contexts()
-        result = Parser(contexts).parse_argv(marked(list(words), contexts))
-        if result[1:] or result.remainder:
-            raise ParseError(f"No idea what {words[-1]!r} is!", result[0])
+        if name not in commands:
+            raise unknown_word_error(name)
+        parsed = _parse_single_command(commands[name], list(words))
     except ParseError as error:
         raise UsageError(explain(error, list(words), commands)) from None
-    return command, _given(unmarked(result[0].as_kwargs))
+
+    options = unescape_options(parsed.as_kwargs)
+    return commands[name], _without_defaults(options)
 
 
-def marked(typed: list[str], contexts: Iterable[ParserContext]) -> list[str]:
-    """Escape option values that Invoke would misread.
+def _parse_single_command(command: Command, words: list[str]) -> ParserContext:
+    """Raises ParseError if the words are invalid, or if anything follows the command's options."""
+    contexts = Collection(CommandTask(command)).to_contexts()
+    parsed_tasks = Parser(contexts).parse_argv(escape_values(words, contexts))
 
-    Without escaping, Invoke would treat the value in `--word=--json` as an option, and the value in
-    `--word --` as the end of the options. ``typed`` holds the command-line arguments, starting with
-    the first command name.
-    """
-    flags = [item for context in contexts for item in context.flags.items()]
-    with_value = {name for name, argument in flags if argument.takes_value}
-    if typed[:1] == ["exec"]:
-        return _with_one_command_line(typed, with_value)
-    words: list[str] = []
-    for word in typed:
-        name, equals, value = word.partition("=")
-        if word == "--" and words and words[-1] in with_value:
-            words.append(f"{VALUE}{word}")
-        elif name in with_value and equals and value.startswith("-"):
-            words.append(f"{name}={VALUE}{value}")
-        else:
-            words.append(word)
-    return words
-
-
-def _with_one_command_line(typed: list[str], with_value: set[str]) -> list[str]:
-    """Collapse the program and arguments given to `fab exec` into a single --command option.
-
-    A quoted command line is left unchanged, and may be followed by more options.
-    """
-    begin = 1
-    while begin < len(typed) and typed[begin].startswith("-") and typed[begin] != "--":
-        begin += 2 if typed[begin] in with_value else 1
-    options, program = typed[:begin], typed[begin:]
-    if program[:1] == ["--"]:
-        program = program[1:]
-    elif program and " " in program[0] and not shutil.which(program[0]):
-        return typed
-    line = program[0] if len(program) == 1 and not shutil.which(program[0]) else shlex.join(program)
-    return [*options, f"--command={VALUE}{line}"] if program else options
-
-
-def _given(typed: Options) -> Options:
-    return {name: value for name, value in typed.items() if value not in (None, False, [])}
-
-
-def unmarked(value: Any) -> Any:
-    """Remove the escapes added by `marked` from a value, list or dictionary."""
-    if isinstance(value, dict):
-        return {name: unmarked(item) for name, item in value.items()}
-    if isinstance(value, list):
-        return [unmarked(item) for item in value]
-    return value.removeprefix(VALUE) if isinstance(value, str) else value
-
-
-def explain(error: ParseError, argv: list[str], tasks: Iterable[str]) -> str:
-    """Explain the error in a command line, and suggest what to do."""
-    text, context = str(error), error.context
-    task = context.name if context and context.name else ""
-    if match := WITHOUT_VALUE.search(text):
-        text = f"--{match[1]} needs a value."
-    elif match := UNKNOWN_WORD.search(text):
-        # Invoke takes an unknown option for a positional argument, and then rejects a later word.
-        taken = [str(argument.value) for argument in (context.positional_args if context else ())]
-        word = next((value for value in taken if value.startswith("-")), match[1])
-        options = [name for name in (context.flag_names() if context else ()) if len(name) > 2]
-        text = _unknown(word, argv, task, options, list(tasks))
-    hint = f"Run `fab --help {task}` for usage." if task else "Run `fab -l` to list the commands."
-    return f"{sentence(text.rstrip('!'))} {hint}"
-
-
-def _unknown(word: str, argv: list[str], task: str, options: list[str], tasks: list[str]) -> str:
-    previous = argv[argv.index(word) - 1] if word in argv[1:] else ""
-    if previous.startswith("--") and [a.partition("=")[0] for a in argv].count(previous) > 1:
-        return f"{previous} was given twice."
-    if previous == task and task in MEANT and not word.startswith("-"):
-        option = "--for" if task == "partition" and word[:1].isdigit() else MEANT[task]
-        return f"Unexpected argument {word!r}. Did you mean {option} {shlex.quote(word)}?"
-    if os.path.exists(word) or "/" in word:
-        return (
-            f"Unexpected argument {word!r}. Put quotes around globs and file names that contain"
-            " spaces, as in --input '/path/*.txt'."
-        )
-    if word.startswith("-"):
-        synonym = SYNONYMS.get(word.partition("=")[0], "")
-        meant = f" Did you mean {synonym}?" if synonym in options else _close(word, options)
-        return f"No such option: {word}.{meant}"
-    before_value = argv[argv.index(word, 2) - 2] if word in argv[2:] else ""
-    example = "" if word[:1].isdigit() else LISTS.get(before_value)
-    similar = "" if example else _close(word, tasks)
-    if not task or similar:
-        return f"No such command: {word}.{similar}"
-    likely = (*NUMBERS, *SELECTORS) if word[:1].isdigit() else (MEANT.get(task, ""), *SELECTORS)
-    option = next((name for name in likely if name in options), "")
-    hint = f"Did you mean {option} {word}?" if option else f"{task} only accepts options."
-    if example:
-        hint = f"Write the value without spaces, as in {before_value} {example}."
-    return f"Unexpected argument {word!r}. {hint}"
-
-
-def _close(word: str, names: Iterable[str]) -> str:
-    similar = difflib.get_close_matches(word.partition("=")[0], list(names), n=2, cutoff=0.7)
-    return f" Did you mean {' or '.join(similar)}?" if similar else ""
+    parsed_command: ParserContext = parsed_tasks[0]
+    if len(parsed_tasks) > 1 or parsed_tasks.remainder:
+        raise unknown_word_error(words[-1], parsed_command)
+    return parsed_command

@@ -1,7 +1,7 @@
 """The fork server behind `faultline.Cluster`. Its client is in command_process.py.
 
-Each forked child reads the command name, options and environment from standard input, and writes a
-`Reply` to standard output. Both are encoded as JSON.
+Each forked child reads a `CommandRequest` from standard input, and writes a `Reply` to standard
+output. Both are encoded as JSON.
 """
 
 from __future__ import annotations
@@ -17,62 +17,98 @@ from functools import partial
 from importlib import import_module
 
 from faultline.cluster.commands.command import Command, Reply
+from faultline.cluster.dispatch.command_process import PING, CommandRequest
+from faultline.cluster.dispatch.process_setup import drop_notebook_backend
 from faultline_common import forks
 from faultline_common.reporting.exit_codes import Interrupted, handle_interruptions
 from provision.connect import agent_fork
 
 #: Modules to preload in the background. Their commands run here when they need to switch users.
 OPERATIONS = (
-    *("jobs.revise_job", "jobs.run_stream", "jobs.run_map_reduce", "jobs.list_and_delete"),
-    *(
-        "counts.verify",
-        "counts.words",
-        "observe.show_status",
-        "observe.logs",
-        "observe.run_commands",
-    ),
-    *("replicas.merge_counters", "replicas.after_heal", "runs.record_history"),
+    "jobs.revise_job",
+    "jobs.run_stream",
+    "jobs.run_map_reduce",
+    "jobs.list_and_delete",
+    "counts.verify",
+    "counts.words",
+    "observe.show_status",
+    "observe.logs",
+    "observe.run_commands",
+    "replicas.merge_counters",
+    "replicas.after_heal",
+    "runs.record_history",
 )
+STDOUT = 1
+STDERR = 2
 
 
-def main(control: int, commands: Mapping[str, Command]) -> None:
+def main(control_descriptor: int, commands: Mapping[str, Command]) -> None:
+    """Fork a child for each command that the caller wants to run, until the caller exits."""
     if os.fork():
         os._exit(0)  # detach, so that the caller does not end up with an unexpected child
-    import_module(
-        "faultline.cluster.faults.heal"
-    )  # preloads all fault commands, which must be fast
+
+    # This preloads all fault commands, which must be fast.
+    import_module("faultline.cluster.faults.heal")
     agent_fork.enable()
-    server = socket.socket(fileno=control)
-    server.settimeout(None)
-    forks.serve(server, _clients(server), partial(_run, commands), b"1", signal.SIGTERM)
+
+    control = socket.socket(fileno=control_descriptor)
+    control.settimeout(None)
+    forks.serve(
+        control,
+        clients=_receive_connections(control),
+        run=partial(_serve_request, commands),
+        greeting=PING,
+        stop_signal=signal.SIGTERM,
+    )
 
 
-def _clients(control: socket.socket) -> Iterator[socket.socket]:
+def _receive_connections(control: socket.socket) -> Iterator[socket.socket]:
     """Yield connections received on the control socket until the calling program exits."""
-    others = iter(OPERATIONS)
-    while files := socket.recv_fds(control, 1, 1)[1]:
-        os.set_inheritable(files[0], False)  # the client waits until every copy is closed
-        yield socket.socket(fileno=files[0])
-        for module in others:  # once, while the first command runs
-            import_module(f"faultline.cluster.{module}")
+    has_preloaded = False
+    while True:
+        _ping, descriptors, _flags, _address = socket.recv_fds(control, len(PING), maxfds=1)
+        if not descriptors:
+            return
+
+        os.set_inheritable(descriptors[0], False)  # the client waits until every copy is closed
+        yield socket.socket(fileno=descriptors[0])
+
+        # Preload while the first command runs, so that it does not have to wait.
+        if not has_preloaded:
+            for module in OPERATIONS:
+                import_module(f"faultline.cluster.{module}")
+            has_preloaded = True
 
 
-def _run(commands: Mapping[str, Command], _: bytes) -> int:
-    request = json.load(sys.stdin)
-    os.chdir(request["folder"])
-    os.environ.clear()
-    os.environ.update(request["environment"])
-    if request["inventory"]:  # for the programs that the command starts
-        os.environ["FAULTLINE_INVENTORY"] = request["inventory"]
-    os.environ.pop("MPLBACKEND", None)  # as in program.py
-    sys.argv, sys.orig_argv = request["argv"]  # used when suggesting a sudo command
-    with open(os.dup(1), "w") as replies:
-        os.dup2(2, 1)
+def _serve_request(commands: Mapping[str, Command], _ping: bytes) -> int:
+    """Run one command in a forked child, and return the child's exit code."""
+    request = CommandRequest(**json.load(sys.stdin))
+    _adopt_caller_state(request)
+
+    # Reserve standard output for the reply. Anything that the command prints goes to stderr.
+    with open(os.dup(STDOUT), "w") as reply_file:
+        os.dup2(STDERR, STDOUT)
         try:
             handle_interruptions()
-            reply = commands[request["name"]].reply(request["inventory"], request["options"])
+            reply = commands[request.name].reply(request.inventory, request.options)
         except KeyboardInterrupt:
             reply = Reply.of_error(Interrupted())
-        json.dump(vars(reply), replies)
-    atexit._run_exitfuncs()
+        json.dump(vars(reply), reply_file)
+
+    atexit._run_exitfuncs()  # a forked child exits without running them
     return 0
+
+
+def _adopt_caller_state(request: CommandRequest) -> None:
+    """Give this process the working directory, environment and command line of the caller."""
+    os.chdir(request.working_directory)
+
+    os.environ.clear()
+    os.environ.update(request.environment)
+    if request.inventory:  # for the programs that the command starts
+        os.environ["FAULTLINE_INVENTORY"] = request.inventory
+    drop_notebook_backend()
+
+    # These are used when suggesting a sudo command.
+    sys.argv = request.argv
+    sys.orig_argv = request.orig_argv

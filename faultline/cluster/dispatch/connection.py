@@ -13,9 +13,10 @@ import fabric  # type: ignore[import-untyped]
 from fabric.exceptions import NothingToDo  # type: ignore[import-untyped]
 from fabric.tasks import ConnectionCall  # type: ignore[import-untyped]
 from invoke.exceptions import Exit
+from invoke.tasks import Call
 from invoke.terminals import pty_size
 
-from faultline.cluster.commands.command import Error
+from faultline.cluster.commands.command import Error, Options
 from faultline_common.reporting.exit_codes import INTERRUPTED, UNKNOWN, CommandError
 from faultline_common.reporting.output import with_program_name
 from provision.connect.contract import CommandFailed, ConnectionFailed, Connector, run_as
@@ -58,15 +59,23 @@ class Connection(fabric.Connection):  # type: ignore[misc]
     folder: str
     sessions: set[Session]
 
-    def __init__(self, inventory: Inventory, name: str, config: Any = None) -> None:
-        host = _host(inventory, name)
+    def __init__(
+        self, inventory: Inventory, name: str, config: fabric.Config | None = None
+    ) -> None:
+        host = _find_host(inventory, name)
+
         # A lazy Config skips ssh_config, where this name might refer to a different machine.
         super().__init__(name, user="root", config=fabric.Config(lazy=True))
         self.config = config or fabric.Config(overrides={"load_ssh_configs": False})
-        self.config.runners.remote = _runner
+        self.config.runners.remote = _make_runner
+
         # Normal assignment would store these in the config, which all `fab` connections share.
-        self.__dict__.update(inventory=inventory, folder=inventory.folder(host), sessions=set())
-        self.__dict__.update(connector=connect_from_outside(inventory, host))
+        self.__dict__.update(
+            inventory=inventory,
+            folder=inventory.folder(host),
+            sessions=set(),
+            connector=connect_from_outside(inventory, host),
+        )
 
     def open(self) -> None:
         """Connect to the host. Raises Error if it is unreachable or not provisioned."""
@@ -77,6 +86,7 @@ class Connection(fabric.Connection):  # type: ignore[misc]
             )
         if self.is_connected:
             return
+
         try:
             self.connector.run(f"test -x {self.folder}/env/bin/python")
         except CommandFailed:
@@ -110,7 +120,7 @@ class Connection(fabric.Connection):  # type: ignore[misc]
     shell = forward_local = forward_remote = create_session = _refuse
 
 
-class Runner(fabric.Remote):  # type: ignore[misc]
+class SessionRunner(fabric.Remote):  # type: ignore[misc]
     """A Fabric runner that uses a `Session` instead of a paramiko channel."""
 
     session: Session
@@ -124,19 +134,21 @@ class Runner(fabric.Remote):  # type: ignore[misc]
             )
         if reason := remapped_address_error(self.context.inventory, command):
             raise Error(reason)
+
+        self.session = Session(self.context.connector, self._shell_line(command, env))
+        self.context.sessions.add(self.session)
+
+    def _shell_line(self, command: str, env: dict[str, str]) -> str:
+        """Return the shell code that runs a command in the host's directory and namespaces."""
+        connection = self.context
+
         # As in Fabric, the host's shell expands the values: {"PATH": "$PATH:/opt/bin"}.
         exports = "".join(f"export {name}={value}\n" for name, value in env.items())
-        words = ["bash", "-c", exports + command]
-        if self.using_pty:
-            size = "stty cols {} rows {}; export TERM=vt100\n".format(*pty_size())
-            script = f"{TERMINAL_GUARD}; {size}{words[-1]}"
-            words = ["env/bin/python", "-ISc", ON_TERMINAL, "bash", "-c", script]
-        words[:0] = isolation_prefix.for_commands(
-            self.context.inventory, self.context.connector.host
-        )
-        line = f"cd {self.context.folder} && exec {shlex.join(words)}"
-        self.session = Session(self.context.connector, line)
-        self.context.sessions.add(self.session)
+        script = exports + command
+        bash = _bash_on_terminal(script) if self.using_pty else ["bash", "-c", script]
+
+        prefix = isolation_prefix.for_commands(connection.inventory, connection.connector.host)
+        return f"cd {connection.folder} && exec {shlex.join([*prefix, *bash])}"
 
     def read_proc_stdout(self, num_bytes: int) -> bytes:
         return self.session.stdout.read(num_bytes)
@@ -174,29 +186,41 @@ class Runner(fabric.Remote):  # type: ignore[misc]
             self.context.sessions.discard(self.session)
 
 
-def _runner(context: Any, **options: Any) -> Any:
+def _bash_on_terminal(script: str) -> list[str]:
+    """Return a command that runs a script in a pseudo-terminal of the same size as the user's."""
+    columns, rows = pty_size()
+    setup = f"{TERMINAL_GUARD}; stty cols {columns} rows {rows}; export TERM=vt100\n"
+    return ["env/bin/python", "-ISc", ON_TERMINAL, "bash", "-c", setup + script]
+
+
+def _make_runner(context: fabric.Connection, **options: object) -> fabric.Remote:
     """Return our runner for faultline connections, and Fabric's default runner otherwise.
 
     The fallback is needed because ordinary Fabric connections may share our configuration.
     """
-    return (Runner if isinstance(context, Connection) else fabric.Remote)(context, **options)
+    if isinstance(context, Connection):
+        return SessionRunner(context, **options)
+    return fabric.Remote(context, **options)
 
 
-class Executor(fabric.Executor):  # type: ignore[misc]
+class InventoryExecutor(fabric.Executor):  # type: ignore[misc]
     """Runs tasks on hosts from the default inventory, after validating all host names."""
 
-    def parameterize(self, call: Any, connection_init_kwargs: dict[str, Any]) -> Any:
+    def parameterize(self, call: Call, connection_init_kwargs: dict[str, str]) -> Call:
+        """Return a copy of a task's call that runs on one host."""
         if set(connection_init_kwargs) != {"host"}:
             raise Error(
                 f"Expected only a host name, got {connection_init_kwargs}."
                 " Connection settings come from the inventory."
             )
-        inventory = open_inventory(None, reaches_hosts=False)
-        name = _host(inventory, connection_init_kwargs["host"]).name
-        given = {"inventory": inventory, "host": name}
-        return call.clone(into=_Call, with_={"init_kwargs": given})
 
-    def execute(self, *tasks: Any) -> Any:
+        inventory = open_inventory(None, reaches_hosts=False)
+        host = _find_host(inventory, connection_init_kwargs["host"])
+        init_kwargs = {"inventory": inventory, "host": host.name}
+        return call.clone(into=_InventoryCall, with_={"init_kwargs": init_kwargs})
+
+    def execute(self, *tasks: tuple[str, Options]) -> object:
+        """Run tasks, each given by its name and options. Errors exit as they do in a command."""
         try:
             return super().execute(*tasks)
         except CommandError as error:
@@ -207,12 +231,14 @@ class Executor(fabric.Executor):  # type: ignore[misc]
             raise Exit(code=INTERRUPTED) from None
 
 
-class _Call(ConnectionCall):  # type: ignore[misc]
-    def make_context(self, config: Any, *_: object, **__: object) -> Connection:
+class _InventoryCall(ConnectionCall):  # type: ignore[misc]
+    """A call that passes our kind of connection to its task."""
+
+    def make_context(self, config: fabric.Config, *_: object, **__: object) -> Connection:
         return Connection(self.init_kwargs["inventory"], self.init_kwargs["host"], config)
 
 
-def _host(inventory: Inventory, name: str) -> Host:
+def _find_host(inventory: Inventory, name: str) -> Host:
     try:
         return inventory.host(name)
     except KeyError as error:

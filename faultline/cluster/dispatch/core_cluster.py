@@ -10,7 +10,7 @@ import warnings
 from collections.abc import Sequence
 from typing import Any
 
-from faultline.cluster.commands.command import Command, Error, Options, Reply
+from faultline.cluster.commands.command import Command, Error, Options, Reply, ResultData
 from faultline.cluster.commands.fault_commands import FaultCommands
 from faultline.cluster.commands.host_commands import HostCommands
 from faultline.cluster.commands.injected_fault import note_command
@@ -18,10 +18,13 @@ from faultline.cluster.commands.job_commands import JobCommands
 from faultline.cluster.commands.result_commands import ResultCommands
 from faultline.cluster.dispatch import command_process
 from faultline_common.files.user_paths import absolute
-from faultline_common.reporting.exit_codes import INTERRUPTED, CommandError
+from faultline_common.reporting.exit_codes import DONE, INTERRUPTED, CommandError
 from provision.connect.factory import capabilities
 from provision.named_inventory import open_inventory
 from provision.user_files import other_owner
+
+#: How many characters of a failed command's message go into the exception.
+MAX_REASON_LENGTH = 2000
 
 
 class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
@@ -35,7 +38,7 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
     @classmethod
     def commands(cls) -> dict[str, Command]:
         """Return all commands by name."""
-        return {one.name: one for group in cls.__mro__ for one in commands_of(group)}
+        return {command.name: command for group in groups_of(cls) for command in commands_of(group)}
 
     def run(
         self, *words: str, codes: Sequence[int] = (0,), timeout: float | None = None
@@ -50,10 +53,13 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         __tracebackhide__ = True
         from faultline.cluster.dispatch.command_line import parse  # noqa: PLC0415 - Invoke is slow to import
 
+        arguments = [str(word) for word in words]
         try:
-            command, options = parse([*map(str, words)], self.commands())
+            command, options = parse(arguments, self.commands())
         except CommandError as error:
-            return _answer(str(words[0]) if words else "", Reply.of_error(error), codes)
+            name = arguments[0] if arguments else ""
+            return _answer_or_raise(name, Reply.of_error(error), codes)
+
         options.pop("json", None)
         return self._call(command, options, codes, timeout)
 
@@ -61,28 +67,39 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         self,
         command: Command,
         options: Options,
-        codes: Sequence[int] = (0,),
+        codes: Sequence[int] = (DONE,),
         timeout: float | None = None,
-    ) -> dict[str, Any]:
+    ) -> ResultData:
         __tracebackhide__ = True
-        path = os.path.expanduser(options.pop("inventory", None) or "") or self._path
+        inventory_option = options.pop("inventory", None)
+        inventory = os.path.expanduser(inventory_option) if inventory_option else self._path
+
         try:
-            options = command.checked(options)
-            # An engine's client must not interfere with the caller's own Dask or Spark session.
-            own_process = command.own_process or self._always_forks or "engine" in options
-            if own_process or timeout is not None or _changes_user(path):
-                reply = command_process.reply(command.name, path, options, timeout)
-            elif (reply := command.reply(path, options)).code == INTERRUPTED:
-                raise KeyboardInterrupt(reply.reason)
+            reply = self._execute(command, inventory, command.checked(options), timeout)
         except CommandError as error:
             reply = Reply.of_error(error)
             codes = ()  # always raise, because the command was killed or never started
+
         note_command(self, command.name, reply.answer)
-        if not reply.answer.get("dry_run"):
-            # Python callers see no output, and a test could pass without ever being cut off.
-            for entry in reply.answer.get("left_open", ()):
-                warnings.warn(f"{command.name}: {entry['text']}", stacklevel=1)
-        return _answer(command.name, reply, codes)
+        _warn_of_open_links(command.name, reply.answer)
+        return _answer_or_raise(command.name, reply, codes)
+
+    def _execute(
+        self, command: Command, inventory: str | None, options: Options, timeout: float | None
+    ) -> Reply:
+        """Run a command in this process if that is safe, or else in the fork server."""
+        __tracebackhide__ = True
+        if (
+            self._always_forks
+            or timeout is not None
+            or _needs_subprocess(command, inventory, options)
+        ):
+            return command_process.reply(command.name, inventory, options, timeout)
+
+        reply = command.reply(inventory, options)
+        if reply.code == INTERRUPTED:
+            raise KeyboardInterrupt(reply.reason)
+        return reply
 
 
 class ForkingCluster(CoreCluster):
@@ -95,14 +112,26 @@ class ForkingCluster(CoreCluster):
     _always_forks = True
 
 
-def _answer(name: str, reply: Reply, codes: Sequence[int]) -> dict[str, Any]:
-    __tracebackhide__ = True
-    if reply.code not in codes:
-        reason = reply.reason.strip()[:2000] or f"exit code {reply.code}"
-        raise Error(
-            reason if reason.startswith(name) else f"{name}: {reason}", reply.code, reply.answer
-        )
-    return reply.answer
+def groups_of(cluster_class: type[CoreCluster]) -> list[type]:
+    """Return the base classes that declare commands, in the order in which they are inherited."""
+    return [base for base in cluster_class.__mro__ if commands_of(base)]
+
+
+def commands_of(group: type) -> list[Command]:
+    """Return a class's commands in declaration order."""
+    return [method.command for method in vars(group).values() if hasattr(method, "command")]
+
+
+def _needs_subprocess(command: Command, inventory: str | None, options: Options) -> bool:
+    """Return True if a command cannot run in the caller's process."""
+    if command.own_process:
+        return True
+
+    # An engine's client must not interfere with the caller's own Dask or Spark session.
+    if "engine" in options:
+        return True
+
+    return _changes_user(inventory)
 
 
 def _changes_user(path: str | None) -> bool:
@@ -115,11 +144,31 @@ def _changes_user(path: str | None) -> bool:
         inventory = open_inventory(path, reaches_hosts=False)
     except CommandError:  # the command reports it
         return False
+
     if os.geteuid() != 0:
         return capabilities(inventory).has_namespace
     return other_owner(inventory.runs.folder) is not None
 
 
-def commands_of(group: type) -> list[Command]:
-    """Return a class's commands in declaration order."""
-    return [method.command for method in vars(group).values() if hasattr(method, "command")]
+def _warn_of_open_links(command_name: str, answer: ResultData) -> None:
+    """Issue a Python warning for any traffic that a partition could not cover.
+
+    Python callers see no output, so a test could otherwise pass without ever being cut off.
+    """
+    if answer.get("dry_run"):
+        return
+
+    for link in answer.get("left_open", ()):
+        warnings.warn(f"{command_name}: {link['text']}", stacklevel=1)
+
+
+def _answer_or_raise(command_name: str, reply: Reply, accepted_codes: Sequence[int]) -> ResultData:
+    """Return a command's data. Raises Error if its exit code is not one of the accepted codes."""
+    __tracebackhide__ = True
+    if reply.code in accepted_codes:
+        return reply.answer
+
+    message = reply.reason.strip()[:MAX_REASON_LENGTH] or f"exit code {reply.code}"
+    if not message.startswith(command_name):
+        message = f"{command_name}: {message}"
+    raise Error(message, reply.code, reply.answer)

@@ -7,17 +7,16 @@ import shutil
 import signal
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import toml
 
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
-from faultline_common.reporting.exit_codes import UsageError, handle_hangup
+from faultline_common.reporting.exit_codes import DONE, FAILED, UNKNOWN, UsageError, handle_hangup
 from provision import own_namespaces, system_programs
 from provision.connect import placement
 from provision.connect.factory import capabilities
@@ -25,14 +24,19 @@ from provision.connect.hosts import Hosts
 from provision.inventory.schema import Host, Inventory
 from provision.named_inventory import open_inventory
 
-ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-HOST_SECONDS = 60
+#: The signals that would stop this program before it has removed its cluster.
+TERMINATION_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+#: How long a remote host gets to say whether it has any part of a cluster.
+HOST_TIMEOUT_SECONDS = 60
 
 
-def write_inventory(path: Path, name: str, tables: dict[str, Any], hosts: int = 3) -> None:
+def write_inventory(path: Path, name: str, tables: Mapping[str, object], hosts: int = 3) -> None:
     """Write an inventory for a local cluster, including any extra TOML ``tables``."""
-    rows = [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in range(1, hosts + 1)]
-    path.write_text(toml.dumps({"cluster": {"name": name}, **tables, "hosts": rows}), "utf-8")
+    host_tables = [
+        {"name": f"h{number}", "address": f"198.18.0.{number}"} for number in range(1, hosts + 1)
+    ]
+    document = {"cluster": {"name": name}, **tables, "hosts": host_tables}
+    path.write_text(toml.dumps(document), "utf-8")
 
 
 def enter_place_of_hosts() -> None:
@@ -47,7 +51,7 @@ def enter_place_of_hosts() -> None:
 
 
 @dataclass
-class OwnCluster:
+class TemporaryCluster:
     """A temporary cluster.
 
     Set ``keeps_files`` to preserve its inventory and runs, or ``keeps_hosts`` to skip cleanup
@@ -60,26 +64,31 @@ class OwnCluster:
 
 
 @contextmanager
-def own_cluster(name: str, **tables: dict[str, Any]) -> Iterator[OwnCluster]:
+def temporary_cluster(name: str, **tables: Mapping[str, object]) -> Iterator[TemporaryCluster]:
     """Provision a temporary cluster on this machine, and destroy it on exit.
 
     Raises UsageError if the name is invalid or taken, or Error if provisioning fails.
     """
     enter_place_of_hosts()
     handle_hangup()  # the hosts would survive a logout
+
     folder = Path(tempfile.mkdtemp(prefix="faultline-", dir="/var/tmp"))
-    own, is_new = OwnCluster(folder / "inventory.toml"), False
+    cluster = TemporaryCluster(folder / "inventory.toml")
+    is_new = False
     try:
-        write_inventory(own.inventory, name, {"runs": {"folder": f"{folder}/runs"}, **tables})
-        if not (is_new := is_absent(open_inventory(str(own.inventory), reaches_hosts=False))):
+        write_inventory(cluster.inventory, name, {"runs": {"folder": f"{folder}/runs"}, **tables})
+        inventory = open_inventory(str(cluster.inventory), reaches_hosts=False)
+        is_new = is_absent(inventory)
+        if not is_new:
             raise UsageError(f"Cluster {name} already exists. Choose another name.")
-        CoreCluster(own.inventory).provision()
-        yield own
+
+        CoreCluster(cluster.inventory).provision()
+        yield cluster
     finally:
-        if not own.keeps_hosts:
+        if not cluster.keeps_hosts:
             if is_new:
-                destroy(own.inventory, name)
-            if not own.keeps_files:
+                destroy(cluster.inventory, name)
+            if not cluster.keeps_files:
                 shutil.rmtree(folder)
 
 
@@ -89,34 +98,60 @@ def is_absent(inventory: Inventory) -> bool:
     An unreachable host may have part of it, so the result is then False.
     """
     if capabilities(inventory).is_local:
-        folder = Path(inventory.cluster_folder(inventory.hosts[0]))
-        if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
-            folder = own_namespaces.folder() / "lib" / folder.relative_to("/var/lib")
-        if folder.exists():
-            return False
-        hosts = CoreCluster(inventory.path).run("status", codes=(0, 1, 2)).get("hosts", {})
-        return not any(host["processes"] for host in hosts.values())
-    with Hosts(inventory, may_differ=True) as cluster:
+        return _is_absent_locally(inventory)
+    return _is_absent_remotely(inventory)
 
-        def is_bare(host: Host) -> bool:
+
+def _is_absent_locally(inventory: Inventory) -> bool:
+    folder = Path(inventory.cluster_folder(inventory.hosts[0]))
+    if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
+        # The hosts of an ordinary user have a private /var/lib.
+        folder = own_namespaces.folder() / "lib" / folder.relative_to("/var/lib")
+    if folder.exists():
+        return False
+
+    status = CoreCluster(inventory.path).run("status", codes=(DONE, FAILED, UNKNOWN))
+    hosts = status.get("hosts", {})
+    return not any(host["processes"] for host in hosts.values())
+
+
+def _is_absent_remotely(inventory: Inventory) -> bool:
+    name = inventory.cluster.name
+    with Hosts(inventory, may_differ=True) as hosts:
+
+        def is_absent_from(host: Host) -> bool:
+            has_no_folder = f"[ ! -e {inventory.cluster_folder(host)} ]"
             # The users give away a cluster of this name that has a different `data` directory.
-            name, connector = inventory.cluster.name, cluster.connector(host)
-            script = f"[ ! -e {inventory.cluster_folder(host)} ]"
-            script += f" && ! id fl-{name} && ! id fl-{name}-redis"
-            return connector.run(script, check=False, timeout=HOST_SECONDS).exit_code == 0
+            has_no_users = f"! id fl-{name} && ! id fl-{name}-redis"
 
-        return all(result is True for result in cluster.each(is_bare).values())
+            script = f"{has_no_folder} && {has_no_users}"
+            result = hosts.connector(host).run(script, check=False, timeout=HOST_TIMEOUT_SECONDS)
+            return result.exit_code == 0
+
+        # The outcome for an unreachable host is an exception, which must not count as True.
+        outcomes = hosts.each(is_absent_from)
+        return all(outcome is True for outcome in outcomes.values())
 
 
 def destroy(inventory: Path, name: str) -> bool:
     """Destroy the cluster, ignoring interruptions until it is gone. Return True on success."""
-    handlers = {number: signal.signal(number, signal.SIG_IGN) for number in ENDING}
-    try:
-        CoreCluster(inventory).destroy(yes=True)
-    except Error as error:
-        sys.stderr.write(f"Could not remove cluster {name}. {error}\n")
-        return False
-    finally:
-        for number, handler in handlers.items():
-            signal.signal(number, handler)
+    with _ignoring_termination():
+        try:
+            CoreCluster(inventory).destroy(yes=True)
+        except Error as error:
+            sys.stderr.write(f"Could not remove cluster {name}. {error}\n")
+            return False
     return True
+
+
+@contextmanager
+def _ignoring_termination() -> Iterator[None]:
+    previous_handlers = {}
+    for number in TERMINATION_SIGNALS:
+        previous_handlers[number] = signal.signal(number, signal.SIG_IGN)
+
+    try:
+        yield
+    finally:
+        for number, handler in previous_handlers.items():
+            signal.signal(number, handler)

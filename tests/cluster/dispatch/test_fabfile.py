@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import fcntl
-import inspect
 import json
 import re
 from pathlib import Path
@@ -26,10 +25,10 @@ def test_a_command_accepts_the_defaults_of_all_its_options(
     """A nonexistent inventory or an invalid --runs value stops each command before it does work."""
     task = TASKS[name]
     missing = {"inventory": str(tmp_path / "none.toml"), "runs": "none", "json": True}
-    options = inspect.signature(task.body).parameters
+    options = task.argspec(task.body).parameters
     given = {key: missing[key] for key in missing if key in options}
     for option in options.values():
-        if option.name not in ("c", *given):
+        if option.name not in given:
             given[option.name] = option.default
     with pytest.raises(Exit) as ended:
         task.body(None, **given)

@@ -16,7 +16,7 @@ import pytest
 
 from cgroups import dispositions
 from faultline.cluster.dispatch.core_cluster import CoreCluster
-from faultline.cluster.dispatch.temporary_cluster import own_cluster
+from faultline.cluster.dispatch.temporary_cluster import temporary_cluster
 from faultline.history.operation import OK, Operation
 from faultline.testing.chaos.checkers import Judgement, judge
 from faultline.testing.chaos.cuts.cut_coverage import Coverage
@@ -86,7 +86,7 @@ def test_a_temporary_cluster_is_destroyed_when_its_context_manager_exits() -> No
         patch("faultline.cluster.dispatch.temporary_cluster.handle_hangup"),
         patch.object(CoreCluster, "provision") as provision,
         patch.object(CoreCluster, "destroy") as destroy,
-        own_cluster(unique_name()) as cluster,
+        temporary_cluster(unique_name()) as cluster,
     ):
         assert cluster.inventory.exists()
         assert (provision.call_count, destroy.call_count) == (1, 0)

@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
-from faultline.cluster.dispatch.temporary_cluster import own_cluster
+from faultline.cluster.dispatch.temporary_cluster import temporary_cluster
 from faultline.cluster.faults.network import topology
 from faultline.cluster.faults.network.topology import Cuts
 from faultline.testing.chaos.cuts import cut_report
@@ -72,7 +72,7 @@ def _run(options: argparse.Namespace, listener: Listener) -> AnyResult:
     else:
         name = options.name or f"cuts-{secrets.token_hex(3)}"
         listener.say(f"creating temporary cluster {name}")
-        with own_cluster(name, **TABLES) as cluster:
+        with temporary_cluster(name, **TABLES) as cluster:
             try:
                 _run_trials(
                     str(cluster.inventory), selection, coverage, listener, options.keep_going
