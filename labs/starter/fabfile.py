@@ -2,5 +2,8 @@
 
 from faultline import program
 
+# Replace Fabric's help screens and usage errors with faultline's.
 program.install()
+
+# The tasks that `fab` offers. The main ones are declared in faultline/cluster/commands/.
 namespace = program.commands()

@@ -1,10 +1,11 @@
-"""Every command accepts the options that it declares, and the Python API is typed."""
+"""The fabfile points to the commands, they accept their options, and the Python API is typed."""
 
 from __future__ import annotations
 
 import fcntl
 import json
 import re
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -16,6 +17,17 @@ from tests.netns import CHECKOUT
 
 TASKS = dict(fabfile.namespace.tasks)
 del TASKS["experiments"]  # no option can make this command fail early
+
+
+def test_the_fabfile_says_where_the_six_main_commands_are_declared() -> None:
+    assert "faultline/cluster/commands/" in fabfile.__doc__
+    rows = re.findall(r"fab ([\w-]+) +(\w+)\.py +(\w+)\.(\w+)", fabfile.__doc__)
+
+    names = [name for name, *_ in rows]
+    assert names == ["provision", "start-job", "slow-worker", "partition", "heal", "read-repair"]
+    for name, module, group, method in rows:
+        declared = vars(getattr(import_module(f"faultline.cluster.commands.{module}"), group))
+        assert declared[method].command.name == name
 
 
 @pytest.mark.parametrize("name", sorted(TASKS))
