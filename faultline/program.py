@@ -16,7 +16,7 @@ from faultline.all_commands import COMMANDS, GROUPS
 from faultline.cluster.commands.command import Command
 from faultline.cluster.dispatch import help_screens
 from faultline.cluster.dispatch.command_line import CommandTask
-from faultline.cluster.dispatch.core_cluster import commands_of
+from faultline.cluster.dispatch.core_cluster import CoreCluster, commands_of, groups_of
 from faultline.cluster.dispatch.fab_program import FabProgram
 from faultline.cluster.dispatch.process_setup import prepare_process
 from faultline_common.reporting.output import ProgramName
@@ -77,7 +77,14 @@ class Program(FabProgram):
         print(f"faultline {version()}")
 
     def print_help(self) -> None:
-        help_screens.print_overview(self.binary, _commands_by_topic(GROUPS))
+        topics = _commands_by_topic(groups_of(CoreCluster))
+
+        # The tools share one heading, so that the overview fits on a 24-line terminal.
+        cluster_commands = CoreCluster.commands()
+        topics["Chaos, labs and dashboard"] = [
+            command for command in COMMANDS.values() if command.name not in cluster_commands
+        ]
+        help_screens.print_overview(self.binary, topics)
 
     def list_flat(self) -> None:
         user_task_summaries = {}
