@@ -17,13 +17,13 @@ from faultline_common.wording import sentence
 UNKNOWN_WORD_MESSAGE = re.compile(r"No idea what '(.*)' is!")
 MISSING_VALUE_MESSAGE = re.compile(r"Flag <Argument: (\S+).*> needed value and was not given one!")
 
-#: The options that go by another name in some commands, and that name.
+#: The options that go by other names in some commands, and those names, most likely first.
 SYNONYMS = {
-    "--job": "--name",
-    "--name": "--job",
-    "--for": "--duration",
-    "--host": "--limit",
-    "--hosts": "--limit",
+    "--job": ("--name",),
+    "--name": ("--job",),
+    "--for": ("--duration",),
+    "--host": ("--isolate", "--limit"),
+    "--hosts": ("--host", "--isolate", "--limit"),
 }
 #: For each command, the option that a stray positional argument was most likely meant for.
 MAIN_OPTIONS = {
@@ -126,11 +126,8 @@ class _UnknownWord:
     def _explain_option(self) -> str:
         """Suggest this command's name for the option, or else options with a similar spelling."""
         flag, _, _value = self._word.partition("=")
-        synonym = SYNONYMS.get(flag)
-        if synonym in self._long_flags:
-            suggestions = [synonym]
-        else:
-            suggestions = self._similar_names(self._long_flags)
+        synonyms = [name for name in SYNONYMS.get(flag, ()) if name in self._long_flags]
+        suggestions = synonyms[:1] or self._similar_names(self._long_flags)
         return f"No such option: {self._word}.{_did_you_mean(suggestions)}"
 
     def _explain_plain_word(self) -> str:

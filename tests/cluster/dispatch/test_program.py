@@ -31,6 +31,8 @@ WRONG = {
     # Fabric's own options must be refused rather than silently ignored.
     "kill --hosts h2": r"option: --hosts.* --host\?.*fab --help kill",
     "destroy --hosts h2": r"option: --hosts.* --limit\?.*fab --help destroy",
+    "partition --hosts h1": r"option: --hosts.* --isolate\?.*fab --help partition",
+    "top --hosts h1": r"option: --hosts.* --host\?.*fab --help top",
     "pause --dry": r"option: --dry.* --dry-run\?.*fab --help pause",
     "--hosts h2 verify": "verify does not .* -H.*fab --help verify",
     "top --host h1 -H h2": "-H and --host cannot.*fab --help top",
