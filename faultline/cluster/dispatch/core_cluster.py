@@ -131,6 +131,10 @@ def _needs_subprocess(command: Command, inventory: str | None, options: Options)
     if "engine" in options:
         return True
 
+    # A program that only imports the cluster cannot run a solution, but the fork server can.
+    if Command.run_on_solution is None and command.applies_to_solution(inventory):
+        return True
+
     return _changes_user(inventory)
 
 

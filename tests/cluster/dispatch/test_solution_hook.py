@@ -1,0 +1,55 @@
+"""A command never bypasses the inventory's solution, even if the course has not been imported."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import toml
+
+from faultline.all_commands import COMMANDS
+from faultline.cluster.commands.command import Command
+from tests.machine import needs_namespaces
+from tests.netns import CHECKOUT, unique_name
+
+#: Only the operations for solutions refuse --output, so the error shows which code has run.
+CLUSTER_ONLY_PROGRAM = """
+import sys
+from faultline.cluster.commands.command import Error
+from faultline.cluster.dispatch.core_cluster import CoreCluster
+
+try:
+    CoreCluster(sys.argv[1]).top(output="-")
+except Error as error:
+    print(error)
+assert "faultline.course" not in sys.modules
+"""
+
+
+@pytest.fixture
+def inventory(tmp_path: Path) -> Path:
+    """The starter's inventory, which names a solution, for a cluster that does not exist."""
+    settings = toml.load(CHECKOUT / "labs/starter/inventory.toml")
+    settings["cluster"]["name"] = unique_name()
+    path = tmp_path / "inventory.toml"
+    path.write_text(toml.dumps(settings))
+    return path
+
+
+@needs_namespaces
+def test_a_program_that_only_imports_the_cluster_runs_commands_on_the_solution(
+    inventory: Path,
+) -> None:
+    command = [sys.executable, "-c", CLUSTER_ONLY_PROGRAM, str(inventory)]
+    printed = subprocess.check_output(command, cwd=CHECKOUT, text=True)
+    assert "--output only works with faultline's own word count" in printed
+
+
+def test_running_a_command_directly_without_the_course_says_what_to_import(
+    inventory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Command, "run_on_solution", None)
+    reply = COMMANDS["top"].reply(str(inventory), {})
+    assert "Import faultline.all_commands" in reply.reason
