@@ -8,10 +8,10 @@ from contextlib import ExitStack, suppress
 from datetime import datetime
 from queue import Queue
 from shlex import quote
-from typing import NotRequired, TypedDict
+from typing import NamedTuple, NotRequired, TypedDict
 
 from faultline.cluster.runs.host_logs import HostLog
-from faultline.cluster.runs.log_lines import Line, display_text, row
+from faultline.cluster.runs.log_lines import Line, display_text, format_row
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.formats import format_list
@@ -21,10 +21,14 @@ from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import program_names
 from provision.inventory.schema import Host, Inventory
 
-#: How long `follow` collects lines before it sorts them: at first, and from then on.
-FIRST_SECONDS, BATCH_SECONDS = 1.0, 0.1
+#: How long `follow` waits for the first lines from several hosts, so that it can sort them.
+FIRST_SECONDS = 1.0
+#: How long `follow` collects each later batch of lines.
+BATCH_SECONDS = 0.1
 #: How many new lines from each host can wait to be printed.
 WAITING_LINES = 10_000
+#: The width of the column of times in a merged log.
+TIME_WIDTH = len("Dec 18 19:20:00.123")
 
 
 class Log(TypedDict):
@@ -44,13 +48,111 @@ class Log(TypedDict):
     unreachable: NotRequired[dict[str, str]]
 
 
+class _HostLine(NamedTuple):
+    host: str
+    line: Line
+
+
 def hosts_of(inventory: Inventory, program: str) -> list[Host]:
     """Return the hosts that always run a program, or all hosts if there are none."""
-    return [
-        host
-        for host in inventory.hosts
-        if program in (name.rpartition(":")[2] for name in program_names(inventory, host))
-    ] or list(inventory.hosts)
+
+    def runs_program(host: Host) -> bool:
+        # A name may start with a supervisord group, as in "group:program".
+        return any(name.rpartition(":")[2] == program for name in program_names(inventory, host))
+
+    hosts = [host for host in inventory.hosts if runs_program(host)]
+    return hosts or list(inventory.hosts)
+
+
+def of_program(
+    inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
+) -> Result[Log]:
+    """Return the last ``count`` lines of a program's log on each host, merged by time."""
+
+    def read_log(host: Host) -> list[Line]:
+        return HostLog(cluster.connector(host), inventory, program).last(count)
+
+    with Hosts(inventory, may_differ=True) as cluster:
+        lines_by_host, errors = split_results(cluster.each(read_log, hosts))
+
+    _warn_of_mismatch(cluster, listener)
+    unreachable = _report_unreadable(errors, hosts, listener)
+    if len(hosts) > 1:
+        _warn_of_missing_times(lines_by_host, listener)
+
+    merged = _merge_by_time(lines_by_host)
+    answer = Log(
+        lines=[line.text for _, line in merged],
+        times=[line.at for _, line in merged],
+        hosts=[host for host, _ in merged],
+        unreachable=unreachable,
+    )
+    text = _format_lines(merged, hosts, program)
+    return Result(answer, text, failed=" ".join(unreachable.values()))
+
+
+class _Followers:
+    """Follows each host's log in a background thread, and buffers the new lines."""
+
+    def __init__(self, logs: Mapping[str, HostLog], count: int) -> None:
+        self._queues = {host: Queue[Line](count + WAITING_LINES) for host in logs}
+        self._errors: dict[str, Exception] = {}
+        for host, log in logs.items():
+            threading.Thread(target=self._follow, args=(host, log, count), daemon=True).start()
+
+    def _follow(self, host: str, log: HostLog, count: int) -> None:
+        try:
+            for line in log.follow(count):
+                self._queues[host].put(line)
+        except CommandError as error:
+            self._errors[host] = error
+
+    def take_errors(self) -> dict[str, Exception]:
+        """Return the error for each host that has been lost since the previous call."""
+        return {host: self._errors.pop(host) for host in list(self._errors)}
+
+    def take_lines(self) -> dict[str, list[Line]]:
+        """Return the lines that each host has sent since the previous call."""
+        return {
+            host: [queue.get() for _ in range(queue.qsize())]
+            for host, queue in self._queues.items()
+        }
+
+
+def follow(
+    inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
+) -> Result[Log]:
+    """Show the end of a program's log on each host, then follow it until Ctrl-C is pressed."""
+
+    def open_log(host: Host) -> HostLog:
+        return HostLog(cluster.connector(host), inventory, program)
+
+    unreachable: dict[str, str] = {}
+    with (
+        Hosts(inventory, may_differ=True) as cluster,
+        ExitStack() as cleanup,
+        suppress(KeyboardInterrupt),
+    ):
+        for host in hosts:  # so that no thread starts a command after Ctrl-C
+            cleanup.callback(cluster.connector(host).end)
+
+        logs, errors = split_results(cluster.each(open_log, hosts))
+        _warn_of_mismatch(cluster, listener)
+        unreachable |= _report_unreadable(errors, hosts, listener)
+
+        followers = _Followers(logs, count)
+        if len(logs) > 1:
+            time.sleep(FIRST_SECONDS)
+
+        while len(unreachable) < len(hosts):
+            time.sleep(BATCH_SECONDS)
+            # Take the errors first, so that a lost host's last lines are shown before its error.
+            errors = followers.take_errors()
+            new_lines = _merge_by_time(followers.take_lines())
+            listener.show(Result(Log(lines=[]), _format_lines(new_lines, hosts, program)))
+            unreachable |= _report_unreadable(errors, hosts, listener)
+
+    return Result(Log(lines=[]), failed=" ".join(unreachable.values()))
 
 
 def _warn_of_mismatch(cluster: Hosts, listener: Listener) -> None:
@@ -59,109 +161,60 @@ def _warn_of_mismatch(cluster: Hosts, listener: Listener) -> None:
         listener.warn(f"warning: {mismatch}")
 
 
-def of_program(
-    inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
-) -> Result[Log]:
-    """Return the last ``count`` lines of a program's log on each host, merged by time."""
-    with Hosts(inventory, may_differ=True) as cluster:
-        logs, errors = split_results(
-            cluster.each(
-                lambda host: HostLog(cluster.connector(host), inventory, program).last(count), hosts
-            )
-        )
-    _warn_of_mismatch(cluster, listener)
-    unreachable = _unreachable(errors, hosts, listener)
-    untimed = [host for host, lines in logs.items() if lines and not lines[-1].at]
-    if untimed and len(hosts) > 1:
+def _warn_of_missing_times(lines_by_host: Mapping[str, Sequence[Line]], listener: Listener) -> None:
+    untimed_hosts = [host for host, lines in lines_by_host.items() if lines and not lines[-1].at]
+    if untimed_hosts:
         listener.warn(
-            f"The lines from {format_list(untimed)} have no timestamps, so they come first."
+            f"The lines from {format_list(untimed_hosts)} have no timestamps, so they come first."
             " Run `fab provision` to add timestamps to new lines."
         )
-    merged = _merged(logs)
-    answer = Log(
-        lines=[line.text for _, line in merged],
-        times=[line.at for _, line in merged],
-        hosts=[host for host, _ in merged],
-        unreachable=unreachable,
-    )
-    return Result(answer, _texts(merged, hosts, program), " ".join(unreachable.values()))
 
 
-def follow(
-    inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
-) -> Result[Log]:
-    """Show the end of a program's log on each host, then follow it until Ctrl-C is pressed."""
-    unreachable: dict[str, str] = {}
-    lost: dict[str, Exception] = {}
-
-    def read(host: str) -> None:
-        try:
-            for line in logs[host].follow(count):
-                queues[host].put(line)
-        except CommandError as error:
-            lost[host] = error
-
-    with (
-        Hosts(inventory, may_differ=True) as cluster,
-        ExitStack() as ends,
-        suppress(KeyboardInterrupt),
-    ):
-        for one in hosts:  # so that no thread starts a command after Ctrl-C
-            ends.callback(cluster.connector(one).end)
-        logs, errors = split_results(
-            cluster.each(lambda host: HostLog(cluster.connector(host), inventory, program), hosts)
-        )
-        _warn_of_mismatch(cluster, listener)
-        unreachable |= _unreachable(errors, hosts, listener)
-        queues = {host: Queue[Line](count + WAITING_LINES) for host in logs}
-        for host in logs:
-            threading.Thread(target=read, args=(host,), daemon=True).start()
-        time.sleep(FIRST_SECONDS if len(logs) > 1 else 0)
-        while len(unreachable) < len(hosts):
-            time.sleep(BATCH_SECONDS)
-            errors = {host: lost.pop(host) for host in list(lost)}
-            new = {host: [own.get() for _ in range(own.qsize())] for host, own in queues.items()}
-            listener.show(Result(Log(lines=[]), _texts(_merged(new), hosts, program)))
-            unreachable |= _unreachable(errors, hosts, listener)
-    return Result(Log(lines=[]), failed=" ".join(unreachable.values()))
-
-
-def _unreachable(
+def _report_unreadable(
     errors: Mapping[str, Exception], hosts: Sequence[Host], listener: Listener
 ) -> dict[str, str]:
     """Warn about each host whose log could not be read, and return the warnings by host.
 
     Raises the error instead if there is only one host, or if no host has such a log.
     """
-    is_misspelt = all(isinstance(error, UsageError) for error in errors.values())
-    if len(errors) == len(hosts) and (len(hosts) == 1 or is_misspelt):
+    have_all_failed = len(errors) == len(hosts)
+    is_unknown_program = all(isinstance(error, UsageError) for error in errors.values())
+    if have_all_failed and (len(hosts) == 1 or is_unknown_program):
         raise errors[hosts[0].name]
-    reasons = {
-        host: f"Cannot read the log on {host}: {sentence(str(error).removeprefix(f'{host}: '))}"
-        for host, error in errors.items()
-    }
-    for reason in reasons.values():
-        listener.warn(reason)
-    return reasons
+
+    warnings = {}
+    for host, error in errors.items():
+        reason = str(error).removeprefix(f"{host}: ")
+        warnings[host] = f"Cannot read the log on {host}: {sentence(reason)}"
+        listener.warn(warnings[host])
+    return warnings
 
 
-def _merged(logs: Mapping[str, Iterable[Line]]) -> list[tuple[str, Line]]:
+def _merge_by_time(lines_by_host: Mapping[str, Iterable[Line]]) -> list[_HostLine]:
     """Merge the hosts' lines by time, without changing the order of any host's own lines."""
-    named = ([(host, line) for line in lines] for host, lines in logs.items())
-    return [*heapq.merge(*named, key=lambda pair: pair[1].at or 0)]
+    logs = [[_HostLine(host, line) for line in lines] for host, lines in lines_by_host.items()]
+    return list(heapq.merge(*logs, key=lambda entry: entry.line.at or 0))
 
 
-def _texts(
-    lines: Iterable[tuple[str, Line]], hosts: Sequence[Host], program: str
+def _format_lines(
+    lines: Iterable[_HostLine], hosts: Sequence[Host], program: str
 ) -> Iterator[Verbatim]:
     """Format log lines. If there are several hosts, each line starts with its time and source."""
-    width = max(len(f"{host.name}-{program}") for host in hosts)
+    source_width = max(len(f"{host.name}-{program}") for host in hosts)
     for host, line in lines:
         if len(hosts) == 1:
             yield Verbatim(line.text)
-            continue
-        at = f"{datetime.fromtimestamp(line.at):%b %d %H:%M:%S.%f}"[:-3] if line.at else "?"
-        yield Verbatim(row(f"{at:>19}", f"{host}-{program}", width, display_text(line)))
+        else:
+            when = _format_time(line.at).rjust(TIME_WIDTH)
+            source = f"{host}-{program}"
+            yield Verbatim(format_row(when, source, source_width, display_text(line)))
+
+
+def _format_time(at: float | None) -> str:
+    if not at:
+        return "?"
+    local_time = datetime.fromtimestamp(at)
+    return f"{local_time:%b %d %H:%M:%S}.{local_time.microsecond // 1000:03}"
 
 
 def of_tasks(
@@ -172,24 +225,30 @@ def of_tasks(
 
     with JobHosts(inventory) as cluster:
         name = job_lookup.require(cluster, job).name
+        results = cluster.on_all(lambda host: _task_output(cluster, host, name, count), hosts)
 
-        def read(host: Host) -> str:
-            folder = quote(f"{inventory.folder(host)}/jobs/{name}")
-            show = f"for log in task-*.log; do [ ! -e $log ] || tail -v -n {count} $log; done"
-            command = f"cd {folder} 2>/dev/null && {show}"
-            user = inventory.worker_user
-            return cluster.connector(host).run(command, user=user, check=False).stdout
-
-        outputs, errors = split_results(cluster.on_all(read, hosts))
+    lines_by_host, errors = split_results(results)
     unreachable = {host: str(error) for host, error in errors.items()}
     for reason in unreachable.values():
         listener.say(reason)
-    lines = [
-        line.replace("==> task-", f"==> {host}: task ").replace(".log <==", " <==")
-        for host, text in outputs.items()
-        for line in text.splitlines()
-    ]
-    none = [] if unreachable else [f"The tasks in job {name} have not printed anything."]
-    answer = Log(lines=lines, unreachable=unreachable)
-    failed = " ".join(map(sentence, unreachable.values()))
-    return Result(answer, [*map(Verbatim, lines)] or none, failed)
+
+    lines = [line for host_lines in lines_by_host.values() for line in host_lines]
+    text: Sequence[str] = [Verbatim(line) for line in lines]
+    if not lines and not unreachable:
+        text = [f"The tasks in job {name} have not printed anything."]
+
+    failed = " ".join(sentence(reason) for reason in unreachable.values())
+    return Result(Log(lines=lines, unreachable=unreachable), text, failed)
+
+
+def _task_output(cluster: JobHosts, host: Host, job: str, count: int) -> list[str]:
+    """Return the last ``count`` lines of each task's log on one host, under a heading per task."""
+    inventory = cluster.inventory
+    folder = quote(f"{inventory.folder(host)}/jobs/{job}")
+    tail_each_log = f"for log in task-*.log; do [ ! -e $log ] || tail -v -n {count} $log; done"
+    command = f"cd {folder} 2>/dev/null && {tail_each_log}"
+    output = cluster.connector(host).run(command, user=inventory.worker_user, check=False).stdout
+
+    # Turn tail's heading "==> task-3.log <==" into "==> h1: task 3 <==".
+    output = output.replace("==> task-", f"==> {host.name}: task ").replace(".log <==", " <==")
+    return output.splitlines()

@@ -4,25 +4,21 @@ from __future__ import annotations
 
 import time
 import webbrowser
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, TypedDict
+from typing import Any, NamedTuple, TypedDict
 
 from faultline.cluster.jobs.job_lookup import is_named, require
-from faultline.cluster.runs.run_folders import (
-    LATEST,
-    NO_RUNS_HINT,
-    Run,
-    RunError,
-    RunFolders,
-    find_run,
-)
+from faultline.cluster.runs.run_folders import LATEST, Run, RunError, RunFolders, find_run
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.formats import format_age, format_duration, format_size
 from faultline_common.reporting.result import Listener, Result
 from provision.inventory.schema import Inventory
 from provision.software.extras import install_command
+
+IMAGE = "timeline.png"
+PAGE = "timeline.html"
 
 
 class Runs(TypedDict, total=False):
@@ -55,30 +51,61 @@ class Timeline(TypedDict):
     html: str
 
 
+class _RunSummary(NamedTuple):
+    """An entry in the list of runs. See `Runs` for the fields."""
+
+    run: str
+    name: str
+    kind: str
+    start: float
+    end: float
+    inputs: int
+    has_all_inputs: bool
+    verdict: str
+    missing: dict[str, str]
+    unseen: list[str]
+    size: int
+
+
 def runs(inventory: Inventory) -> Result[Runs]:
-    folder = RunFolders(inventory.runs.folder)
-    with folder.as_owner():
-        rows = [_row(run) for run in folder.all()]
-    none = f"There are no runs in {folder.path.absolute()} yet. {NO_RUNS_HINT}"
-    return Result(Runs(runs=rows), _text(rows) if rows else [none])
+    """List the recorded runs, newest first."""
+    folders = RunFolders(inventory.runs.folder)
+    with folders.as_owner():
+        summaries = [_summarize(run) for run in folders.all()]
+
+    answer = Runs(runs=[summary._asdict() for summary in summaries])
+    if not summaries:
+        return Result(answer, [folders.no_runs_message()])
+    return Result(answer, _format_runs(summaries))
 
 
 def remove(run: Run, listener: Listener, *, yes: bool) -> Result[Runs]:
+    """Delete a run. The user is asked to confirm unless ``yes`` is true."""
     if not yes:
         listener.confirm("runs --delete", f"Remove {run.path}?")
     RunFolders(run.path.parent).remove(run)
     return Result(Runs(deleted=run.name), [f"removed {run.path}"])
 
 
-def _row(run: Run) -> dict[str, Any]:
-    facts = {key: run.facts[key] for key in ("name", "kind", "start", "end", "inputs")}
+def _summarize(run: Run) -> _RunSummary:
     missing = run.facts.get("missing", {})  # not set for chaos runs
-    seen = {"verdict": run.verdict, "missing": missing, "unseen": run.unseen}
-    facts["has_all_inputs"] = run.facts.get("has_all_inputs", not missing)
-    return {"run": run.name, **facts, **seen, "size": run.size}
+    return _RunSummary(
+        run=run.name,
+        name=run.subject,
+        kind=run.kind,
+        start=run.start,
+        end=run.end,
+        inputs=run.facts["inputs"],
+        has_all_inputs=run.facts.get("has_all_inputs", not missing),
+        verdict=run.verdict,
+        missing=missing,
+        unseen=run.unseen,
+        size=run.size,
+    )
 
 
-def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
+def _format_runs(summaries: Sequence[_RunSummary]) -> Iterator[object]:
+    """Yield a table of the runs, followed by warnings about the incomplete ones."""
     # rich is slow to import, and only text output needs it.
     from rich import box  # noqa: PLC0415
     from rich.table import Table  # noqa: PLC0415
@@ -88,24 +115,30 @@ def _text(rows: list[dict[str, Any]]) -> Iterator[object]:
     table.add_column("kind", no_wrap=True)
     for column in ("age", "duration", "inputs", "verdict", "size"):
         table.add_column(column, justify="right", no_wrap=True)
-    for row in rows:
-        # Older versions stored the change in a job's size for a revision, which can be negative.
-        inputs = f"{row['inputs']:,}" if row["inputs"] >= 0 else "?"
+
+    for summary in summaries:
         table.add_row(
-            row["run"],
-            row["kind"],
-            format_age(time.time() - row["start"]),
-            format_duration(row["end"] - row["start"]),
-            f"{inputs}{'' if row['has_all_inputs'] else ' + ?'}",
-            row["verdict"] or "-",
-            format_size(row["size"]),
+            summary.run,
+            summary.kind,
+            format_age(time.time() - summary.start),
+            format_duration(summary.end - summary.start),
+            _format_inputs(summary),
+            summary.verdict or "-",
+            format_size(summary.size),
         )
     yield table
-    for row in rows:
-        if row["missing"]:
-            yield f"{row['run']}: no data from {', '.join(row['missing'])}"
-        if row["unseen"]:
-            yield f"{row['run']}: {'; '.join(row['unseen'])}"
+
+    for summary in summaries:
+        if summary.missing:
+            yield f"{summary.run}: no data from {', '.join(summary.missing)}"
+        if summary.unseen:
+            yield f"{summary.run}: {'; '.join(summary.unseen)}"
+
+
+def _format_inputs(summary: _RunSummary) -> str:
+    # Older versions stored the change in a job's size for a revision, which can be negative.
+    inputs = f"{summary.inputs:,}" if summary.inputs >= 0 else "?"
+    return inputs if summary.has_all_inputs else f"{inputs} + ?"
 
 
 def timeline(
@@ -122,59 +155,82 @@ def timeline(
     The default is the latest run of ``job``, or the latest run overall if no job is given. Only
     the main panels are drawn, unless ``everything`` is true.
     """
-    selected = _run_of(open_inventory(), job) if job else find_run(run or LATEST, open_inventory)
-    folder = RunFolders(selected.path.parent)
-    if selected.facts["kind"] == "chaos":
-        raise RunError(_no_timeline(selected, folder))
+    if job:
+        selected = _latest_run_of_job(open_inventory(), job)
+    else:
+        selected = find_run(run or LATEST, open_inventory)
+
+    folders = RunFolders(selected.path.parent)
+    if selected.kind == "chaos":
+        raise RunError(_no_timeline_message(selected, folders))
+
+    files = _draw_timeline(selected, folders, everything=everything)
+    run_path = folders.write(selected.name, files).absolute()
+    image_path = run_path / IMAGE
+    page_path = run_path / PAGE
+
+    failed = ""
+    if show and not webbrowser.open(page_path.as_uri()):
+        failed = f"Could not find a browser to open {page_path}."
+        listener.warn(failed)
+
+    answer = Timeline(run=selected.name, png=str(image_path), html=str(page_path))
+    return Result(answer, [str(image_path), str(page_path)], failed)
+
+
+def _draw_timeline(run: Run, folders: RunFolders, *, everything: bool) -> dict[str, str | bytes]:
+    """Return the contents of a run's timeline image and web page, by file name."""
     try:
-        # These are slow to import, so check the options first.
-        from faultline.cluster.observe.timeline import timeline_chart, timeline_html, timeline_png  # noqa: PLC0415
+        # These are slow to import, so wait until the options have been checked.
+        from faultline.cluster.observe.timeline import (  # noqa: PLC0415
+            timeline_chart,
+            timeline_html,
+            timeline_png,
+        )
     except ModuleNotFoundError as error:
         raise RunError(
             f"Drawing a timeline requires {error.name}. Install it with "
             f"`{install_command('control')}`."
         ) from None
-    with folder.as_owner():
-        data = timeline_chart.read_timeline(selected)
-    image = timeline_png.draw(data, everything=everything)
-    text = timeline_html.draw(data, everything=everything)
-    path = folder.write(selected.name, {"timeline.png": image, "timeline.html": text}).absolute()
-    picture, page = path / "timeline.png", path / "timeline.html"
-    failed = ""
-    if show and not webbrowser.open(page.as_uri()):
-        listener.warn(failed := f"Could not find a browser to open {page}.")
-    answer = Timeline(run=selected.name, png=str(picture), html=str(page))
-    return Result(answer, [str(picture), str(page)], failed)
+
+    with folders.as_owner():
+        recording = timeline_chart.read_timeline(run)
+    return {
+        IMAGE: timeline_png.draw(recording, everything=everything),
+        PAGE: timeline_html.draw(recording, everything=everything),
+    }
 
 
-def _no_timeline(chaos: Run, folder: RunFolders) -> str:
+def _no_timeline_message(chaos_run: Run, folders: RunFolders) -> str:
     """Say that a chaos run has no timeline, and suggest the runs of its jobs if they exist."""
-    text = f"{chaos.name} is a chaos run, which has no timeline."
-    jobs = f"{chaos.facts['name']}-"
-    names = [str(run.path) for run in folder.all() if run.facts["name"].startswith(jobs)]
-    if names:
-        return f"{text} Use --run to plot one of the jobs that it ran: {', '.join(names)}."
-    return f"{text} Use --run to choose another run from `fab runs`."
+    problem = f"{chaos_run.name} is a chaos run, which has no timeline."
+    job_prefix = f"{chaos_run.subject}-"
+    job_runs = [str(run.path) for run in folders.all() if run.subject.startswith(job_prefix)]
+    if job_runs:
+        return f"{problem} Use --run to plot one of the jobs that it ran: {', '.join(job_runs)}."
+    return f"{problem} Use --run to choose another run from `fab runs`."
 
 
-def _run_of(inventory: Inventory, job: str) -> Run:
+def _latest_run_of_job(inventory: Inventory, job: str) -> Run:
     """Return a job's latest run, recording it now if necessary.
 
     If the job has been deleted or the cluster is down, the latest finished run is returned.
     """
     from faultline.cluster.jobs.progress.run_recording import record_now  # noqa: PLC0415 - seldom needed
 
-    folder = RunFolders(inventory.runs.folder)
-    run = folder.latest_of(inventory.cluster.name, partial(is_named, name=job))
-    finished = run if run and run.facts["ended"] else None
-    with JobHosts(inventory, may_only_run=bool(finished)) as cluster:
+    folders = RunFolders(inventory.runs.folder)
+    latest_run = folders.latest_of(inventory.cluster.name, partial(is_named, name=job))
+    finished_run = latest_run if latest_run and latest_run.facts["ended"] else None
+
+    with JobHosts(inventory, may_only_run=finished_run is not None) as cluster:
         try:
             spec = require(cluster, job)
         except CommandError:
-            if finished:
-                return finished
+            if finished_run:
+                return finished_run
             raise
-        if finished and finished.is_of(spec.created):
-            return finished
+
+        if finished_run and finished_run.is_of(spec.created):
+            return finished_run
         path = record_now(cluster, spec)
-    return folder.find(path.name)
+    return folders.find(path.name)

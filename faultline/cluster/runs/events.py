@@ -1,22 +1,15 @@
-"""Derive a run's events from its faults and the hosts' measurements.
-
-An event is a dict with the keys "at", "until", "kind", "host" and "text". Times are Unix
-timestamps, and "until" is None for instantaneous events. Fault events also have "id" and "left",
-the number of inputs remaining when the fault started.
-"""
+"""Derive a run's events from its faults and the hosts' measurements."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import groupby, pairwise
-from typing import Any
+from typing import Any, NamedTuple, NotRequired, TypedDict
 
 from faultline.cluster.runs.per_second import Row
 from faultline.cluster.wc_client.replica_drift import repair_texts
 from faultline_common.reporting.formats import format_checkpoint
 from faultline_common.wording import plural
-
-Event = dict[str, Any]
 
 #: Hosts record about one row per second. A gap longer than this means that the driver was down.
 SILENCE_SECONDS = 3.0
@@ -24,116 +17,244 @@ SILENCE_SECONDS = 3.0
 #: reported.
 DIVERGED_SECONDS = 3.0
 
+#: A fault on one host. See `Faults` in faults/past_faults.py for its keys.
+RecordedFault = Mapping[str, Any]
+
+
+class Event(TypedDict):
+    """A line of events.jsonl. The times are Unix timestamps."""
+
+    at: float
+    #: None for an instantaneous event.
+    until: float | None
+    kind: str
+    host: str
+    text: str
+    #: The ID of a fault. Other events do not have this key.
+    id: NotRequired[str]
+    #: How many inputs remained to be counted when a fault started.
+    left: NotRequired[int]
+
+
+class RecordedCheckpoint(TypedDict):
+    """A checkpoint that a host took. See Checkpoint in wc/replication/checkpoints.py."""
+
+    at: float
+    milliseconds: float
+    fork_milliseconds: float
+    bytes: int
+    error: str
+
+
+class RecordedRepair(NamedTuple):
+    """A row of a host's repair log. See wc/jobs/repair_logs.py."""
+
+    at: float
+    process: str
+    #: "copied" or "adopted".
+    action: str
+    #: The replica that the splits were copied to, or the host whose splits were adopted.
+    replica: str
+    splits: int
+
+
+class _Digest(NamedTuple):
+    """The digest that a host's replica had at one time."""
+
+    at: float
+    host: str
+    value: str
+
 
 def event(host: str, kind: str, text: str, at: float, until: float | None = None) -> Event:
-    return {"at": at, "until": until, "kind": kind, "host": host, "text": text}
+    return Event(at=at, until=until, kind=kind, host=host, text=text)
 
 
-def of_fault(fault: dict[str, Any], end: float, left: int = 0) -> Event:
+def is_fault(event: Event) -> bool:
+    """Return True for an injected fault, and False for a consequence such as a restart."""
+    return "id" in event
+
+
+def end_of(event: Event) -> float:
+    """Return when an event ended. An instantaneous event ends as it starts."""
+    return event["at"] if event["until"] is None else event["until"]
+
+
+def of_fault(fault: RecordedFault, end: float, left: int = 0) -> Event:
     """Convert a recorded fault to an event. A fault that is still active lasts until ``end``."""
+    text = fault["text"]
     # A partition has no separate target, and its text already lists the hosts.
-    target = "" if fault["target"] == fault["id"] else f"{fault['target']} "
-    at, ended = fault["began"], fault["ended"]
-    until = None if at == ended else ended or end
-    early = f" (ended early: {fault['vanished']['reason']})" if "vanished" in fault else ""
-    found = event(fault["host"], fault["fault"], f"{target}{fault['text']}{early}", at, until)
-    return found | {"id": fault["id"], "left": left}
+    if fault["target"] != fault["id"]:
+        text = f"{fault['target']} {text}"
+    if "vanished" in fault:
+        text += f" (ended early: {fault['vanished']['reason']})"
+
+    is_instantaneous = fault["began"] == fault["ended"]
+    return Event(
+        at=fault["began"],
+        until=None if is_instantaneous else (fault["ended"] or end),
+        kind=fault["fault"],
+        host=fault["host"],
+        text=text,
+        id=fault["id"],
+        left=left,
+    )
 
 
-def of_checkpoint(host: str, checkpoint: dict[str, Any]) -> Event:
+def of_checkpoint(host: str, checkpoint: RecordedCheckpoint) -> Event:
     if error := checkpoint["error"]:
-        return event(host, "checkpoint", f"checkpoint failed: {error}", checkpoint["at"])
-    text = f"checkpoint: {format_checkpoint(checkpoint)}"
+        text = f"checkpoint failed: {error}"
+    else:
+        text = f"checkpoint: {format_checkpoint(checkpoint)}"
     return event(host, "checkpoint", text, checkpoint["at"])
 
 
-def of_repair(host: str, at: float, process: str, action: str, replica: str, splits: int) -> Event:
-    """Convert a repair record (wc/jobs/repair_logs.py) to a timeline event.
+def of_repair(host: str, repair: RecordedRepair) -> Event:
+    """Convert a row of a host's repair log to an event.
 
     A repair is shown under the host that was repaired. An adoption is shown under the host that
     took over the splits.
     """
-    row = {"host": host, "process": process, "action": action, "replica": replica, "splits": splits}
-    (text,) = repair_texts([row])
-    if action == "adopted":
-        return event(host, "adoption", text, at)
-    return event(replica, "read-repair" if process == "read-repair" else "repair", text, at)
+    (text,) = repair_texts([{"host": host, **repair._asdict()}])
+    if repair.action == "adopted":
+        return event(host, "adoption", text, repair.at)
+
+    kind = "read-repair" if repair.process == "read-repair" else "repair"
+    return event(repair.replica, kind, text, repair.at)
 
 
 def of_rows(host: str, rows: Sequence[Row]) -> Iterator[Event]:
     """Yield the events, such as restarts, that show up in a host's measurements.
 
-    ``rows`` is the result of `seconds.rows_since`.
+    ``rows`` is the result of `per_second.rows_since`.
     """
-    recorded = rows[1:]
-    for before, row in pairwise(recorded):
-        if row["at"] - before["at"] > SILENCE_SECONDS:
+    measured = rows[1:]  # the first row only provides the counters' initial values
+    for previous, row in pairwise(measured):
+        if row["at"] - previous["at"] > SILENCE_SECONDS:
             text = "driver down, no measurements"
-            yield event(host, "driver-away", text, before["at"], row["at"])
-        yield from _workers(host, before.get("workers", {}), row.get("workers", {}), row["at"])
-    yield from _redis(host, recorded)
-    for before, row in pairwise(rows):
-        if (taken := _increase(before.get("stats", {}), row.get("stats", {}), "takeovers")) > 0:
-            text = plural(int(taken), "split taken over", "splits taken over")
+            yield event(host, "driver-away", text, previous["at"], row["at"])
+        yield from _worker_changes(host, previous, row)
+
+    yield from _redis_outages(host, measured)
+    yield from _redis_restarts(host, measured)
+    yield from _takeovers(host, rows)
+    yield from _backpressure(host, rows)
+
+
+def _worker_changes(host: str, previous: Row, row: Row) -> Iterator[Event]:
+    """Yield an event for each worker that stopped or started between two measurements."""
+    old_pids = previous.get("workers", {})
+    new_pids = row.get("workers", {})
+    for name in sorted(old_pids):
+        if name not in new_pids:
+            yield event(host, "worker-gone", f"{name} went down", row["at"])
+    for name in sorted(new_pids):
+        if new_pids[name] != old_pids.get(name):
+            yield event(host, "worker-back", f"{name} started", row["at"])
+
+
+def _redis_outages(host: str, rows: Sequence[Row]) -> Iterator[Event]:
+    def was_down(previous: Row, _: Row) -> bool:
+        return "redis" in previous and previous["redis"] is None
+
+    for first, last in _periods(rows, was_down):
+        yield event(host, "redis-away", "Redis not responding", first["at"], last["at"])
+
+
+def _redis_restarts(host: str, rows: Sequence[Row]) -> Iterator[Event]:
+    while_running = [row for row in rows if row.get("redis")]
+    for previous, row in pairwise(while_running):
+        if previous["redis"]["id"] != row["redis"]["id"]:
+            yield event(host, "redis-back", "Redis restarted", row["at"])
+
+
+def _takeovers(host: str, rows: Sequence[Row]) -> Iterator[Event]:
+    for previous, row in pairwise(rows):
+        splits = _increase(previous.get("stats", {}), row.get("stats", {}), "takeovers")
+        if splits > 0:
+            text = plural(int(splits), "split taken over", "splits taken over")
             yield event(host, "takeover", text, row["at"])
-    for first, last in _spans(rows, lambda before, row: _increase(before, row, "waited") > 0):
-        share = _increase(first, last, "waited") / max(last["at"] - first["at"], 0.001)
-        text = f"files held back {min(max(share, 0.01), 1):.0%} of the time"
+
+
+def _backpressure(host: str, rows: Sequence[Row]) -> Iterator[Event]:
+    """Yield an event for each period in which a stream had to wait before sending files."""
+
+    def has_waited(previous: Row, row: Row) -> bool:
+        return _increase(previous, row, "waited") > 0
+
+    for first, last in _periods(rows, has_waited):
+        seconds = max(last["at"] - first["at"], 0.001)  # avoid dividing by zero
+        share = _increase(first, last, "waited") / seconds
+        share = min(max(share, 0.01), 1)  # between 1% and 100%
+        text = f"files held back {share:.0%} of the time"
         yield event(host, "backpressure", text, first["at"], last["at"])
+
+
+def _increase(earlier: Row, later: Row, counter: str) -> float:
+    """Return how much a counter increased between two rows."""
+    return float(later.get(counter, 0) - earlier.get(counter, 0))
+
+
+def _periods(
+    rows: Sequence[Row], condition: Callable[[Row, Row], bool]
+) -> Iterator[tuple[Row, Row]]:
+    """Yield the first and last row of each period in which a condition holds.
+
+    The condition is tested on each pair of consecutive rows.
+    """
+    for holds, group in groupby(pairwise(rows), key=lambda pair: condition(*pair)):
+        if holds:
+            pairs = list(group)
+            first_row, _ = pairs[0]
+            _, last_row = pairs[-1]
+            yield first_row, last_row
 
 
 def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
     """Yield an event whenever the replicas converge after differing for over DIVERGED_SECONDS.
 
-    ``rows`` maps each host to its measurements. While workers are committing, the replicas' digests
-    can match briefly by chance. A match therefore only counts if the digest appears in two
-    consecutive measurements or in a host's final measurement.
+    ``rows`` maps each host to its measurements.
     """
-    digests, lasting = [], set()
-    for host, recorded in rows.items():
-        measured = [row for row in recorded if row.get("replica")]
-        digests += [(row["at"], host, row["replica"]["digest"]) for row in measured]
-        own = [row["replica"]["digest"] for row in measured]
-        lasting |= {one for one, later in pairwise(own + own[-1:]) if one == later}
-    latest: dict[str, str] = {}
-    together, were_apart = None, False
-    for at, host, digest in sorted(digests):
-        latest[host] = digest
-        if len(set(latest.values())) > 1:
+    digests: list[_Digest] = []
+    stable_values: set[str] = set()
+    for host, host_rows in rows.items():
+        host_digests = _digests(host, host_rows)
+        digests += host_digests
+        stable_values |= _stable_values(host_digests)
+
+    latest_by_host: dict[str, str] = {}
+    last_agreed_at = None
+    have_diverged = False
+    for digest in sorted(digests):
+        latest_by_host[digest.host] = digest.value
+        replicas_agree = len(set(latest_by_host.values())) == 1
+        if not replicas_agree:
             continue
-        were_apart |= together is not None and at - together > DIVERGED_SECONDS
-        if were_apart and digest in lasting:
-            were_apart = False
-            yield from (event(name, "alike", "identical digests", at) for name in latest)
-        together = at
+
+        if last_agreed_at is not None and digest.at - last_agreed_at > DIVERGED_SECONDS:
+            have_diverged = True
+        last_agreed_at = digest.at
+
+        if have_diverged and digest.value in stable_values:
+            have_diverged = False
+            for host in latest_by_host:
+                yield event(host, "alike", "identical digests", digest.at)
 
 
-def _workers(host: str, before: dict[str, int], now: dict[str, int], at: float) -> Iterator[Event]:
-    for name in sorted(before.keys() - now.keys()):
-        yield event(host, "worker-gone", f"{name} went down", at)
-    for name in sorted(name for name in now if now[name] != before.get(name)):
-        yield event(host, "worker-back", f"{name} started", at)
+def _digests(host: str, rows: Sequence[Row]) -> list[_Digest]:
+    return [
+        _Digest(row["at"], host, row["replica"]["digest"]) for row in rows if row.get("replica")
+    ]
 
 
-def _redis(host: str, rows: Sequence[Row]) -> Iterator[Event]:
-    for first, last in _spans(rows, lambda before, _: before.get("redis", 0) is None):
-        yield event(host, "redis-away", "Redis not responding", first["at"], last["at"])
-    for before, row in pairwise([row for row in rows if row.get("redis")]):
-        if before["redis"]["id"] != row["redis"]["id"]:
-            yield event(host, "redis-back", "Redis restarted", row["at"])
+def _stable_values(digests: Sequence[_Digest]) -> set[str]:
+    """Return the digests that a host had in two consecutive measurements, or in its final one.
 
-
-def _increase(before: Row, row: Row, counter: str) -> float:
-    """Return how much a counter increased between two rows."""
-    return float(row.get(counter, 0) - before.get(counter, 0))
-
-
-def _spans(rows: Sequence[Row], holds: Callable[[Row, Row], bool]) -> Iterator[tuple[Row, Row]]:
-    """Yield the first and last row of each span in which a condition holds.
-
-    The condition is tested by calling ``holds`` on each pair of consecutive rows.
+    While workers are committing, the replicas' digests can match briefly by chance, so only a match
+    on one of these values counts.
     """
-    for is_span, group in groupby(pairwise(rows), lambda pair: holds(*pair)):
-        if is_span:
-            pairs = list(group)
-            yield pairs[0][0], pairs[-1][1]
+    values = [digest.value for digest in digests]
+    stable = {value for value, following in pairwise(values) if value == following}
+    if values:
+        stable.add(values[-1])
+    return stable

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from shlex import quote
-from typing import Any
+from typing import TYPE_CHECKING
 
-from faultline.cluster.runs.log_lines import Line, continued, split_time
+from faultline.cluster.runs.log_lines import Line, inherit_times, split_time
 from faultline_common.reporting.exit_codes import UsageError
 from provision.agent.programs.capture import STAMP, stamped
 from provision.connect.contract import Connector
@@ -17,11 +17,17 @@ from provision.connect.host_clock import seconds_ahead
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
 
+if TYPE_CHECKING:
+    from faultline.cluster.faults.past_faults import Exit
+
 #: How many lines from the end of each program's log are saved with a run.
 KEPT_LINES = 200_000
 #: The log in a run's directory that lists the unexpected exits of programs.
 EXITS = "exits.log"
-_STAMP = re.compile(STAMP)
+#: The suffixes of a log's files, from the oldest rotated file to the current one.
+_ROTATION_SUFFIXES = (".3", ".2", ".1", "")
+#: The timestamp that faultline adds to each line of a program's output.
+_OUR_TIMESTAMP = re.compile(STAMP)
 
 
 class HostLog:
@@ -34,35 +40,42 @@ class HostLog:
     def __init__(self, connector: Connector, inventory: Inventory, program: str) -> None:
         host = connector.host
         folder = f"{inventory.folder(host)}/log"
-        zone, *files = connector.run(
-            f"date +%z; ls {quote(folder)} 2>/dev/null || :"
-        ).stdout.split()
-        names = sorted(name.removesuffix(".log") for name in files if name.endswith(".log"))
-        if program not in names:
-            hint = nearest(program, names) if names else "Run `fab provision` first."
+        output = connector.run(f"date +%z; ls {quote(folder)} 2>/dev/null || :").stdout
+        utc_offset, *files = output.split()
+
+        programs = sorted(file.removesuffix(".log") for file in files if file.endswith(".log"))
+        if program not in programs:
+            hint = nearest(program, programs) if programs else "Run `fab provision` first."
             raise UsageError(f'There is no log for "{program}" on {host.name}. {hint}')
-        self._connector, self._path = connector, quote(f"{folder}/{program}.log")
-        self._zone = datetime.strptime(zone, "%z").tzinfo
-        self._ahead = seconds_ahead(connector)
+
+        self._connector = connector
+        self._quoted_path = quote(f"{folder}/{program}.log")
+        self._time_zone = datetime.strptime(utc_offset, "%z").tzinfo
+        self._seconds_ahead = seconds_ahead(connector)
 
     def last(self, count: int) -> list[Line]:
         """Return the last ``count`` lines, even if the log has just been rotated."""
-        files = " ".join(self._path + suffix for suffix in (".3", ".2", ".1", ""))
+        files = " ".join(self._quoted_path + suffix for suffix in _ROTATION_SUFFIXES)
         command = f"tail -q -n {count} {files} 2>/dev/null | tail -n {count}"
-        text = self._connector.run(command).stdout
-        texts = text.removesuffix("\n").split("\n") if text else []
-        return [*continued(map(self._line, texts))]
+        output = self._connector.run(command).stdout
+        if not output:
+            return []
+
+        texts = output.removesuffix("\n").split("\n")
+        return list(inherit_times(map(self._parse, texts)))
 
     def follow(self, count: int) -> Iterator[Line]:
         """Yield the last ``count`` lines, and then new lines until the connector is closed."""
         # Use -F because supervisord rotates the log.
-        texts = self._connector.stream(f"tail -n {count} -F {self._path} 2>/dev/null")
-        return continued(map(self._line, texts))
+        texts = self._connector.stream(f"tail -n {count} -F {self._quoted_path} 2>/dev/null")
+        return inherit_times(map(self._parse, texts))
 
-    def _line(self, text: str) -> Line:
+    def _parse(self, text: str) -> Line:
         """Parse a line. Our timestamp is removed from the text, but a program's own is kept."""
-        at, rest = split_time(text, self._zone)
-        return Line(at and at - self._ahead, rest if _STAMP.match(text) else text)
+        at, text_without_time = split_time(text, self._time_zone)
+        if at:
+            at -= self._seconds_ahead
+        return Line(at, text_without_time if _OUR_TIMESTAMP.match(text) else text)
 
 
 def saved_log(lines: Iterable[Line], since: float = 0, until: float = math.inf) -> str:
@@ -72,9 +85,11 @@ def saved_log(lines: Iterable[Line], since: float = 0, until: float = math.inf) 
     log is like that.
     """
     lines = list(lines)
-    if not any(at for at, _ in lines):
-        return "".join(f"{text}\n" for _, text in lines)
-    return "".join(f"{stamped(at, text)}\n" for at, text in lines if at and since <= at <= until)
+    if any(line.at for line in lines):
+        texts = [stamped(at, text) for at, text in lines if at and since <= at <= until]
+    else:
+        texts = [line.text for line in lines]
+    return "".join(f"{text}\n" for text in texts)
 
 
 def unread_log(error: object) -> str:
@@ -82,6 +97,7 @@ def unread_log(error: object) -> str:
     return f"Could not read the log. {error}\n"
 
 
-def exit_line(one: Mapping[str, Any]) -> Line:
+def exit_line(program_exit: Exit) -> Line:
     """Convert an unexpected exit from `fab faults` to a line for EXITS."""
-    return Line(one["at"], f"{one['host']} {one['process']} ended unexpectedly: {one['text']}")
+    program = f"{program_exit['host']} {program_exit['process']}"
+    return Line(program_exit["at"], f"{program} ended unexpectedly: {program_exit['text']}")

@@ -4,16 +4,25 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import suppress
 from datetime import datetime, tzinfo
 from typing import NamedTuple
 
 #: A time at the start of a line, in ISO 8601 format, Unix seconds or Redis's format.
 TIME = re.compile(
-    r"\[?(?:(?P<iso>\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d+)?)"
-    r" ?(?P<zone>Z|UTC|[+-]\d\d:?\d\d)?|(?P<unix>\d{10}(?:\.\d+)?))\]?(?:[:,]?\s|$)"
-    r"|(?P<role>\d+:[A-Z] )(?P<redis>\d\d? \w{3} \d{4} [\d:.]{12}) ",
-    re.ASCII,
+    r"""
+    \[?
+    (?:
+        (?P<iso>\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d+)?)  # 2026-12-18 19:20:00.123
+        [ ]?(?P<zone>Z|UTC|[+-]\d\d:?\d\d)?
+        |
+        (?P<unix>\d{10}(?:\.\d+)?)                                    # 1766085600.123
+    )
+    \]?(?:[:,]?\s|$)
+    |
+    (?P<role>\d+:[A-Z][ ])                                            # Redis's PID and role
+    (?P<redis>\d\d?[ ]\w{3}[ ]\d{4}[ ][\d:.]{12})[ ]                  # 18 Dec 2026 19:20:00.123
+    """,
+    re.ASCII | re.VERBOSE,
 )
 DAY_SECONDS = 86_400
 
@@ -30,21 +39,36 @@ def split_time(text: str, zone: tzinfo | None = None) -> Line:
 
     A time without a time zone is in ``zone``, which defaults to this machine's.
     """
-    if found := TIME.match(text):
-        rest = (found["role"] or "") + text[found.end() :]
-        if found["unix"]:
-            return Line(float(found["unix"]), rest)
-        with suppress(ValueError, OverflowError):  # it only looks like a time
-            if found["redis"]:
-                time = datetime.strptime(found["redis"], "%d %b %Y %H:%M:%S.%f")
-            else:
-                offset = (found["zone"] or "").replace("UTC", "Z")
-                time = datetime.fromisoformat(found["iso"].replace("/", "-") + offset)
-            return Line((time if time.tzinfo else time.replace(tzinfo=zone)).timestamp(), rest)
-    return Line(None, text)
+    match = TIME.match(text)
+    if not match:
+        return Line(None, text)
+
+    try:
+        at = _unix_time(match, zone)
+    except (ValueError, OverflowError):  # it only looks like a time
+        return Line(None, text)
+
+    redis_role = match["role"] or ""
+    return Line(at, redis_role + text[match.end() :])
 
 
-def continued(lines: Iterable[Line]) -> Iterator[Line]:
+def _unix_time(match: re.Match[str], default_zone: tzinfo | None) -> float:
+    """Convert a match of the TIME pattern to a Unix time."""
+    if match["unix"]:
+        return float(match["unix"])
+
+    if match["redis"]:
+        time = datetime.strptime(match["redis"], "%d %b %Y %H:%M:%S.%f")
+    else:
+        offset = (match["zone"] or "").replace("UTC", "Z")
+        time = datetime.fromisoformat(match["iso"].replace("/", "-") + offset)
+
+    if not time.tzinfo:
+        time = time.replace(tzinfo=default_zone)
+    return time.timestamp()
+
+
+def inherit_times(lines: Iterable[Line]) -> Iterator[Line]:
     """Give each line that has no time, such as part of a traceback, the previous line's time."""
     at = None
     for line in lines:
@@ -54,17 +78,21 @@ def continued(lines: Iterable[Line]) -> Iterator[Line]:
 
 def display_text(line: Line) -> str:
     """Return a line's text with control characters escaped, and without the program's own time."""
-    own = split_time(line.text)
-    is_time = own.at and line.at and abs(own.at - line.at) < DAY_SECONDS  # not just a large number
-    return escaped((own.text if is_time else line.text).expandtabs(4).rstrip())
+    text = line.text
+    printed_time, text_without_time = split_time(text)
+    # A number that is far from the line's real time is just a large number.
+    if printed_time and line.at and abs(printed_time - line.at) < DAY_SECONDS:
+        text = text_without_time
+    return escaped(text.expandtabs(4).rstrip())
 
 
 def escaped(text: str) -> str:
+    """Replace unprintable characters with Python's escape sequences."""
     if text.isprintable():
         return text
-    return "".join(one if one.isprintable() else repr(one)[1:-1] for one in text)
+    return "".join(char if char.isprintable() else repr(char).strip("'") for char in text)
 
 
-def row(time: str, source: str, width: int, text: str) -> str:
-    """Format a line of a merged list. ``width`` is the length of the longest source."""
-    return f"{time}  {source:{width}}  {text}".rstrip()
+def format_row(time: str, source: str, source_width: int, text: str) -> str:
+    """Format a line of a merged list. ``source_width`` is the length of the longest source."""
+    return f"{time}  {source:{source_width}}  {text}".rstrip()

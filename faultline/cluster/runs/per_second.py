@@ -13,7 +13,10 @@ from itertools import accumulate, pairwise
 from statistics import median
 from typing import Any
 
+#: One measurement by a host. See `Sample` in wc/protocol/replies.py for its keys.
 Row = dict[str, Any]
+#: One row of samples.csv, by column. A value that was not measured is None.
+TableRow = dict[str, float | None]
 #: The number of values in each bucket. The key is the bucket's lower bound in microseconds, as in
 #: an HdrHistogram with two significant digits.
 Histogram = Mapping[str, int]
@@ -32,11 +35,15 @@ def rows_since(rows: Iterable[Row], start: float) -> list[Row]:
     The result begins with an extra row that holds the counters' initial values.
     """
     rows = sorted(rows, key=lambda row: float(row["at"]))  # a clock may have been set back
-    before = [{}, *(row for row in rows if row["at"] <= start)][-1]
-    return [before | {"at": start, "latency": {}}, *(row for row in rows if row["at"] > start)]
+    earlier = [row for row in rows if row["at"] <= start]
+    later = [row for row in rows if row["at"] > start]
+
+    last_before_start = earlier[-1] if earlier else {}
+    initial_row = last_before_start | {"at": start, "latency": {}}
+    return [initial_row, *later]
 
 
-def left(rows: Mapping[str, Sequence[Row]], at: float) -> int:
+def inputs_left(rows: Mapping[str, Sequence[Row]], at: float) -> int:
     """Return a lower bound on the number of inputs still to be counted at a given time.
 
     Each host's progress is read from the measurements just before and just after that time, and the
@@ -45,47 +52,56 @@ def left(rows: Mapping[str, Sequence[Row]], at: float) -> int:
     """
     total = 0
     for host_rows in rows.values():
-        times = [row["at"] for row in host_rows[1:-1]]
-        before = bisect_right(times, at)
-        near = (row for row in host_rows[before : before + 2])
-        settled = max(row.get("committed", 0) + row.get("shed", 0) for row in near)
-        total += max(0, host_rows[-1].get("due", 0) - settled)
+        # Leaving out the first and last row keeps both neighbors within the list.
+        inner_times = [row["at"] for row in host_rows[1:-1]]
+        index_before = bisect_right(inner_times, at)
+        neighbors = host_rows[index_before : index_before + 2]
+
+        finished = max(row.get("committed", 0) + row.get("shed", 0) for row in neighbors)
+        due_in_total = host_rows[-1].get("due", 0)
+        total += max(0, due_in_total - finished)
     return total
 
 
-class _Host:
+class _HostSeries:
     """One host's measurements (see `rows_since`), with methods to look them up by time."""
 
     def __init__(self, rows: Sequence[Row]) -> None:
         self._rows = rows
         self._times = [row["at"] for row in rows]
 
-    def counter(self, key: str, at: float) -> float:
+    def counter(self, name: str, at: float) -> float:
         """Return how much a counter has increased since the start of the run."""
-        return self._value(key, at) - float(self._rows[0].get(key, 0))
+        initial_value = float(self._rows[0].get(name, 0))
+        return self._interpolate(name, at, lambda row: row) - initial_value
 
-    def applied(self, at: float) -> dict[str, float]:
+    def applied_splits(self, at: float) -> dict[str, float]:
         """Return how many splits this host's replica had applied at the given time.
 
         The result is broken down by the host that queued the splits. It is empty if this host has
         no replica.
         """
+        origins = _applied_by_origin(self._rows[-1])
+        return {origin: self._interpolate(origin, at, _applied_by_origin) for origin in origins}
 
-        def splits(row: Row) -> dict[str, int]:
-            return row.get("replica", {}).get("applied", {})  # type: ignore[no-any-return]
+    def _interpolate(
+        self, name: str, at: float, counters_of: Callable[[Row], Mapping[str, float]]
+    ) -> float:
+        """Estimate a counter's value at a given time from the measurements on either side of it.
 
-        return {origin: self._value(origin, at, splits) for origin in splits(self._rows[-1])}
-
-    def _value(self, key: str, at: float, within: Callable[[Row], Row] = lambda row: row) -> float:
+        ``counters_of`` returns the part of a row that contains the counter.
+        """
         index = min(bisect_left(self._times, at, lo=1), len(self._rows) - 1)
-        before, row = self._rows[index - 1], self._rows[index]
-        share = 1.0 if at >= row["at"] else (at - before["at"]) / (row["at"] - before["at"])
-        first, last = within(before).get(key, 0), within(row).get(key, 0)
-        return float(first + share * (last - first))
+        earlier = self._rows[index - 1]
+        later = self._rows[index]
+        if at >= later["at"]:
+            fraction = 1.0
+        else:
+            fraction = (at - earlier["at"]) / (later["at"] - earlier["at"])
 
-    def until(self, at: float) -> int:
-        """Return how many rows had been recorded by the given time, with a tolerance of 0.5 s."""
-        return bisect_right(self._times, at + 0.5)
+        earlier_value = counters_of(earlier).get(name, 0)
+        later_value = counters_of(later).get(name, 0)
+        return float(earlier_value + fraction * (later_value - earlier_value))
 
     def latest(self, at: float) -> Row:
         """Return the most recent row as of the given time, or the first row if there was none yet.
@@ -94,25 +110,45 @@ class _Host:
         """
         return self._rows[max(1, bisect_right(self._times, at) - 1)]
 
-    def speeds(self, at: float) -> dict[str, float | None]:
-        """Return each worker's median throughput around the given time.
+    def worker_speeds(self, at: float) -> dict[str, float | None]:
+        """Return each worker's median throughput around the given time. See `_median_speed`."""
+        first = self._rows_recorded_by(at - SPEED_SECONDS / 2)
+        end = self._rows_recorded_by(at + SPEED_SECONDS / 2)
+        rows = self._rows[first:end]
 
-        Throughput is in bytes per second and excludes idle time.
-        """
-        rows = self._rows[self.until(at - SPEED_SECONDS / 2) : self.until(at + SPEED_SECONDS / 2)]
-        speeds = {}
-        for name in self._rows[-1].get("work", ()):
-            work = pairwise(row.get("work", {}).get(name, (0, 0)) for row in rows)
-            each = [(b[0] - a[0]) / (b[1] - a[1]) for a, b in work if b[1] > a[1]]
-            speeds[name] = median(each) if each else None
-        return speeds
+        workers = self._rows[-1].get("work", ())
+        return {worker: _median_speed(worker, rows) for worker in workers}
 
-    def latencies(self, after: float, at: float, part: str) -> Iterable[Histogram]:
-        rows = self._rows[max(1, self.until(after)) : self.until(at)]
-        return (row.get("latency", {}).get(part, {}) for row in rows)
+    def latencies(self, since: float, until: float, stage: str) -> list[Histogram]:
+        """Return the latency histograms of one stage that were recorded between two times."""
+        first = max(1, self._rows_recorded_by(since))
+        end = self._rows_recorded_by(until)
+        return [row.get("latency", {}).get(stage, {}) for row in self._rows[first:end]]
+
+    def _rows_recorded_by(self, at: float) -> int:
+        """Return how many rows had been recorded by the given time, with a tolerance of 0.5 s."""
+        return bisect_right(self._times, at + 0.5)
 
 
-def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
+def _applied_by_origin(row: Row) -> dict[str, int]:
+    applied: dict[str, int] = row.get("replica", {}).get("applied", {})
+    return applied
+
+
+def _median_speed(worker: str, rows: Sequence[Row]) -> float | None:
+    """Return a worker's median throughput while it was busy, in bytes per second.
+
+    The result is None if the worker was idle throughout.
+    """
+    totals = [row.get("work", {}).get(worker, (0, 0)) for row in rows]
+    speeds = []
+    for (old_bytes, old_seconds), (new_bytes, new_seconds) in pairwise(totals):
+        if new_seconds > old_seconds:
+            speeds.append((new_bytes - old_bytes) / (new_seconds - old_seconds))
+    return median(speeds) if speeds else None
+
+
+def seconds(rows: Mapping[str, Sequence[Row]]) -> list[TableRow]:
     """Build the samples.csv table, with one row per second, from each host's `rows_since`.
 
     - "second": the end of the interval, relative to the start of the run. The last interval may be
@@ -125,61 +161,124 @@ def seconds(rows: Mapping[str, Sequence[Row]]) -> list[dict[str, float | None]]:
 
     Values that were not measured are None.
     """
-    hosts = {name: _Host(host_rows) for name, host_rows in rows.items() if len(host_rows) > 1}
+    hosts = {name: _HostSeries(series) for name, series in rows.items() if len(series) > 1}
     if not hosts:
         return []
+
     start = min(rows[name][0]["at"] for name in hosts)
     length = max(rows[name][-1]["at"] for name in hosts) - start
-    table, after, before = [], start, dict.fromkeys(COUNTERS, 0.0)
-    for second in [*map(float, range(1, max(1, round(length)))), length]:
+    whole_seconds = [float(second) for second in range(1, round(length))]
+
+    table = []
+    previous_at = start
+    previous_totals = dict.fromkeys(COUNTERS, 0.0)
+    for second in [*whole_seconds, length]:
         at = start + second
-        total = {key: sum(host.counter(key, at) for host in hosts.values()) for key in COUNTERS}
-        # Counters can go backward when a replica loses data, so clamp the rates at zero.
-        rate = {key: max(0.0, total[key] - before[key]) / (at - after) for key in COUNTERS}
-        latest = {name: host.latest(at) for name, host in hosts.items()}
-        memory = [one.get("memory", {}) for one in latest.values()]
-        latency = {
-            part: merged(h for host in hosts.values() for h in host.latencies(after, at, part))
-            for part in ("total", *PARTS)
-        }
-        row = {
-            "second": second,
-            "in": rate["injected"],
-            "out": rate["committed"],
-            "shed": rate["shed"],
-            "bytes": rate["bytes"],
-            "lag": total["due"] - total["committed"] - total["shed"],
-            "oldest": max(one.get("oldest") or 0.0 for one in latest.values()),
-            "workers": sum(len(one.get("workers", ())) for one in latest.values()),
-            "driver_memory": sum(one.get("driver", 0) for one in memory),
-            "workers_memory": sum(one.get("workers", 0) for one in memory),
-            **latency_columns(latency["total"]),
-            **{f"{part}_p99_ms": percentile(latency[part], 99.0) for part in PARTS},
-            **_missing_splits({name: host.applied(at) for name, host in hosts.items()}),
-            **{f"redis_{n}": (r.get("redis") or {}).get("memory") for n, r in latest.items()},
-        }
-        for name, host in hosts.items():
-            row |= {f"speed_{name}/{worker}": speed for worker, speed in host.speeds(at).items()}
-        table.append(row)
-        after, before = at, total
+        totals = _counter_totals(hosts, at)
+        table.append(
+            {
+                "second": second,
+                **_flow_columns(previous_totals, totals, seconds=at - previous_at),
+                **_process_columns(hosts, at),
+                **_stage_latency_columns(hosts, previous_at, at),
+                **_missing_split_columns(hosts, at),
+                **_redis_memory_columns(hosts, at),
+                **_worker_speed_columns(hosts, at),
+            }
+        )
+        previous_at = at
+        previous_totals = totals
     return table
 
 
-def _missing_splits(applied: Mapping[str, Mapping[str, float]]) -> dict[str, float | None]:
-    """Return how many splits each replica is missing compared with the most complete replica."""
-    origins = {origin for splits in applied.values() for origin in splits}
-    maximum = {o: max(splits.get(o, 0) for splits in applied.values()) for o in origins}
+def _counter_totals(hosts: Mapping[str, _HostSeries], at: float) -> dict[str, float]:
+    return {name: sum(host.counter(name, at) for host in hosts.values()) for name in COUNTERS}
+
+
+def _flow_columns(
+    previous_totals: Mapping[str, float], totals: Mapping[str, float], seconds: float
+) -> TableRow:
+    """Return the rates during an interval, and the backlog at the end of it."""
+
+    def rate(counter: str) -> float:
+        # Counters can go backward when a replica loses data, so clamp the rates at zero.
+        return max(0.0, totals[counter] - previous_totals[counter]) / seconds
+
     return {
-        f"lacks_{name}": round(sum(maximum[o] - splits[o] for o in splits)) if splits else None
-        for name, splits in applied.items()
+        "in": rate("injected"),
+        "out": rate("committed"),
+        "shed": rate("shed"),
+        "bytes": rate("bytes"),
+        "lag": totals["due"] - totals["committed"] - totals["shed"],
     }
 
 
+def _process_columns(hosts: Mapping[str, _HostSeries], at: float) -> TableRow:
+    """Return the oldest input's age, the number of workers, and the processes' memory usage."""
+    latest_rows = [host.latest(at) for host in hosts.values()]
+    memory_usages = [row.get("memory", {}) for row in latest_rows]
+
+    oldest_input_age = max(row.get("oldest") or 0.0 for row in latest_rows)
+    return {
+        "oldest": oldest_input_age,
+        "workers": sum(len(row.get("workers", ())) for row in latest_rows),
+        "driver_memory": sum(usage.get("driver", 0) for usage in memory_usages),
+        "workers_memory": sum(usage.get("workers", 0) for usage in memory_usages),
+    }
+
+
+def _stage_latency_columns(
+    hosts: Mapping[str, _HostSeries], since: float, until: float
+) -> TableRow:
+    """Return the percentiles of the total latency during an interval, and each stage's p99."""
+
+    def histogram_of(stage: str) -> Histogram:
+        histograms = []
+        for host in hosts.values():
+            histograms += host.latencies(since, until, stage)
+        return merged(histograms)
+
+    columns = latency_columns(histogram_of("total"))
+    for stage in PARTS:
+        columns[f"{stage}_p99_ms"] = percentile(histogram_of(stage), 99.0)
+    return columns
+
+
+def _missing_split_columns(hosts: Mapping[str, _HostSeries], at: float) -> TableRow:
+    """Return how many splits each replica is missing compared with the most complete replica."""
+    applied_by_host = {name: host.applied_splits(at) for name, host in hosts.items()}
+
+    def most_applied(origin: str) -> float:
+        return max(applied.get(origin, 0) for applied in applied_by_host.values())
+
+    columns: TableRow = {}
+    for name, applied in applied_by_host.items():
+        missing = sum(most_applied(origin) - splits for origin, splits in applied.items())
+        columns[f"lacks_{name}"] = round(missing) if applied else None
+    return columns
+
+
+def _redis_memory_columns(hosts: Mapping[str, _HostSeries], at: float) -> TableRow:
+    columns: TableRow = {}
+    for name, host in hosts.items():
+        redis = host.latest(at).get("redis") or {}
+        columns[f"redis_{name}"] = redis.get("memory")
+    return columns
+
+
+def _worker_speed_columns(hosts: Mapping[str, _HostSeries], at: float) -> TableRow:
+    columns: TableRow = {}
+    for name, host in hosts.items():
+        for worker, speed in host.worker_speeds(at).items():
+            columns[f"speed_{name}/{worker}"] = speed
+    return columns
+
+
 def merged(histograms: Iterable[Histogram]) -> Counter[str]:
-    whole: Counter[str] = Counter()
+    total: Counter[str] = Counter()
     for histogram in histograms:
-        whole.update(histogram)
-    return whole
+        total.update(histogram)
+    return total
 
 
 def percentile(histogram: Histogram, share: float) -> float | None:
@@ -188,23 +287,38 @@ def percentile(histogram: Histogram, share: float) -> float | None:
 
 
 def percentiles(histogram: Histogram, shares: Iterable[float]) -> list[float | None]:
-    """Return several percentiles, giving the same results as HdrHistogram ten times faster."""
+    """Return several latency percentiles in milliseconds. ``shares`` are between 0 and 100.
+
+    This gives the same results as HdrHistogram, ten times faster.
+    """
     if not histogram:
         return [None for _ in shares]
-    counts = sorted((int(value), count) for value, count in histogram.items())
-    until = list(accumulate(count for _, count in counts))
-    ranks = (max(1, int(share / 100 * until[-1] + 0.5)) for share in shares)
-    return [counts[bisect_left(until, rank)][0] / 1000 for rank in ranks]
+
+    buckets = sorted((int(microseconds), count) for microseconds, count in histogram.items())
+    cumulative_counts = list(accumulate(count for _, count in buckets))
+    total_count = cumulative_counts[-1]
+
+    milliseconds: list[float | None] = []
+    for share in shares:
+        rank = max(1, int(share / 100 * total_count + 0.5))
+        microseconds, _ = buckets[bisect_left(cumulative_counts, rank)]
+        milliseconds.append(microseconds / 1000)
+    return milliseconds
 
 
-def latency_columns(histogram: Histogram) -> dict[str, float | None]:
+def latency_columns(histogram: Histogram) -> TableRow:
     """Return the latency columns of samples.csv, such as "p99_ms"."""
     values = percentiles(histogram, PERCENTILES.values())
     return {f"{name}_ms": value for name, value in zip(PERCENTILES, values, strict=True)}
 
 
 def csv_text(table: Sequence[Mapping[str, float | None]]) -> str:
-    lines = [",".join(table[0])] if table else []
+    """Format a table as CSV with a header. Values that were not measured are left blank."""
+    if not table:
+        return ""
+
+    lines = [",".join(table[0].keys())]
     for row in table:
-        lines.append(",".join("" if value is None else f"{value:.10g}" for value in row.values()))
-    return "".join(f"{line}\n" for line in lines)
+        cells = ["" if value is None else f"{value:.10g}" for value in row.values()]
+        lines.append(",".join(cells))
+    return "\n".join(lines) + "\n"

@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from faultline_common.files import file_locks
 from faultline_common.reporting.exit_codes import CommandError
@@ -24,12 +24,14 @@ from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
 from provision.user_files import acting_as_owner
 
-RUN, SHED, VERDICT, HISTORY = "run.json", "shed.csv", "verdict.json", "history.jsonl"
+RUN = "run.json"
+SHED = "shed.csv"
+VERDICT = "verdict.json"
+HISTORY = "history.jsonl"
+EVENTS = "events.jsonl"
+SAMPLES = "samples.csv"
 LATEST = "latest"
-NO_RUNS_HINT = (
-    "Runs are recorded by `fab start-job` and `fab record-history`. To plot a job that ran in the "
-    "background, run `fab timeline --job NAME`."
-)
+_TEMPORARY_LINK_PREFIX = f".{LATEST}."
 
 
 @dataclass(frozen=True)
@@ -45,17 +47,40 @@ class Run:
     @classmethod
     def load(cls, path: Path) -> Run | None:
         """Return the run in a directory, or None if it does not contain a complete run."""
-        facts = _json(path / RUN)
-        return cls(path, facts) if "faultline" in facts.get("versions", {}) else None
+        facts = _read_json_object(path / RUN)
+        is_ours = "faultline" in facts.get("versions", {})
+        return cls(path, facts) if is_ours else None
 
     @property
     def name(self) -> str:
         return self.path.name
 
     @property
+    def subject(self) -> str:
+        """The name of the job or history that was recorded."""
+        return str(self.facts["name"])
+
+    @property
+    def kind(self) -> str:
+        """What was recorded: "job", "stream", "chaos" or "history"."""
+        return str(self.facts["kind"])
+
+    @property
+    def start(self) -> float:
+        """When the run started, as a Unix time."""
+        start: float = self.facts["start"]
+        return start
+
+    @property
+    def end(self) -> float:
+        """When the run ended, as a Unix time."""
+        end: float = self.facts["end"]
+        return end
+
+    @property
     def saved_verdict(self) -> dict[str, Any]:
         """The contents of verdict.json, or {} if the run has not been verified."""
-        return _json(self.path / VERDICT)
+        return _read_json_object(self.path / VERDICT)
 
     @property
     def verdict(self) -> str:
@@ -73,17 +98,21 @@ class Run:
 
         This list does not include warnings about missing measurements.
         """
-        texts = []
-        if not self.facts.get("ended", True):
-            texts.append("recorded while still running")
-        elif not self.facts.get("figures", {}).get("complete", True):
+        warnings = []
+        has_ended = self.facts.get("ended", True)
+        is_complete = self.facts.get("figures", {}).get("complete", True)
+        if not has_ended:
+            warnings.append("recorded while still running")
+        elif not is_complete:
             is_solution = "unit" in self.facts
-            texts.append("counts not exact" if is_solution else "not all splits were counted")
+            warnings.append("counts not exact" if is_solution else "not all splits were counted")
+
         verdict = self.saved_verdict
         if caveat := verdict.get("caveat"):
-            texts.append(caveat)
-        without = verdict.get("without")
-        return texts + ([f"{', '.join(without)} not verified"] if without else [])
+            warnings.append(caveat)
+        if unverified := verdict.get("without"):
+            warnings.append(f"{', '.join(unverified)} not verified")
+        return warnings
 
     def is_of(self, created: float) -> bool:
         """Return True if this is a run of the job that was created at the given time.
@@ -95,8 +124,11 @@ class Run:
     def has_revision(self, revision: int) -> bool:
         """Return True if the given revision was the job's latest when the run was recorded."""
         figures = self.facts.get("figures", {})
+        if "revision" in figures:
+            return bool(figures["revision"] == revision)
+
         # Older versions only recorded whether the job had been revised.
-        return bool(figures.get("revision", revision if figures.get("revised") else 0) == revision)
+        return bool(figures.get("revised")) or revision == 0
 
     @property
     def size(self) -> int:
@@ -108,7 +140,7 @@ class Run:
         return size
 
 
-def _json(path: Path) -> dict[str, Any]:
+def _read_json_object(path: Path) -> dict[str, Any]:
     """Read a JSON object from a file. Return {} if the file is missing or malformed."""
     try:
         content = json.loads(path.read_text())
@@ -127,13 +159,26 @@ def folder_name(name: str, start: float) -> str:
     return f"{name}-{time.strftime('%Y%m%d-%H%M%S', time.localtime(start))}"
 
 
+class _FileVersion(NamedTuple):
+    """The properties of a file that change when it is rewritten."""
+
+    inode: int
+    changed_ns: int
+    size: int
+
+
+class _CachedRun(NamedTuple):
+    version: _FileVersion
+    run: Run | None
+
+
 class RunFolders:
     """Manages the runs stored in a directory. Methods raise RunError on failure."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         #: Recording a run lists the runs four times, so they are cached by name and file version.
-        self._loaded: dict[str, tuple[tuple[int, ...], Run | None]] = {}
+        self._cache: dict[str, _CachedRun] = {}
 
     @contextmanager
     def as_owner(self) -> Iterator[None]:
@@ -147,52 +192,74 @@ class RunFolders:
 
     def all(self) -> list[Run]:
         """Return all runs, newest first."""
+        runs = []
         with self.as_owner():
-            paths = [path for path in self.path.glob("*") if not path.is_symlink()]
-            # Another process's temporary link can disappear and reappear while we look at it.
-            paths = [path for path in paths if not path.name.startswith(f".{LATEST}.")]
-            runs = [run for path in paths if (run := self._load(path))]
-        return sorted(runs, key=lambda run: float(run.facts["start"]), reverse=True)
+            for path in self.path.glob("*"):
+                # Another process's temporary link can disappear and reappear while we look at it.
+                is_link = path.is_symlink() or path.name.startswith(_TEMPORARY_LINK_PREFIX)
+                if not is_link and (run := self._load(path)):
+                    runs.append(run)
+        return sorted(runs, key=lambda run: float(run.start), reverse=True)
 
     def _load(self, path: Path) -> Run | None:
+        """Like `Run.load`, but only parse run.json again if it has changed."""
         try:
             status = os.stat(f"{path}/{RUN}")
         except (FileNotFoundError, NotADirectoryError):
             return None
-        version = status.st_ino, status.st_ctime_ns, status.st_size
-        if path.name not in self._loaded or self._loaded[path.name][0] != version:
-            self._loaded[path.name] = version, Run.load(path)
-        return self._loaded[path.name][1]
+
+        version = _FileVersion(status.st_ino, status.st_ctime_ns, status.st_size)
+        cached = self._cache.get(path.name)
+        if cached is None or cached.version != version:
+            cached = _CachedRun(version, Run.load(path))
+            self._cache[path.name] = cached
+        return cached.run
 
     def latest_of(self, cluster: str, jobs: Callable[[str], object]) -> Run | None:
         """Return the cluster's latest run whose job name satisfies the predicate ``jobs``."""
-        of_cluster = (run for run in self.all() if run.facts["cluster"] == cluster)
-        return next((run for run in of_cluster if jobs(run.facts["name"])), None)
+        for run in self.all():
+            if run.facts["cluster"] == cluster and jobs(run.subject):
+                return run
+        return None
 
     def find(self, name: str) -> Run:
         """Find a run in this directory. "latest" selects the most recently started run."""
-        runs, folder_name = self.all(), os.path.basename(os.path.normpath(name))
+        runs = self.all()
         if not runs:
-            raise RunError(f"There are no runs in {self.path.absolute()} yet. {NO_RUNS_HINT}")
+            raise RunError(self.no_runs_message())
+
+        wanted = os.path.basename(os.path.normpath(name))
+        if wanted == LATEST:
+            return runs[0]
         for run in runs:
-            if folder_name in (run.name, LATEST):
+            if run.name == wanted:
                 return run
-        hint = nearest(folder_name, (run.name for run in runs))
+
+        hint = nearest(wanted, (run.name for run in runs))
         raise RunError(f"There is no run {name!r}. {hint}")
+
+    def no_runs_message(self) -> str:
+        return (
+            f"There are no runs in {self.path.absolute()} yet. Runs are recorded by `fab start-job`"
+            " and `fab record-history`. To plot a job that ran in the background, run"
+            " `fab timeline --job NAME`."
+        )
 
     def write(self, name: str, files: Mapping[str, str | bytes]) -> Path:
         """Write files to a run's directory, in the given order."""
         path = self.path / name
         with self.as_owner():
             self.path.mkdir(parents=True, exist_ok=True)
+
         # The run's directory may have a different owner. The lock keeps it from being pruned.
         with self._lock(), RunFolders(path).as_owner():
             if RUN in files:  # otherwise, this could recreate part of a pruned run
                 path.mkdir(exist_ok=True)
-            for file, content in files.items():
-                unfinished = path / f".{file}.{os.getpid()}"
-                unfinished.write_bytes(content.encode() if isinstance(content, str) else content)
-                unfinished.replace(path / file)
+            for file_name, content in files.items():
+                data = content.encode() if isinstance(content, str) else content
+                temporary = path / f".{file_name}.{os.getpid()}"
+                temporary.write_bytes(data)
+                temporary.replace(path / file_name)
         return path
 
     def add(self, facts: dict[str, Any], files: Mapping[str, str], keep: int) -> Path:
@@ -200,13 +267,17 @@ class RunFolders:
         name = folder_name(facts["name"], facts["start"])
         # A revision can begin in the same second as the run before it.
         if facts["kind"] == "history" or facts.get("figures", {}).get("revised"):
-            name = self._claim(name, facts["start"])
+            name = self._reserve_directory(name, facts["start"])
+
         path = self.write(name, {**files, RUN: json.dumps(facts, indent=1)})
         self.prune(path, keep)
         return path
 
-    def _claim(self, name: str, start: float) -> str:
-        """Reserve a directory, numbering its name if another run started in the same second."""
+    def _reserve_directory(self, name: str, start: float) -> str:
+        """Create a run's directory and return its name.
+
+        The name gets a number if another run started in the same second.
+        """
         with self.as_owner():
             self.path.mkdir(parents=True, exist_ok=True)
             for number in count(1):
@@ -214,7 +285,9 @@ class RunFolders:
                 with suppress(FileExistsError):
                     path.mkdir()
                     break
-                if (run := Run.load(path)) and run.facts["start"] == start:
+
+                existing_run = Run.load(path)
+                if existing_run and existing_run.start == start:
                     break  # the same history is being recorded again
         return path.name
 
@@ -244,17 +317,17 @@ class RunFolders:
         On file systems that do not support locking, this always yields True.
         """
         with self.as_owner():
-            folder = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
+            descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            is_free = True
+            is_acquired = True
             with suppress(OSError):
                 if exclusive:
-                    is_free = file_locks.try_lock(folder)
+                    is_acquired = file_locks.try_lock(descriptor)
                 else:
-                    file_locks.lock(folder, shared=True)
-            yield is_free
+                    file_locks.lock(descriptor, shared=True)
+            yield is_acquired
         finally:
-            os.close(folder)
+            os.close(descriptor)
 
     def prune(self, written: Path | None = None, keep: int = 0) -> None:
         """Delete all but the newest ``keep`` runs, and update the `latest` symlink.
@@ -262,26 +335,35 @@ class RunFolders:
         The newly recorded run (``written``) is always kept, as are runs with an invalid verdict.
         Nothing is deleted if ``keep`` is 0 or if another command is using the directory.
         """
-        with self._lock(exclusive=True) as is_free, self.as_owner():
-            if keep and is_free:
-                for run in [run for run in self.all() if run.path != written][keep - 1 :]:
+        with self._lock(exclusive=True) as is_acquired, self.as_owner():
+            if keep and is_acquired:
+                other_runs = [run for run in self.all() if run.path != written]
+                surplus_runs = other_runs[keep - 1 :]  # the new run takes one of the places
+                for run in surplus_runs:
                     if run.verdict != "invalid":
                         shutil.rmtree(run.path)
             self._link_latest()
 
     def _link_latest(self) -> None:
         """Point `latest` at the newest run, repeating if another process changes the runs."""
-        link, new_link = self.path / LATEST, self.path / f".{LATEST}.{os.getpid()}"
+        link = self.path / LATEST
         if link.exists() and not link.is_symlink():
             return  # do not overwrite a user's file
-        linked = None
-        while (newest := next((run.name for run in self.all()), "")) != linked:
-            if newest:
-                new_link.symlink_to(newest)
-                new_link.replace(link)
+
+        temporary_link = self.path / f"{_TEMPORARY_LINK_PREFIX}{os.getpid()}"
+        linked_name = None
+        while (newest_name := self._newest_name()) != linked_name:
+            if newest_name:
+                temporary_link.symlink_to(newest_name)
+                temporary_link.replace(link)
             else:
                 link.unlink(missing_ok=True)
-            linked = newest
+            linked_name = newest_name
+
+    def _newest_name(self) -> str:
+        """Return the name of the newest run, or an empty string if there are no runs."""
+        runs = self.all()
+        return runs[0].name if runs else ""
 
 
 def find_run(name: str, open_inventory: Callable[[], Inventory]) -> Run:
@@ -290,13 +372,16 @@ def find_run(name: str, open_inventory: Callable[[], Inventory]) -> Run:
     A path does not need an inventory. A plain name is looked up in the inventory's runs first, and
     then in the current directory.
     """
-    if "/" in name.rstrip("/") or name.rstrip("/") == ".":
+    trimmed = name.rstrip("/")
+    is_path = "/" in trimmed or trimmed == "."
+    if is_path:
         if run := _run_at(name):
             return run
         raise RunError(
             f"{name} is not a run directory. Specify a directory that contains a run.json file,"
             " or a name from `fab runs`."
         )
+
     try:
         return RunFolders(open_inventory().runs.folder).find(name)
     except RunError:

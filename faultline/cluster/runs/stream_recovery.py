@@ -7,22 +7,52 @@ oldest file in flight, whichever is greater.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
+from itertools import zip_longest
 from statistics import median
-from typing import Any
+from typing import Any, NamedTuple
 
-from faultline.cluster.runs.events import Event
+from faultline.cluster.runs.events import Event, end_of, is_fault
 from faultline_common.reporting.formats import format_duration
 
-#: The baseline is the median latency over the BEFORE seconds preceding a fault. The stream has
-#: recovered once latency stays within LIMIT times the baseline for QUIET seconds.
-BEFORE, QUIET, LIMIT = 10, 3, 3.0
+#: The baseline is the median latency over this many seconds before a fault.
+BASELINE_SECONDS = 10
+#: Latency is normal if it is at most this many times the baseline.
+NORMAL_FACTOR = 3.0
+#: The stream has recovered once its latency stays normal for this many seconds.
+QUIET_SECONDS = 3
+#: Faults of the same kind that start within this many seconds of each other count as one.
+MERGE_SECONDS = 1
+
+
+class _Second(NamedTuple):
+    """One second of a run. ``end`` is in seconds since the start of the run."""
+
+    end: float
+    latency_ms: float
+
+
+class _Fault(NamedTuple):
+    """A fault on one or more hosts. The times are in seconds since the start of the run."""
+
+    at: float
+    until: float
+    text: str
+
+
+class _Recovery(NamedTuple):
+    """How a fault affected latency. See `recoveries` for the fields."""
+
+    before_ms: float
+    peak_ms: float
+    seconds: float | None
 
 
 def recoveries(
     table: Sequence[Mapping[str, float | None]], events: Sequence[Event], start: float
 ) -> list[dict[str, Any]]:
-    """Measure the recovery from each fault, given a table from `seconds.seconds`.
+    """Measure the recovery from each fault, given a table from `per_second.seconds`.
 
     Each result contains:
 
@@ -32,64 +62,96 @@ def recoveries(
     - "seconds": the time from healing to recovery, or None if the stream did not recover before the
       next fault or the end of the run.
 
-    Faults of the same kind that start within a second of each other are merged. Faults before the
-    first commit are ignored.
+    Faults before the first commit are ignored.
     """
-    latencies = [(float(row["second"] or 0), _latency(row)) for row in table]
-    faults = _faults(events, start)
-    result = []
-    for fault, following in zip(faults, [*faults[1:], None], strict=False):
-        at, until = fault["at"], fault["until"]
-        before = [latency for end, latency in latencies if end <= at][-BEFORE:]
-        later = [(end, latency) for end, latency in latencies if end > at]
-        after = [row for row in later if following is None or row[0] <= following["at"]]
-        if not any(before) or not later:
-            continue
-        usual = median(before)
-        slow = [latency > LIMIT * usual for _, latency in after]
-        seconds, judged = None, len(after)
-        for index, (end, _) in enumerate(after):
-            if end > until and not any(slow[index : index + QUIET]):
-                seconds = max(0.0, after[index - 1][0] - until) if index else 0.0
-                judged = index + QUIET
-                break
-        # Do not blame this fault for peaks that occur after the recovery.
-        rows = after[:judged] or later[:1]  # the next fault may start within the same second
-        peak = max(latency for _, latency in rows)
-        result.append({**fault, "before_ms": usual, "peak_ms": peak, "seconds": seconds})
-    return result
+    seconds = [_second_of(row) for row in table]
+    faults = _merged_faults(events, start)
+
+    results = []
+    for fault, next_fault in zip_longest(faults, faults[1:]):
+        next_fault_at = next_fault.at if next_fault else math.inf
+        if recovery := _measure_recovery(fault, seconds, next_fault_at):
+            results.append(fault._asdict() | recovery._asdict())
+    return results
 
 
-def _latency(row: Mapping[str, float | None]) -> float:
-    """Return the latency in milliseconds for one second of the run."""
-    return max(row["p99_ms"] or 0.0, 1000 * (row["oldest"] or 0.0))
+def _second_of(row: Mapping[str, float | None]) -> _Second:
+    p99_ms = row["p99_ms"] or 0.0
+    oldest_file_ms = 1000 * (row["oldest"] or 0.0)
+    return _Second(end=float(row["second"] or 0), latency_ms=max(p99_ms, oldest_file_ms))
 
 
-def _faults(events: Sequence[Event], start: float) -> list[dict[str, Any]]:
-    faults: list[dict[str, Any]] = []
-    kind, latest = "", 0.0
-    for event in events:
-        if "id" not in event:  # a consequence, such as a restart, rather than a fault
-            continue
-        at, until = event["at"] - start, (event["until"] or event["at"]) - start
+def _merged_faults(events: Sequence[Event], start: float) -> list[_Fault]:
+    """Return a run's faults, merging those of the same kind that start at about the same time."""
+    faults: list[_Fault] = []
+    previous_kind = ""
+    previous_at = 0.0
+    for event in filter(is_fault, events):
+        at = event["at"] - start
+        until = end_of(event) - start
         text = f"{event['host']} {event['text']}"
-        if faults and event["kind"] == kind and at <= latest + 1:
-            faults[-1]["until"] = max(faults[-1]["until"], until)
-            faults[-1]["text"] += f", {text}"
+
+        if faults and event["kind"] == previous_kind and at <= previous_at + MERGE_SECONDS:
+            earlier = faults[-1]
+            faults[-1] = _Fault(earlier.at, max(earlier.until, until), f"{earlier.text}, {text}")
         else:
-            faults.append({"at": at, "until": until, "text": text})
-        kind, latest = event["kind"], at
+            faults.append(_Fault(at, until, text))
+
+        previous_kind = event["kind"]
+        previous_at = at
     return faults
 
 
+def _measure_recovery(
+    fault: _Fault, seconds: Sequence[_Second], next_fault_at: float
+) -> _Recovery | None:
+    """Measure a fault's effect on latency. Return None without measurements on both sides of it."""
+    latencies_before = [second.latency_ms for second in seconds if second.end <= fault.at]
+    baseline_latencies = latencies_before[-BASELINE_SECONDS:]
+    later_seconds = [second for second in seconds if second.end > fault.at]
+    if not any(baseline_latencies) or not later_seconds:
+        return None
+
+    baseline_ms = median(baseline_latencies)
+    affected = [second for second in later_seconds if second.end <= next_fault_at]
+    if not affected:  # the next fault started within the same second
+        return _Recovery(baseline_ms, peak_ms=later_seconds[0].latency_ms, seconds=None)
+
+    recovery_seconds = None
+    quiet_index = _start_of_quiet_period(affected, fault.until, NORMAL_FACTOR * baseline_ms)
+    if quiet_index is not None:
+        recovered_at = affected[quiet_index - 1].end if quiet_index else fault.until
+        recovery_seconds = max(0.0, recovered_at - fault.until)
+        # Do not blame this fault for peaks that occur after the recovery.
+        affected = affected[: quiet_index + QUIET_SECONDS]
+
+    peak_ms = max(second.latency_ms for second in affected)
+    return _Recovery(baseline_ms, peak_ms, recovery_seconds)
+
+
+def _start_of_quiet_period(
+    seconds: Sequence[_Second], healed_at: float, limit_ms: float
+) -> int | None:
+    """Return the index of the first second after healing from which latency stays normal."""
+    is_slow = [second.latency_ms > limit_ms for second in seconds]
+    for index, second in enumerate(seconds):
+        if second.end > healed_at and not any(is_slow[index : index + QUIET_SECONDS]):
+            return index
+    return None
+
+
 def line(recovery: Mapping[str, Any]) -> str:
-    """Return a one-line summary of how the stream recovered from a fault."""
-    if recovery["peak_ms"] <= LIMIT * recovery["before_ms"]:
-        return f"{recovery['text']}: latency stayed normal (peak {recovery['peak_ms']:,.0f} ms)"
-    before, peak = (f"{recovery[key]:,.0f} ms" for key in ("before_ms", "peak_ms"))
-    text = f"{recovery['text']}: latency rose from {before} to {peak}"
+    """Return a one-line summary of one of the results of `recoveries`."""
+    fault = recovery["text"]
+    baseline_ms = recovery["before_ms"]
+    peak_ms = recovery["peak_ms"]
+    if peak_ms <= NORMAL_FACTOR * baseline_ms:
+        return f"{fault}: latency stayed normal (peak {peak_ms:,.0f} ms)"
+
     if recovery["seconds"] is None:
-        return f"{text}, no recovery observed"
-    if recovery["seconds"] < 1:  # measurements are one second apart
-        return f"{text}, recovered within a second"
-    return f"{text}, recovered after {format_duration(recovery['seconds'])}"
+        outcome = "no recovery observed"
+    elif recovery["seconds"] < 1:  # measurements are one second apart
+        outcome = "recovered within a second"
+    else:
+        outcome = f"recovered after {format_duration(recovery['seconds'])}"
+    return f"{fault}: latency rose from {baseline_ms:,.0f} ms to {peak_ms:,.0f} ms, {outcome}"

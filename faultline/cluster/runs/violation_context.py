@@ -1,31 +1,17 @@
-"""List what happened around a violation: the guilty operations, the faults and the log lines.
-
-The logs rarely fit, so their lines compete for the space. A line ranks higher if:
-
-- It is close to a guilty operation or a fault.
-- It mentions a guilty value, an election or an error.
-- Few similar lines, or lines from the same log, are shown already.
-
-A message that was also logged before the clients began counts as normal start-up output, even if it
-is a warning.
-"""
+"""List what happened around a violation: the guilty operations, the faults and the log lines."""
 
 from __future__ import annotations
 
 import math
-import re
-from bisect import bisect
-from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
-from itertools import groupby
+from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
 from typing import NamedTuple
 
 from faultline.cluster.faults.past_faults import describe_losses
-from faultline.cluster.runs.host_logs import EXITS
-from faultline.cluster.runs.log_lines import Line, continued, display_text, escaped, row, split_time
+from faultline.cluster.runs.log_excerpts import MAX_LINE_LENGTH, Excerpt, Window, choose_lines
+from faultline.cluster.runs.log_lines import escaped, format_row
 from faultline.cluster.runs.run_folders import Run, RunFolders
 from faultline.history.availability import AVAILABILITY
 from faultline.history.evidence import During, Evidence
@@ -33,290 +19,264 @@ from faultline.history.operation import OK, Operation, by_begin, grouped, shorte
 from faultline.history.verdict import INVALID
 from faultline_common.wording import plural
 
-#: The most rows in the list around a violation, and in the list of the last lines.
-ROWS, LAST_ROWS = 55, 20
-#: The most guilty operations, faults and notes in a list.
-OPERATIONS, FAULTS, NOTES = 10, 8, 3
+#: The maximum number of rows in the list around a violation.
+MAX_ROWS = 55
+#: The maximum number of log lines in the list for a failure without a violation.
+MAX_LAST_LINES = 20
+#: The maximum numbers of guilty operations, faults and notes in a list.
+MAX_OPERATIONS = 10
+MAX_FAULTS = 8
+MAX_NOTES = 3
 #: How far the list reaches before the first guilty operation, and after the last.
-BEFORE_SECONDS, AFTER_SECONDS = 5.0, 0.25
+BEFORE_SECONDS = 5.0
+AFTER_SECONDS = 0.25
 #: An operation that takes longer than this gets a second row for its end.
 LONG_SECONDS = 0.5
-#: A message that a log repeats more often than this is routine, and only samples of it are shown.
-REPEATS = 6
-#: How many start-up messages each log may show.
-START_UP_MESSAGES = 2
-#: Lines are cut after this many characters.
-WIDTH = 240
-#: A log of this size may have lost its beginning, because only the end of a log is saved.
-LARGE_BYTES = 1 << 20
-#: A log with no time this close to the list probably has a wrong clock or time zone.
-FAR_SECONDS = 1500
-GUILTY, FAULT = ">>>", "!"
-ELECTION = re.compile(
-    r"leader|(?<!s)elect|vot(e|ing)|candidate|follower|primary|master|promot|fail.?over"
-    r"|step\w* down",
-    re.IGNORECASE,
-)
-TROUBLE = re.compile(r"error|warn|fail|exception|cannot|\b(err|wrn)\b", re.IGNORECASE)
-DAMAGE = re.compile(r"checksum|corrupt|discard|fatal|panic|truncat|roll.*back", re.IGNORECASE)
-_WORD = re.compile(r"[\w-]+")
-#: A word that contains a digit, which usually varies between repeats of a message.
-_VARIABLE = re.compile(r"\b\w*\d\w*")
+#: A guilty value with fewer characters than this would match too many log lines.
+MIN_VALUE_LENGTH = 3
+GUILTY_MARK = ">>>"
+FAULT_MARK = "!"
 
 
-class Row(NamedTuple):
+class ListRow(NamedTuple):
+    """An operation, fault or log line in the list. ``at`` is a Unix time."""
+
     at: float
     source: str
     text: str
     mark: str = ""
 
 
-@dataclass
-class Window:
-    """The period that a list covers.
+class _Violation(NamedTuple):
+    """The facts about a violation that a saved verdict provides. All times are Unix times."""
 
-    ``points`` are the times that matter most, in order, and ``values`` are the guilty values. With
-    no points, the latest lines matter most. Times are shown in seconds since ``zero``.
-    """
+    #: The operations to show.
+    guilty: list[Operation]
+    #: How many other operations the verdict lists as guilty.
+    omitted_operations: int
+    #: All of the run's faults.
+    faults: Sequence[During]
 
-    zero: float
-    start: float
-    end: float
-    points: Sequence[float] = ()
-    values: frozenset[str] = frozenset()
-    notes: list[str] = field(default_factory=list)
+    @property
+    def start(self) -> float:
+        """The start of the period of interest, shortly before the first guilty operation."""
+        return self.guilty[0].began - BEFORE_SECONDS
 
-    def distance(self, at: float) -> float:
-        place = bisect(self.points, at)
-        return min(abs(at - point) for point in self.points[max(0, place - 1) : place + 1])
+    @property
+    def end(self) -> float:
+        return max(operation.ended for operation in self.guilty)
 
 
 def moment(run: Run) -> list[str]:
-    """Return the list for a saved run, or [] unless its history is invalid.
+    """Describe what happened around a saved run's violation, or return [] if it has none.
 
     Every *.log file in the run's directory is merged in. Raises RunError if one cannot be read.
     """
     with RunFolders(run.path).as_owner():
-        verdict = run.saved_verdict if run.verdict == INVALID else {}
-        if not (witness := [Operation(**one) for one in verdict.get("witness", ())]):
+        violation = _read_violation(run)
+        if violation is None:
             return []
-        faults = Evidence.of_json(verdict["evidence"]).faults if "evidence" in verdict else ()
-        zero, origin = run.facts["start"], "the first operation"
-        if run.facts["kind"] == "chaos":  # its history does not use Unix times, as the logs do
-            origin = "the start of the run"
-            witness = [replace(o, began=zero + o.began, ended=zero + o.ended) for o in witness]
-            faults = [f._replace(began=zero + f.began, ended=zero + (f.ended or 0)) for f in faults]
-        # The operations around an outage belong together, whatever their keys.
-        is_outage = AVAILABILITY in verdict or (witness[-1].error and len(witness) <= OPERATIONS)
-        guilty = witness if is_outage else _first_violation(witness)
-        start, end = guilty[0].began - BEFORE_SECONDS, max(one.ended for one in guilty)
-        faults = [one for one in faults if one.began <= end and (one.ended or end) >= start]
-        nearest = sorted(faults, key=lambda fault: _gap(fault, guilty))[:FAULTS]
-        rows = [*_fault_rows(nearest, zero, end + AFTER_SECONDS), *_guilty_rows(guilty, zero)]
-        rows += [one for one in losses(run) if start <= one.at <= end][:FAULTS]
-        points = sorted({*(one.at for one in rows), *(one.ended for one in guilty)})
-        window = Window(zero, min(start, points[0]), end + AFTER_SECONDS, points, _values(guilty))
-        lines, omitted = _log_rows(run.path.glob("*.log"), window, ROWS - len(rows))
-    counts = {
-        "log line": omitted,
-        "fault": len(faults) - len(nearest),
-        "other guilty operation": len(witness) - len(guilty),
+
+        faults = _faults_by_proximity(violation)
+        rows = _key_rows(run, violation, faults[:MAX_FAULTS])
+        window = _window_around(violation, rows, run.start)
+        excerpt = choose_lines(run.path.glob("*.log"), window, max_lines=MAX_ROWS - len(rows))
+
+    origin = "the start of the run" if run.kind == "chaos" else "the first operation"
+    legend = f"{GUILTY_MARK} marks the guilty operations"
+    omitted = {
+        "log line": excerpt.omitted,
+        "fault": len(faults[MAX_FAULTS:]),
+        "other guilty operation": violation.omitted_operations,
     }
-    left_out = ", ".join(plural(number, unit) for unit, number in counts.items() if number)
     return [
-        f"Around the violation, in seconds since {origin} ({GUILTY} marks the guilty operations):",
-        *_formatted([*rows, *lines], window),
-        *([f"Left out: {left_out}."] if left_out else []),
+        f"Around the violation, in seconds since {origin} ({legend}):",
+        *_format_list(rows, excerpt, run.start),
+        *_format_omissions(omitted),
         f"The full history and logs are in {run.path.absolute()}",
     ]
 
 
-def losses(run: Run) -> list[Row]:
+def last_lines(logs: Iterable[Path], zero: float, faults: Sequence[ListRow] = ()) -> list[str]:
+    """Return a short merged list of the most recent lines, for a failure without a violation.
+
+    Times are shown in seconds since the Unix time ``zero``.
+    """
+    window = Window(run_start=zero, start=-math.inf, end=math.inf)
+    excerpt = choose_lines(logs, window, MAX_LAST_LINES)
+    lines = _format_list(faults[-MAX_FAULTS:], excerpt, zero)
+    return lines + _format_omissions({"log line": excerpt.omitted})
+
+
+def losses(run: Run) -> list[ListRow]:
     """Return a row for each host on which a power cut discarded data."""
-    return [
-        Row(fault["began"], "fault", f"{fault['host']} {describe_losses(fault['lost'])}", FAULT)
-        for fault in run.facts.get("given", {}).get("faults", ())
-        if fault.get("lost", {}).get("files")
-    ]
+    rows = []
+    for fault in run.facts.get("given", {}).get("faults", ()):
+        if fault.get("lost", {}).get("files"):
+            text = f"{fault['host']} {describe_losses(fault['lost'])}"
+            rows.append(ListRow(fault["began"], "fault", text, FAULT_MARK))
+    return rows
 
 
-def last_lines(logs: Iterable[Path], zero: float, faults: Sequence[Row] = ()) -> list[str]:
-    """Return a short merged list of the most recent lines, for a failure without a violation."""
-    window = Window(zero, -math.inf, math.inf)
-    rows, omitted = _log_rows(logs, window, LAST_ROWS)
-    left_out = [f"Left out: {plural(omitted, 'log line')}."] if omitted else []
-    return [*_formatted([*faults[-FAULTS:], *rows], window), *left_out]
+def _read_violation(run: Run) -> _Violation | None:
+    """Return the violation in a run's verdict, or None if no operations prove one."""
+    if run.verdict != INVALID:
+        return None
+
+    verdict = run.saved_verdict
+    witness = [Operation(**fields) for fields in verdict.get("witness", ())]
+    if not witness:
+        return None
+
+    faults = Evidence.of_json(verdict["evidence"]).faults if "evidence" in verdict else ()
+    if run.kind == "chaos":  # its history does not use Unix times, as the logs do
+        witness = [shifted(operation, run.start) for operation in witness]
+        faults = [_shifted_fault(fault, run.start) for fault in faults]
+
+    # The operations around an outage belong together, whatever their keys.
+    ends_in_error = witness[-1].error and len(witness) <= MAX_OPERATIONS
+    is_outage = AVAILABILITY in verdict or ends_in_error
+    guilty = witness if is_outage else _first_violation(witness)
+    return _Violation(guilty, len(witness) - len(guilty), faults)
+
+
+def shifted(operation: Operation, seconds: float) -> Operation:
+    """Return a copy of an operation with ``seconds`` added to its times."""
+    return replace(operation, began=operation.began + seconds, ended=operation.ended + seconds)
+
+
+def _shifted_fault(fault: During, seconds: float) -> During:
+    return fault._replace(began=fault.began + seconds, ended=(fault.ended or 0) + seconds)
+
+
+def first_and_last(operations: Sequence[Operation], limit: int) -> list[Operation]:
+    """Shorten a list to ``limit`` operations, an even number, by leaving out its middle."""
+    if len(operations) <= limit:
+        return list(operations)
+    half = limit // 2
+    return [*operations[:half], *operations[-half:]]
 
 
 def _first_violation(witness: Sequence[Operation]) -> list[Operation]:
     """Return the guilty operations of the key that went wrong first, sorted by start time."""
-    keys = grouped(sorted(witness, key=by_begin), attrgetter("of"))
-    guilty = min(keys.values(), key=lambda own: own[-1].began)
-    del guilty[OPERATIONS // 2 : -OPERATIONS // 2]
-    return guilty
+    operations_by_key = grouped(sorted(witness, key=by_begin), attrgetter("of"))
+    earliest = min(operations_by_key.values(), key=lambda operations: operations[-1].began)
+    return first_and_last(earliest, MAX_OPERATIONS)
 
 
-def _values(guilty: Sequence[Operation]) -> frozenset[str]:
-    """Return the values of the guilty operations that are long enough to search the logs for."""
-    values = (
-        value for one in guilty for value in (one.value if one.kind == "swap" else [one.value])
-    )
-    return frozenset(str(one) for one in values if isinstance(one, str | int) and len(str(one)) > 2)
+def _faults_by_proximity(violation: _Violation) -> list[During]:
+    """Return the faults around a violation, starting with the closest to a guilty operation."""
 
-
-def _gap(fault: During, guilty: Sequence[Operation]) -> float:
-    """Return the seconds between a fault and the nearest guilty operation, or 0 if they overlap."""
-    ended = fault.ended or math.inf
-    return min(max(0, one.began - ended, fault.began - one.ended) for one in guilty)
-
-
-def _guilty_rows(guilty: Sequence[Operation], zero: float) -> Iterator[Row]:
-    for one in guilty:
-        source = f"client {one.process}"
-        outcome = "succeeded" if one.result == OK else "refused" if one.was_refused else "failed"
-        end = f"{outcome} at {one.ended - zero:.3f} s{one.error and f': {one.error}'}"
-        yield Row(one.began, source, f"{one} ({end})", GUILTY)
-        if one.ended - one.began > LONG_SECONDS:
-            yield Row(one.ended, source, f"{outcome}: {one}", GUILTY)
-
-
-def _fault_rows(faults: Sequence[During], zero: float, end: float) -> Iterator[Row]:
-    for text, began, ended, _ in faults:
-        if ended == began:
-            yield Row(began, "fault", text, FAULT)
-            continue
-        until = "still active" if ended is None else f"until {ended - zero:.3f} s"
-        yield Row(began, "fault", f"{text} ({until})", FAULT)
-        if ended and ended <= end:
-            yield Row(ended, "fault ends", text, FAULT)
-
-
-def _log_rows(logs: Iterable[Path], window: Window, room: int) -> tuple[list[Row], int]:
-    """Choose up to ``room`` log lines. Also return how many lines in the window were left out."""
-    messages = {path: _messages(_read(path, window), window) for path in sorted(logs)}
-    offers = []
-    for path, own in messages.items():
-        start_up = [number for number, repeats in enumerate(own) if repeats[0].is_start_up]
-        hidden = set(start_up[:-START_UP_MESSAGES] if window.points else ())
-        costs = sorted(
-            (cost, number, place)
-            for number, repeats in enumerate(own)
-            if number not in hidden
-            for cost, place in _costs(repeats, window)
+    def seconds_from_violation(fault: During) -> float:
+        fault_end = fault.ended or math.inf
+        return min(
+            max(0, operation.began - fault_end, fault.began - operation.ended)
+            for operation in violation.guilty
         )
-        urgency = 0.01 if path.name == EXITS else 1
-        # Each line costs a log more than the one before, so that no log crowds out the others.
-        offers += [
-            (cost * rank**2 * urgency, path, number, place)
-            for rank, (cost, number, place) in enumerate(costs, 1)
-        ]
-    chosen = defaultdict(list)
-    for _, path, number, place in sorted(offers)[:room]:
-        chosen[path, number].append(place)
-    rows = [
-        numbered
-        for (path, number), places in chosen.items()
-        for numbered in _collapsed(path, messages[path][number], sorted(places))
+
+    overlapping = [
+        fault
+        for fault in violation.faults
+        if fault.began <= violation.end and (fault.ended or math.inf) >= violation.start
     ]
-    total = sum(len(repeats) for own in messages.values() for repeats in own)
-    return [one for _, one in sorted(rows)], total - len(rows)
+    return sorted(overlapping, key=seconds_from_violation)
 
 
-class Entry(NamedTuple):
-    """A log line, with its line number to keep the order of lines that have the same time."""
+def _key_rows(run: Run, violation: _Violation, faults: Sequence[During]) -> list[ListRow]:
+    """Return the rows that are always shown: the faults, the guilty operations and lost data."""
+    rows: list[ListRow] = []
+    for fault in faults:
+        rows += _fault_rows(fault, run.start, list_end=violation.end + AFTER_SECONDS)
+    for operation in violation.guilty:
+        rows += _operation_rows(operation, run.start)
 
-    at: float
-    number: int
-    text: str
-    is_start_up: bool
-
-
-def _read(path: Path, window: Window) -> Iterator[Entry]:
-    """Yield a log's lines within the window. Add a note to the window if the log is unusable."""
-    opening, earliest, latest = "", math.inf, -math.inf
-    start_up: set[str] = set()
-    with path.open(encoding="utf-8-sig", errors="replace", newline="\n") as log:
-        lines = continued(split_time(text[: 2 * WIDTH].rstrip()) for text in log)
-        for number, (at, text) in enumerate(lines):
-            opening = opening or text
-            if at:
-                earliest, latest = min(earliest, at), max(latest, at)
-                if at < window.zero and path.name != EXITS and not _is_key(text, window):
-                    start_up.add(_VARIABLE.sub("0", text))
-                if text and window.start <= at <= window.end:
-                    is_known = bool(start_up) and _VARIABLE.sub("0", text) in start_up
-                    yield Entry(at, number, text, is_known and not _is_key(text, window))
-    if earliest == math.inf:
-        if opening:
-            window.notes.append(f"{path.name} has no usable times. It begins: {opening}")
-    elif earliest > window.end + FAR_SECONDS or latest < window.start - FAR_SECONDS:
-        window.notes.append(f"{path.name} has no lines near this time. Check its time zone.")
-    elif earliest > max(window.start, window.zero + 1) and path.stat().st_size > LARGE_BYTES:
-        window.notes.append(f"{path.name} only goes back to {earliest - window.zero:.3f} s.")
+    recent_losses = [row for row in losses(run) if violation.start <= row.at <= violation.end]
+    return rows + recent_losses[:MAX_FAULTS]
 
 
-def _messages(entries: Iterable[Entry], window: Window) -> list[list[Entry]]:
-    """Group the lines that differ only in their numbers, unless those are guilty values."""
-    groups: dict[object, list[Entry]] = defaultdict(list)
-    for text, same in groupby(entries, attrgetter("text")):
-        values = window.values.intersection(_WORD.findall(text))
-        groups[_VARIABLE.sub("0", text), values] += same
-    return list(groups.values())
-
-
-def _costs(repeats: Sequence[Entry], window: Window) -> Iterator[tuple[float, int]]:
-    """Yield the cost and index of each line of a message that is worth showing. Cheap lines win."""
-    text = repeats[0].text
-    is_key = _is_key(text, window)
-    weight = 0.1 if DAMAGE.search(text) else 1 if is_key else 3 if TROUBLE.search(text) else 20
-    weight = 80 if repeats[0].is_start_up else weight
-    if not window.points:
-        yield weight * (1 + 1 / (1 + repeats[-1].number)), len(repeats) - 1
+def _fault_rows(fault: During, run_start: float, list_end: float) -> Iterator[ListRow]:
+    """Yield a row for the start of a fault, and one for its end if that is within the list."""
+    if fault.ended == fault.began:
+        yield ListRow(fault.began, "fault", fault.text, FAULT_MARK)
         return
-    distances = [window.distance(one.at) for one in repeats]
-    places = sorted(range(len(repeats)), key=distances.__getitem__)
-    # A long window can have many elections.
-    limit = max(REPEATS, (window.end - window.start) / 2) if is_key else REPEATS
-    if len(repeats) > limit:  # show when it began, and the latest of the nearest lines
-        near = [place for place in places if distances[place] <= distances[places[0]] + 0.01]
-        places, weight = sorted({0, max(near)}), 4 * weight
-    else:
-        places = [p for p in places if not p or not _is_echo(repeats[p - 1], repeats[p])]
-        places = places if is_key else places[:1]
-    for rank, place in enumerate(places, 1):
-        start_up = 4 if repeats[place].at < window.zero else 1
-        yield (distances[place] + 0.5) * weight * rank * start_up, place
+
+    duration = "still active" if fault.ended is None else f"until {fault.ended - run_start:.3f} s"
+    yield ListRow(fault.began, "fault", f"{fault.text} ({duration})", FAULT_MARK)
+    if fault.ended and fault.ended <= list_end:
+        yield ListRow(fault.ended, "fault ends", fault.text, FAULT_MARK)
 
 
-def _is_key(text: str, window: Window) -> bool:
-    is_guilty = window.values.intersection(_WORD.findall(text))
-    return bool(is_guilty or ELECTION.search(text) or DAMAGE.search(text))
+def _operation_rows(operation: Operation, run_start: float) -> Iterator[ListRow]:
+    """Yield a row for the start of a guilty operation, and one for its end if it was slow."""
+    source = f"client {operation.process}"
+    outcome = _outcome(operation)
+    ending = f"{outcome} at {operation.ended - run_start:.3f} s"
+    if operation.error:
+        ending += f": {operation.error}"
+
+    yield ListRow(operation.began, source, f"{operation} ({ending})", GUILTY_MARK)
+    if operation.ended - operation.began > LONG_SECONDS:
+        yield ListRow(operation.ended, source, f"{outcome}: {operation}", GUILTY_MARK)
 
 
-def _is_echo(before: Entry, entry: Entry) -> bool:
-    return before.text == entry.text and entry.at - before.at < BEFORE_SECONDS
+def _outcome(operation: Operation) -> str:
+    if operation.result == OK:
+        return "succeeded"
+    return "refused" if operation.was_refused else "failed"
 
 
-def _collapsed(
-    path: Path, repeats: Sequence[Entry], places: Sequence[int]
-) -> Iterator[tuple[int, Row]]:
-    """Yield the line number and row of each chosen line, with a count of those it stands for."""
-    counts = Counter(max(0, bisect(places, place) - 1) for place in range(len(repeats)))
-    for index, place in enumerate(places):
-        at, number, text, _ = repeats[place]
-        text = shortened(display_text(Line(at, text)), WIDTH)
-        similar = f"  [+{counts[index] - 1:,} similar]" if counts[index] > 1 else ""
-        yield number, Row(at, path.stem, text + similar, FAULT if path.name == EXITS else "")
+def _window_around(violation: _Violation, key_rows: Sequence[ListRow], run_start: float) -> Window:
+    """Return the window in which to look for log lines. It includes all of ``key_rows``."""
+    key_times = {row.at for row in key_rows}
+    key_times.update(operation.ended for operation in violation.guilty)
+    return Window(
+        run_start=run_start,
+        start=min(violation.start, *key_times),
+        end=violation.end + AFTER_SECONDS,
+        key_times=sorted(key_times),
+        guilty_values=_searchable_values(violation.guilty),
+    )
 
 
-def _formatted(rows: Sequence[Row], window: Window) -> list[str]:
-    """Format rows in order of time, followed by the window's notes."""
-    width = max((len(one.source) for one in rows), default=0)
-    texts = [
-        row(f"{mark:3} {at - window.zero:8.3f} s", source, width, text)
-        for at, source, text, mark in sorted(rows, key=attrgetter("at"))
-    ]
-    texts += (f"note: {shortened(note, WIDTH)}" for note in window.notes[:NOTES])
-    if more := window.notes[NOTES:]:
-        texts.append(f"note: {plural(len(more), 'more log')} could not be shown in full.")
-    return [*map(escaped, texts)]
+def _searchable_values(operations: Sequence[Operation]) -> frozenset[str]:
+    """Return the values of the operations that are long enough to search the logs for."""
+    values = []
+    for operation in operations:
+        if operation.kind == "swap":
+            values.extend(operation.value)  # the old value and the new one
+        else:
+            values.append(operation.value)
+
+    texts = [str(value) for value in values if isinstance(value, str | int)]
+    return frozenset(text for text in texts if len(text) >= MIN_VALUE_LENGTH)
+
+
+def _format_list(key_rows: Sequence[ListRow], excerpt: Excerpt, run_start: float) -> list[str]:
+    """Format the given rows and the log lines in order of time, followed by any notes."""
+    rows = list(key_rows)
+    for line in excerpt.lines:
+        mark = FAULT_MARK if line.is_exit else ""
+        rows.append(ListRow(line.at, line.source, line.text, mark))
+    rows.sort(key=attrgetter("at"))
+
+    source_width = max((len(row.source) for row in rows), default=0)
+    texts = []
+    for row in rows:
+        mark_and_time = f"{row.mark:3} {row.at - run_start:8.3f} s"
+        texts.append(format_row(mark_and_time, row.source, source_width, row.text))
+
+    texts += _format_notes(excerpt.notes)
+    return [escaped(text) for text in texts]
+
+
+def _format_notes(notes: Sequence[str]) -> list[str]:
+    lines = [f"note: {shortened(note, MAX_LINE_LENGTH)}" for note in notes[:MAX_NOTES]]
+    if others := notes[MAX_NOTES:]:
+        lines.append(f"note: {plural(len(others), 'more log')} could not be shown in full.")
+    return lines
+
+
+def _format_omissions(counts: dict[str, int]) -> list[str]:
+    """Return a line that says what was left out, if anything, given a count for each noun."""
+    omissions = [plural(count, noun) for noun, count in counts.items() if count]
+    return [f"Left out: {', '.join(omissions)}."] if omissions else []

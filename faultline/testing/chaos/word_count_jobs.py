@@ -16,6 +16,7 @@ from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.jobs import generated_text
 from faultline.cluster.runs import host_measurements
+from faultline.cluster.runs.events import end_of
 from faultline.cluster.wc_client.job_hosts import Answer, JobHosts
 from faultline.history.operation import FAIL, UNKNOWN
 from faultline.history.recording import History
@@ -294,7 +295,7 @@ class Work:
             "splits": end["splits"],
             "before": self._head_start,
             "after": min((event["left"] for event in cuts), default=0),
-            "cut_seconds": round(max((cut["until"] - cut["at"] for cut in cuts), default=0), 1),
+            "cut_seconds": round(max((end_of(cut) - cut["at"] for cut in cuts), default=0), 1),
             "takeovers": end["stats"].get("takeovers", 0),
             "adoptions": [row["action"] for row in end["repairs"]].count("adopted"),
         }

@@ -7,28 +7,34 @@ import re
 from io import BytesIO
 from itertools import combinations
 from pathlib import Path
-from typing import Any
 
 import pytest
 from matplotlib.image import imread
 
-from faultline.cluster.observe.timeline import timeline_chart, timeline_html, timeline_png
+from faultline.cluster.observe.timeline import (
+    chart_panels,
+    timeline_chart,
+    timeline_html,
+    timeline_png,
+)
+from faultline.cluster.observe.timeline.event_lanes import lay_out_events
 from faultline.cluster.observe.timeline.timeline_chart import Timeline, read_timeline
+from faultline.cluster.runs.events import Event, event
 from faultline.cluster.runs.run_folders import Run
 
 
-def timeline(*events: dict[str, Any], **columns: list[float | None]) -> Timeline:
+def timeline(*events: Event, **columns: list[float | None]) -> Timeline:
     return Timeline("a run", "seconds", 100.0, ["h1", "h2"], columns, list(events))
 
 
-def band(at: float, until: float, host: str = "h1", kind: str = "partition") -> dict[str, Any]:
-    return {"at": at, "until": until, "kind": kind, "host": host, "text": "10 letters"}
+def band(at: float, until: float, host: str = "h1", kind: str = "partition") -> Event:
+    return event(host, kind, "10 letters", at, until)
 
 
 def test_panels_without_data_are_left_out() -> None:
     """The run has no latencies, no shed files, and a Redis on h2 that never responded."""
     nothing: list[float | None] = [None, None]
-    found = timeline_chart.panels(
+    found = chart_panels.panels(
         timeline(second=[1, 2], out=[3, 0], shed=[0, 0], p50_ms=nothing, redis_h1=[5, None],
                  redis_h2=nothing),
         everything=True,
@@ -40,23 +46,23 @@ def test_panels_without_data_are_left_out() -> None:
 def test_the_main_panels_come_first_and_the_others_only_on_request() -> None:
     changing = ("second", "out", "p99_ms", "speed_h1/worker-0", "lacks_h1")
     run = timeline(workers=[6, 6], **{name: [1, 2] for name in changing})
-    found = [panel.lines[0].column for panel in timeline_chart.panels(run, everything=True)]
+    found = [panel.lines[0].column for panel in chart_panels.panels(run, everything=True)]
     assert found == ["lacks_h1", "speed_h1/worker-0", "p99_ms", "out"]
-    assert timeline_chart.panels(run) == timeline_chart.panels(run, everything=True)[:3]
-    assert "--all" in timeline_chart.caption(run, timeline_chart.panels(run))
+    assert chart_panels.panels(run) == chart_panels.panels(run, everything=True)[:3]
+    assert "--all" in chart_panels.caption(run, chart_panels.panels(run))
 
 
 def test_a_history_shows_operations_and_latency_even_if_they_are_steady() -> None:
     run = timeline(second=[1, 2], answered=[10, 10], p99_ms=[5, 5])
-    assert [panel.title for panel in timeline_chart.panels(run)] == [
+    assert [panel.title for panel in chart_panels.panels(run)] == [
         "operations per second",
         "latency (ms)",
     ]
-    assert "--all" not in timeline_chart.caption(run, timeline_chart.panels(run))
+    assert "--all" not in chart_panels.caption(run, chart_panels.panels(run))
 
 
 def test_dropped_files_are_always_shown() -> None:
-    (panel,) = timeline_chart.panels(timeline(second=[1, 2], out=[3, 3], shed=[0, 4]))
+    (panel,) = chart_panels.panels(timeline(second=[1, 2], out=[3, 3], shed=[0, 4]))
     assert [line.label for line in panel.lines] == ["out", "shed"]
 
 
@@ -69,7 +75,7 @@ def test_a_fault_on_several_hosts_is_drawn_as_one_band() -> None:
 
 
 def test_a_partition_keeps_its_colour_where_another_fault_overlaps_it() -> None:
-    def middle_of_panel(*events: dict[str, Any]) -> list[float]:
+    def middle_of_panel(*events: Event) -> list[float]:
         picture = imread(BytesIO(timeline_png.draw(timeline(*events, second=[100], answered=[1]))))
         return list(picture[-100, 700])
 
@@ -83,25 +89,25 @@ def test_a_fault_has_the_same_style_whichever_process_it_targets() -> None:
         == timeline_chart.colour("pause-worker")
         != timeline_chart.colour("other")
     )
-    moments = [{"kind": kind, "at": 1, "until": None} for kind in ("kill", "kill-redis")]
+    moments = [event("h1", kind, "killed", 1) for kind in ("kill", "kill-redis")]
     assert timeline_chart.kills(timeline(*moments)) == [1, 1]
-    assert len({timeline_chart.mark(event) for event in moments}) == 1
+    assert len({timeline_chart.mark(moment) for moment in moments}) == 1
 
 
 def test_event_labels_do_not_overlap() -> None:
     """If a label is wider than its event's bar, it is placed beside the bar in a free lane."""
     spans = [(0, 5), (2, 30), (15, 16), (95, 99), (97, 100), (40, 41)]
-    lanes = timeline_chart.lanes(timeline(*(band(*s) for s in spans), band(0, 9, "h2")), 0.01)
+    lanes = lay_out_events(timeline(*(band(*s) for s in spans), band(0, 9, "h2")), 0.01)
     taken = []
-    for label in lanes.labels:
-        at, until = label.event["at"], label.event["until"]
-        text = label.text_at - 12 * label.is_before
+    for label in lanes.bars:
+        at, until = label.at, label.until
+        text = label.text_at - 12 * label.is_text_before
         assert 0 <= text <= 100 - 12
         assert text == at or text >= until or text + 12 <= at
         taken.append((label.lane, min(at, text), max(until, text + 12)))
     for (lane, at, until), (other, start, end) in combinations(taken, 2):
         assert lane != other or until <= start or end <= at
-    assert lanes.first == {"h1": 0, "h2": 4}
+    assert lanes.first_by_host == {"h1": 0, "h2": 4}
     assert lanes.count == 6
     assert {lane for lane, _, _ in taken} == {1, 2, 3, 5}
 
@@ -110,7 +116,7 @@ def test_backpressure_has_one_lane_below_the_faults_and_shades_nothing() -> None
     spans = [band(at, until, kind="backpressure") for at, until in ((0, 2), (3, 4), (5, 90))]
     run = timeline(*spans, band(10, 20))
     assert timeline_chart.bands(run) == [(timeline_chart.colour("partition"), 10, 20)]
-    found = [(label.lane, label.text) for label in timeline_chart.lanes(run, 0.01).labels]
+    found = [(label.lane, label.text) for label in lay_out_events(run, 0.01).bars]
     assert found == [(1, "10 letters"), (2, ""), (2, ""), (2, "10 letters")]
 
 
@@ -124,8 +130,8 @@ def test_backpressure_has_one_lane_below_the_faults_and_shades_nothing() -> None
 def test_a_backpressure_label_gives_the_length_of_its_line(
     stored: str, detail: str, tmp_path: Path
 ) -> None:
-    event = band(10, 70, kind="backpressure") | {"text": stored}
-    (tmp_path / "events.jsonl").write_text(json.dumps(event))
+    recorded = band(10, 70, kind="backpressure") | {"text": stored}
+    (tmp_path / "events.jsonl").write_text(json.dumps(recorded))
     (tmp_path / "samples.csv").touch()
     facts = {"name": "a", "kind": "stream", "cluster": "lab", "inputs": 1, "hosts": {}}
     (found,) = read_timeline(Run(tmp_path, facts | {"start": 0, "end": 60})).events

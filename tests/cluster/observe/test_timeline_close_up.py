@@ -9,8 +9,8 @@ from itertools import permutations
 from pathlib import Path
 from typing import Any
 
-from faultline.cluster.observe.timeline import close_up_layout
-from faultline.cluster.observe.timeline.close_up_layout import Bar, CloseUp, ends
+from faultline.cluster.observe.timeline import close_up_layout, timeline_html
+from faultline.cluster.observe.timeline.close_up_layout import Bar, CloseUp, end_point, start_point
 from faultline.cluster.observe.timeline.timeline_chart import read_timeline
 from faultline.cluster.runs.record_history import keep_history
 from faultline.cluster.runs.run_folders import Run
@@ -50,7 +50,7 @@ def saved(folder: Path, history: Sequence[Operation]) -> Run:
 def close_up_of(run: Run) -> tuple[CloseUp, list[Bar]]:
     close_up = read_timeline(run).close_up
     assert close_up
-    return close_up, [bar for rows in close_up.lanes.values() for row in rows for bar in row]
+    return close_up, close_up.bars
 
 
 def test_short_operations_that_are_far_apart_are_as_wide_as_their_labels(tmp_path: Path) -> None:
@@ -63,10 +63,11 @@ def test_short_operations_that_are_far_apart_are_as_wide_as_their_labels(tmp_pat
     ]
     assert close_up.spans == [("pause", "h1 node paused", 4, 8)]
     for bar in bars:
-        left, right = (close_up.x[point] for point in ends(bar.operation))
-        assert right - left > close_up_layout.CHARACTER * max(map(len, bar.lines))
+        left = close_up.x[start_point(bar.operation)]
+        right = close_up.x[end_point(bar.operation)]
+        assert right - left > close_up_layout.CHARACTER_WIDTH * max(map(len, bar.lines))
     for first, second in permutations((bar.operation for bar in bars), 2):
-        is_left = close_up.x[ends(first)[1]] < close_up.x[ends(second)[0]]
+        is_left = close_up.x[end_point(first)] < close_up.x[start_point(second)]
         assert is_left == (first.ended < second.began)
 
 
@@ -88,9 +89,16 @@ def test_a_read_of_a_set_names_the_element_that_it_lacks(tmp_path: Path) -> None
     ]
 
 
+def test_the_heading_of_the_page_keeps_a_key_as_text(tmp_path: Path) -> None:
+    history = [done("a", "write", 1, 0, "<b>v</b>"), done("b", "read", 2, 1, "<b>v</b>")]
+    timeline = read_timeline(saved(tmp_path, history))
+    heading = timeline_html.draw(timeline).partition("<h1")[2].partition("</h1>")[0]
+    assert "'&lt;b&gt;v&lt;/b&gt;'" in heading
+
+
 def test_hundreds_of_clients_do_not_make_the_picture_larger(tmp_path: Path) -> None:
     close_up, _ = close_up_of(saved(tmp_path, stale_read(clients=300)))
-    assert len(close_up.lanes) == close_up_layout.LANES == 302 - close_up.hidden["client"]
+    assert len(close_up.lanes) == close_up_layout.MAX_LANES == 302 - close_up.hidden["client"]
     assert {"a", "b"} < close_up.lanes.keys()
     assert round(close_up.width) == close_up_layout.WIDTH
 

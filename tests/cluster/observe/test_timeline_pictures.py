@@ -10,7 +10,12 @@ import pytest
 from selenium import webdriver
 
 from faultline.cluster.jobs.progress.run_recording import csv_text
-from faultline.cluster.observe.timeline import timeline_chart, timeline_html, timeline_png
+from faultline.cluster.observe.timeline import (
+    chart_panels,
+    timeline_chart,
+    timeline_html,
+    timeline_png,
+)
 from faultline.cluster.observe.timeline.timeline_chart import Timeline
 from faultline.cluster.runs import events
 from faultline.cluster.runs.per_second import rows_since, seconds
@@ -53,7 +58,7 @@ def test_the_page_draws_the_whole_timeline_without_network_access(
     page = tmp_path / "timeline.html"
     page.write_text(timeline_html.draw(stream, everything=True))
     browser.get(page.as_uri())
-    lines = sum(len(panel.lines) for panel in timeline_chart.panels(stream, everything=True))
+    lines = sum(len(panel.lines) for panel in chart_panels.panels(stream, everything=True))
     assert lines == 16
     lasting = sum(event["until"] is not None for event in stream.events)
     drawn = """
@@ -79,9 +84,7 @@ def test_every_panel_on_the_page_has_a_time_axis_and_shows_values_under_the_poin
     page.write_text(timeline_html.draw(stream))
     browser.get(page.as_uri())
     ticks = "//*[local-name() = 'text' and . = '100 s']"
-    poll(
-        lambda: len(browser.find_elements("xpath", ticks)) == 1 + len(timeline_chart.panels(stream))
-    )
+    poll(lambda: len(browser.find_elements("xpath", ticks)) == 1 + len(chart_panels.panels(stream)))
     top_panel = browser.find_element("css selector", ".nsewdrag[data-subplot$='y2']")
     webdriver.ActionChains(browser).move_to_element(top_panel).perform()
     poll(lambda: "p99.9" in browser.find_element("css selector", ".hoverlayer").text)

@@ -11,7 +11,8 @@ import pytest
 
 import faultline
 from faultline.all_commands import COMMANDS
-from faultline.cluster.runs.record_history import client_events, keep_history, seconds
+from faultline.cluster.runs.history_measurements import client_events, sample_table
+from faultline.cluster.runs.record_history import keep_history
 from faultline.history.checker import judge
 from faultline.history.operation import OK, UNKNOWN, Operation
 from provision.inventory.inventory_file import load
@@ -103,7 +104,7 @@ def test_operations_are_converted_to_timeline_events_and_rates() -> None:
         ("wait", "read 'x' waiting"),
         ("witness", "write 'x' 5"),
     ]
-    table = [*seconds(operations, 100, 102.91)]
+    table = sample_table(operations, 100, 102.91)
     assert [round(row["second"] or 0, 2) for row in table] == [0.97, 1.94, 2.91]
     assert [round(0.97 * (row["answered"] or 0)) for row in table] == [10, 10, 10]
     assert [round(0.97 * (row["unanswered"] or 0)) for row in table] == [0, 0, 1]

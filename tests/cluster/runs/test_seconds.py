@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.runs.per_second import left, merged, percentile, rows_since, seconds
+from faultline.cluster.runs.per_second import inputs_left, merged, percentile, rows_since, seconds
 from tests.cluster.runs.streams import RANGE, bucket
 
 
@@ -70,7 +70,7 @@ def test_the_remaining_work_is_never_overestimated() -> None:
     """An input is treated as done if the previous or the next row shows that it was counted."""
     one, two = [row(1, 2), row(2, 6), row(3, 10)], [row(1, 10), row(2, 5), row(3, 10)]
     rows = {name: rows_since(own, 1000.0) for name, own in (("h1", one), ("h2", two))}
-    assert [left(rows, 1000 + at) for at in (-5, 0.5, 1.5, 2.5, 4)] == [8, 8, 4, 0, 0]
+    assert [inputs_left(rows, 1000 + at) for at in (-5, 0.5, 1.5, 2.5, 4)] == [8, 8, 4, 0, 0]
 
 
 def test_missing_splits_are_counted_by_comparing_the_replicas() -> None:

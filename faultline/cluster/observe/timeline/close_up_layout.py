@@ -11,44 +11,59 @@ from __future__ import annotations
 import json
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from statistics import median
 from sys import intern
 from textwrap import wrap
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 from rich.cells import cell_len
 
+from faultline.cluster.runs.events import Event, end_of, is_fault
 from faultline.cluster.runs.run_folders import HISTORY, VERDICT, Run
+from faultline.cluster.runs.violation_context import first_and_last, shifted
 from faultline.history.operation import Operation, by_begin, read
 from faultline.history.values import canonical
 
 #: The width of the lanes. Guilty operations that need more room make the picture wider.
 WIDTH = 1440
-#: The widths of a character, the padding of a label, the space between two events, and a stretch of
-#: time or operations that is left out.
-CHARACTER, PADDING, STEP, SKIP = 7.3, 14, 6, 76
-#: The maximum numbers of guilty operations, lanes and faults to show. A client with a guilty
-#: operation always gets a lane.
-GUILTY, LANES, FAULTS = 40, 12, 8
+CHARACTER_WIDTH = 7.3
+LABEL_PADDING = 14
+#: The smallest distance between two points on the time axis.
+STEP_WIDTH = 6
+#: The width of a stretch of time or operations that is left out.
+SKIP_WIDTH = 76
+#: The number of characters per line in the label of a guilty operation, and of any other.
+GUILTY_LABEL_LENGTH = 28
+OTHER_LABEL_LENGTH = 13
+
+MAX_GUILTY_OPERATIONS = 40
+#: A client with a guilty operation always gets a lane, even beyond this limit.
+MAX_LANES = 12
+MAX_FAULTS = 8
 #: How many of each client's operations to consider on each side of a guilty one, and in total.
-NEIGHBOURS, CANDIDATES = 6, 200
-#: A time, and whether something ends at it. Operations that merely touch count as concurrent, so
-#: starts sort before ends.
-Point = tuple[float, bool]
+MAX_NEIGHBOURS = 6
+MAX_CANDIDATES = 200
+
+#: An interval between two points is marked as a jump in time if it is this many times as long as
+#: the median interval, and also takes up more than 1 / MAX_JUMPS of the whole close-up.
+JUMP_FACTOR = 10
+MAX_JUMPS = 20
 
 
-class _Entry(msgspec.Struct, gc=False):
-    """An operation's client and times, and the position of its line in the history file."""
+class Point(NamedTuple):
+    """The start or end of a bar.
 
-    process: str
-    began: float
-    ended: float
-    offset: int = 0
+    Operations that merely touch count as concurrent, so starts sort before ends.
+    """
+
+    time: float
+    is_end: bool
 
 
 class Bar(NamedTuple):
@@ -67,6 +82,10 @@ class Span(NamedTuple):
     began: float
     ended: float
 
+    @property
+    def is_loss(self) -> bool:
+        return self.kind == "lost"
+
 
 class Omitted(NamedTuple):
     """A number of operations that are left out of a lane, between two points."""
@@ -77,216 +96,361 @@ class Omitted(NamedTuple):
     right: Point
 
 
+#: A client's rows of bars. A client needs several rows if its operations overlapped.
+Lane = Sequence[Sequence[Bar]]
+
+
 @dataclass(frozen=True)
-class CloseUp:
-    reason: str
-    #: Each client's rows of bars. A client needs several rows if its operations overlapped.
-    lanes: Mapping[str, Sequence[Sequence[Bar]]]
+class Layout:
+    """An arrangement of bars and spans along the time axis."""
+
+    lanes: Mapping[str, Lane]
     omitted: Sequence[Omitted]
     spans: Sequence[Span]
     #: The position of each point, in order.
     x: Mapping[Point, float]
     #: The long stretches of time between two points.
     jumps: Sequence[tuple[Point, Point]]
-    #: How many clients, faults and guilty operations did not fit.
-    hidden: Mapping[str, int]
 
     @property
     def width(self) -> float:
         return max(self.x.values())
 
+    @property
+    def bars(self) -> list[Bar]:
+        """All bars, from the top row to the bottom row and from left to right."""
+        return [bar for lane in self.lanes.values() for row in lane for bar in row]
+
+
+@dataclass(frozen=True)
+class CloseUp(Layout):
+    """The final layout of a violation."""
+
+    #: The reason for the verdict.
+    reason: str
+    #: How many did not fit, for each of "client", "fault" and "guilty operation".
+    hidden: Mapping[str, int]
+
+
+class _IndexEntry(msgspec.Struct, gc=False):
+    """An operation's client and times, and the position of its line in the history file."""
+
+    process: str
+    began: float
+    ended: float
+    offset: int = 0
+
+
+_decode_index_entry = msgspec.json.Decoder(_IndexEntry).decode
+#: Each client's operations, sorted by start time.
+_Index = Mapping[str, Sequence[_IndexEntry]]
+
+
+class _Neighbour(NamedTuple):
+    """An operation near a guilty one. ``rank`` is 0 for its client's closest operation."""
+
+    rank: int
+    distance: float
+    entry: _IndexEntry
+
+
+def start_point(interval: Operation | Span) -> Point:
+    return Point(interval.began, is_end=False)
+
+
+def end_point(interval: Operation | Span) -> Point:
+    return Point(interval.ended, is_end=True)
+
 
 def read_witness(run: Run) -> list[Operation]:
     """Return the operations that prove a history invalid, or [] for any other run."""
-    if run.facts["kind"] != "history" or run.verdict != "invalid":
+    if run.kind != "history" or run.verdict != "invalid":
         return []
-    witness = run.saved_verdict.get("witness", ())
-    return sorted(read("\n".join(map(json.dumps, witness)), VERDICT), key=by_begin)
+
+    lines = [json.dumps(fields) for fields in run.saved_verdict.get("witness", ())]
+    return sorted(read("\n".join(lines), VERDICT), key=by_begin)
 
 
-def read_close_up(
-    run: Run, witness: Sequence[Operation], events: Sequence[Mapping[str, Any]]
-) -> CloseUp:
+def read_close_up(run: Run, witness: Sequence[Operation], events: Sequence[Event]) -> CloseUp:
     """Lay out a run's ``witness``, with as many of the operations around it as fit."""
-    zero, file = run.facts["start"], run.path / HISTORY
-    guilty = [_since(zero, one) for one in witness]
-    del guilty[GUILTY // 2 : -GUILTY // 2]
-    clients = _index(file, zero)
-    bars = [_guilty_bar(one, guilty) for one in guilty]
-    nearby = _nearby(clients, guilty)
-    closest = list(dict.fromkeys([one.process for one in guilty] + [e.process for e in nearby]))
-    names = {*closest[:LANES], *(one.process for one in guilty)}
-    shown = {name: clients[name] for name in sorted(names, key=lambda name: (len(name), name))}
-    spans = _spans(run, events, guilty)
+    shown_witness = first_and_last(witness, MAX_GUILTY_OPERATIONS)
+    guilty = [shifted(operation, -run.start) for operation in shown_witness]
+
+    index = _index_history(run)
+    neighbours = _neighbours(index, guilty)
+    shown_clients = {client: index[client] for client in _clients_to_show(guilty, neighbours)}
+    candidates = [entry for entry in neighbours if entry.process in shown_clients]
+
+    spans = _relevant_spans(run, events, guilty)
+    layout = _fill_layout(
+        required_bars=[_guilty_bar(operation, guilty) for operation in guilty],
+        optional_bars=[_read_bar(run, entry) for entry in candidates[:MAX_CANDIDATES]],
+        index=shown_clients,
+        spans=sorted(spans[:MAX_FAULTS], key=by_begin),
+    )
+
     hidden = {
-        "client": len(clients) - len(shown),
-        "fault": max(0, len(spans) - FAULTS),
+        "client": len(index) - len(shown_clients),
+        "fault": len(spans[MAX_FAULTS:]),
         "guilty operation": len(witness) - len(guilty),
     }
-    spans = sorted(spans[:FAULTS], key=by_begin)
-    best = _arrange(bars, shown, spans)
-    room = max(WIDTH, best.width)
-    for entry in [entry for entry in nearby if entry.process in shown][:CANDIDATES]:
-        operation = _since(zero, _operation(file, entry))
-        bar = Bar(operation, _label(operation, 13), is_guilty=False)
-        if (wider := _arrange([*bars, bar], shown, spans)).width <= room:
-            best, bars = wider, [*bars, bar]
-    x = {point: position * room / best.width for point, position in best.x.items()}
-    return replace(best, reason=run.reason, x=x, hidden=hidden)
+    return CloseUp(**vars(layout), reason=run.reason, hidden=hidden)
 
 
-def _since(zero: float, one: Operation) -> Operation:
-    return replace(one, began=one.began - zero, ended=one.ended - zero)
-
-
-def _index(file: Path, zero: float) -> dict[str, list[_Entry]]:
+def _index_history(run: Run) -> _Index:
     """List each client's operations by start time. This is much quicker than parsing them all."""
-    clients: dict[str, list[_Entry]] = defaultdict(list)
-    decode, offset = msgspec.json.Decoder(_Entry).decode, 0
-    with file.open("rb") as lines:
-        for line in lines:
-            try:
-                found: Sequence[_Entry | Operation] = (decode(line),)
-            except ValueError:  # such as NaN in a value, or a line that is really malformed
-                found = read(line.decode(errors="replace"), str(file))
-            for one in found:
-                entry = _Entry(intern(one.process), one.began - zero, one.ended - zero, offset)
-                clients[one.process].append(entry)
+    path = run.path / HISTORY
+    run_start = run.start
+    index: dict[str, list[_IndexEntry]] = defaultdict(list)
+    offset = 0
+    with path.open("rb") as file:
+        for line in file:
+            if operation := _skim_line(line, path):
+                client = intern(operation.process)
+                began = operation.began - run_start
+                ended = operation.ended - run_start
+                index[client].append(_IndexEntry(client, began, ended, offset))
             offset += len(line)
-    for entries in clients.values():
+
+    for entries in index.values():
         entries.sort(key=by_begin)
-    return clients
+    return index
 
 
-def _operation(file: Path, entry: _Entry) -> Operation:
-    with file.open("rb") as lines:
-        lines.seek(entry.offset)
-        return read(lines.readline().decode(errors="replace"), str(file))[0]
+def _skim_line(line: bytes, path: Path) -> _IndexEntry | Operation | None:
+    """Decode at least the client and times in a line of a history. Return None if it is blank."""
+    try:
+        return _decode_index_entry(line)
+    except ValueError:  # such as NaN in a value, or a line that is really malformed
+        operations = read(line.decode(errors="replace"), str(path))
+        return operations[0] if operations else None
 
 
-def _guilty_bar(one: Operation, guilty: Sequence[Operation]) -> Bar:
-    lines = _label(one, 28)
-    if one.kind == "read_all" and isinstance(one.value, list):  # the label only has its size
-        found = {*map(canonical, one.value)}
-        adds = (add for add in guilty if (add.kind, add.of) == ("add", one.of))
-        missing = [repr(add.value) for add in adds if canonical(add.value) not in found]
-        lines += _wrapped(f"without {missing[0]}", 28) if missing else []
-    return Bar(one, [*lines, f"{one.began:.3f} to {one.ended:.3f} s"], is_guilty=True)
-
-
-def _label(one: Operation, width: int) -> list[str]:
-    return [*_wrapped(str(one), width), *filter(None, [one.outcome.strip()])]
-
-
-def _wrapped(text: str, width: int) -> list[str]:
-    """Break text into at most two lines. `max_lines` would drop a long value entirely."""
-    lines = wrap(text, width, break_on_hyphens=False)
-    return lines if len(lines) <= 2 else [lines[0], " ".join(lines[1:])[: width - 1] + "…"]
-
-
-def _nearby(clients: Mapping[str, Sequence[_Entry]], guilty: Sequence[Operation]) -> list[_Entry]:
+def _neighbours(index: _Index, guilty: Sequence[Operation]) -> list[_IndexEntry]:
     """Return the operations around the guilty ones, starting with each client's closest."""
-    ranked: list[tuple[int, float, _Entry]] = []
-    for operations in clients.values():
-        for anchor in guilty:
-            middle = bisect_left(operations, anchor.began, key=by_begin)
-            around = operations[max(0, middle - NEIGHBOURS) : middle + NEIGHBOURS]
-            distances = [
-                (max(one.began - anchor.ended, anchor.began - one.ended), one) for one in around
-            ]
-            distances.sort(key=lambda pair: pair[0])
-            ranked += ((rank, *pair) for rank, pair in enumerate(distances))
-    ranked.sort(key=lambda entry: entry[:2])
-    taken = {(one.process, one.began, one.ended) for one in guilty}
-    unique = {id(one): one for *_, one in ranked}.values()
-    return [one for one in unique if (one.process, one.began, one.ended) not in taken]
+    neighbours: list[_Neighbour] = []
+    for entries in index.values():
+        for operation in guilty:
+            neighbours += _neighbours_of(operation, entries)
+    neighbours.sort(key=lambda neighbour: (neighbour.rank, neighbour.distance))
+
+    # An operation can be close to several guilty ones, or be guilty itself.
+    entries_by_offset = {neighbour.entry.offset: neighbour.entry for neighbour in neighbours}
+    guilty_keys = {(operation.process, operation.began, operation.ended) for operation in guilty}
+    return [
+        entry
+        for entry in entries_by_offset.values()
+        if (entry.process, entry.began, entry.ended) not in guilty_keys
+    ]
 
 
-def _spans(
-    run: Run, events: Sequence[Mapping[str, Any]], guilty: Sequence[Operation]
-) -> list[Span]:
+def _neighbours_of(operation: Operation, entries: Sequence[_IndexEntry]) -> Iterator[_Neighbour]:
+    """Yield the entries of one client that are closest to an operation."""
+    middle = bisect_left(entries, operation.began, key=by_begin)
+    around = entries[max(0, middle - MAX_NEIGHBOURS) : middle + MAX_NEIGHBOURS]
+    for rank, entry in enumerate(sorted(around, key=partial(_distance, operation))):
+        yield _Neighbour(rank, _distance(operation, entry), entry)
+
+
+def _distance(operation: Operation, other: _IndexEntry | Span) -> float:
+    """Return the seconds between two intervals. The result is negative if they overlap."""
+    return max(other.began - operation.ended, operation.began - other.ended)
+
+
+def _clients_to_show(guilty: Sequence[Operation], neighbours: Sequence[_IndexEntry]) -> list[str]:
+    """Return the guilty clients and their closest neighbors, in the order of their lanes."""
+    guilty_clients = [operation.process for operation in guilty]
+    nearby_clients = [entry.process for entry in neighbours]
+    closest_first = list(dict.fromkeys(guilty_clients + nearby_clients))
+
+    clients = {*guilty_clients, *closest_first[:MAX_LANES]}
+    return sorted(clients, key=lambda name: (len(name), name))  # so that c2 comes before c10
+
+
+def _read_bar(run: Run, entry: _IndexEntry) -> Bar:
+    """Read an operation from a run's history, and return its bar."""
+    path = run.path / HISTORY
+    with path.open("rb") as file:
+        file.seek(entry.offset)
+        line = file.readline().decode(errors="replace")
+
+    (recorded,) = read(line, str(path))
+    operation = shifted(recorded, -run.start)
+    return Bar(operation, _label_lines(operation, OTHER_LABEL_LENGTH), is_guilty=False)
+
+
+def _guilty_bar(operation: Operation, guilty: Sequence[Operation]) -> Bar:
+    lines = _label_lines(operation, GUILTY_LABEL_LENGTH)
+    # The label of a set only gives its size, so name an element that it should have had.
+    if missing := _missing_elements(operation, guilty):
+        lines += _wrap_to_two_lines(f"without {missing[0]!r}", GUILTY_LABEL_LENGTH)
+    lines.append(f"{operation.began:.3f} to {operation.ended:.3f} s")
+    return Bar(operation, lines, is_guilty=True)
+
+
+def _missing_elements(operation: Operation, guilty: Sequence[Operation]) -> list[object]:
+    """If an operation read a set, return the elements that were added to it but not returned."""
+    if operation.kind != "read_all" or not isinstance(operation.value, list):
+        return []
+
+    returned = {canonical(element) for element in operation.value}
+    added = [other.value for other in guilty if other.kind == "add" and other.of == operation.of]
+    return [element for element in added if canonical(element) not in returned]
+
+
+def _label_lines(operation: Operation, line_length: int) -> list[str]:
+    lines = _wrap_to_two_lines(str(operation), line_length)
+    if outcome := operation.outcome.strip():
+        lines.append(outcome)
+    return lines
+
+
+def _wrap_to_two_lines(text: str, line_length: int) -> list[str]:
+    """Break text into at most two lines. `max_lines` would drop a long value entirely."""
+    lines = wrap(text, line_length, break_on_hyphens=False)
+    if len(lines) <= 2:
+        return lines
+    rest = " ".join(lines[1:])
+    return [lines[0], rest[: line_length - 1] + "…"]
+
+
+def _relevant_spans(run: Run, events: Sequence[Event], guilty: Sequence[Operation]) -> list[Span]:
     """Return the faults and losses during the violation, or else the last fault before it.
 
     The ones that were active closest to a guilty operation come first.
     """
-    zero, end = run.facts["start"], run.facts["end"]
-    kinds = {event["at"]: event["kind"] for event in events if "id" in event}
-    # The verdict describes a partition once, but the events have an entry for each host.
+
+    def distance_to_violation(span: Span) -> float:
+        return min(_distance(operation, span) for operation in guilty)
+
+    violation_start = guilty[0].began
+    violation_end = max(operation.ended for operation in guilty)
+    spans = [span for span in _all_spans(run, events) if span.began <= violation_end]
+    spans.sort(key=distance_to_violation)
+
+    during = [span for span in spans if span.ended >= violation_start]
+    if any(not span.is_loss for span in during):
+        return during
+
+    earlier_faults = [span for span in spans if span.ended < violation_start and not span.is_loss]
+    return during + earlier_faults[:1]
+
+
+def _all_spans(run: Run, events: Sequence[Event]) -> Iterator[Span]:
+    """Yield a span for each of a run's faults and periods of lost writes.
+
+    The faults come from the verdict's evidence if it has any, because that describes a partition
+    once, whereas the events have an entry for each host.
+    """
     evidence = run.saved_verdict.get("evidence")
-    spans = [
-        Span(kinds.get(one["began"], ""), one["text"], one["began"], one["ended"] or end)
-        for one in (evidence["faults"] if evidence else ())
-    ]
-    spans += (
-        Span(one["kind"], f"{one['host']}: {one['text']}", one["at"], one["until"] or one["at"])
-        for one in events
-        if one["kind"] == "lost" or ("id" in one and not evidence)
-    )
-    first, last = guilty[0].began, max(one.ended for one in guilty)
-    spans = [one._replace(began=one.began - zero, ended=one.ended - zero) for one in spans]
-    spans = [one for one in spans if one.began <= last]
-    spans.sort(key=lambda one: min(max(one.began - g.ended, g.began - one.ended) for g in guilty))
-    during = [one for one in spans if one.ended >= first]
-    if all(one.kind == "lost" for one in during):
-        during += [one for one in spans if one.ended < first and one.kind != "lost"][:1]
-    return during
+    if evidence:
+        kinds_by_start = {event["at"]: event["kind"] for event in events if is_fault(event)}
+        for fault in evidence["faults"]:
+            kind = kinds_by_start.get(fault["began"], "")
+            ended = fault["ended"] or run.end
+            yield Span(kind, fault["text"], fault["began"] - run.start, ended - run.start)
+
+    for event in events:
+        if event["kind"] == "lost" or (is_fault(event) and not evidence):
+            text = f"{event['host']}: {event['text']}"
+            yield Span(event["kind"], text, event["at"] - run.start, end_of(event) - run.start)
 
 
-def ends(one: Operation | Span) -> tuple[Point, Point]:
-    return (one.began, False), (one.ended, True)
+def _fill_layout(
+    required_bars: Sequence[Bar], optional_bars: Iterable[Bar], index: _Index, spans: Sequence[Span]
+) -> Layout:
+    """Arrange the required bars and each optional bar that fits, and stretch them to full width."""
+    bars = list(required_bars)
+    layout = _arrange(bars, index, spans)
+    full_width = max(WIDTH, layout.width)
+
+    for bar in optional_bars:
+        extended_layout = _arrange([*bars, bar], index, spans)
+        if extended_layout.width <= full_width:
+            bars.append(bar)
+            layout = extended_layout
+
+    stretched = {point: x * full_width / layout.width for point, x in layout.x.items()}
+    return replace(layout, x=stretched)
 
 
-def _arrange(
-    bars: Sequence[Bar], clients: Mapping[str, Sequence[_Entry]], spans: Sequence[Span]
-) -> CloseUp:
-    """Place every point as far left as the labels allow."""
-    shown: list[Operation | Span] = [*(bar.operation for bar in bars), *spans]
-    points = sorted({point for one in shown for point in ends(one)})
-    lanes = {name: _rows([b for b in bars if b.operation.process == name]) for name in clients}
-    omitted = [
-        gap
-        for name, rows in lanes.items()
-        for gap in _omitted(name, clients[name], rows, points[0], points[-1])
-    ]
-    usual = median(right[0] - left[0] for left, right in pairwise(points))
-    long = max(10 * usual, (points[-1][0] - points[0][0]) / 20)
-    jumps = [(left, right) for left, right in pairwise(points) if right[0] - left[0] > long]
-    needs: dict[Point, list[tuple[Point, float]]] = defaultdict(list)
-    for left, right in pairwise(points):
-        needs[right].append((left, SKIP if (left, right) in jumps else STEP))
-    for gap in omitted:
-        needs[gap.right].append((gap.left, SKIP))
-    for bar in bars:
-        left, right = ends(bar.operation)
-        needs[right].append((left, CHARACTER * max(map(cell_len, bar.lines)) + PADDING))
-    x = {points[0]: 0.0}
-    for point in points[1:]:
-        x[point] = max(x[left] + width for left, width in needs[point])
-    return CloseUp("", lanes, omitted, spans, x, jumps, {})
+def _arrange(bars: Sequence[Bar], index: _Index, spans: Sequence[Span]) -> Layout:
+    """Put the bars into a lane for each client in ``index``, as compactly as their labels allow."""
+    intervals: list[Operation | Span] = [*(bar.operation for bar in bars), *spans]
+    points = sorted({*map(start_point, intervals), *map(end_point, intervals)})
+
+    lanes = {}
+    omitted: list[Omitted] = []
+    for client, entries in index.items():
+        lane = _stack_into_rows([bar for bar in bars if bar.operation.process == client])
+        lanes[client] = lane
+        omitted += _omitted_from_lane(client, entries, lane, first=points[0], last=points[-1])
+
+    jumps = _jumps(points)
+    return Layout(lanes, omitted, spans, _positions(points, jumps, omitted, bars), jumps)
 
 
-def _rows(bars: Sequence[Bar]) -> list[list[Bar]]:
+def _stack_into_rows(bars: Sequence[Bar]) -> Lane:
+    """Put each bar into the first row in which it does not overlap another."""
     rows: list[list[Bar]] = [[]]
     for bar in sorted(bars, key=lambda bar: bar.operation.began):
-        free = (row for row in rows if not row or row[-1].operation.ended < bar.operation.began)
-        if (row := next(free, None)) is None:
-            rows.append(row := [])
-        row.append(bar)
+        for row in rows:
+            if not row or row[-1].operation.ended < bar.operation.began:
+                row.append(bar)
+                break
+        else:
+            rows.append([bar])
     return rows
 
 
-def _omitted(
-    client: str,
-    operations: Sequence[_Entry],
-    rows: Sequence[Sequence[Bar]],
-    first: Point,
-    last: Point,
+def _omitted_from_lane(
+    client: str, entries: Sequence[_IndexEntry], lane: Lane, first: Point, last: Point
 ) -> Iterator[Omitted]:
-    """Count the operations that started in each gap of a lane's first row, and are not shown."""
-    edges = [first, *(point for bar in rows[0] for point in ends(bar.operation)), last]
-    below = [bar.operation.began for row in rows[1:] for bar in row]
-    for left, right in zip(edges[::2], edges[1::2], strict=True):
-        number = bisect_left(operations, right[0], key=by_begin)
-        number -= bisect_right(operations, left[0], key=by_begin)
-        if (number := number - sum(left[0] < began < right[0] for began in below)) > 0:
+    """Count the operations that started in each gap of a lane's top row, and are not shown.
+
+    ``entries`` are all of the client's operations. The time axis runs from ``first`` to ``last``.
+    """
+    top_row, *lower_rows = lane
+    gap_starts = [first, *(end_point(bar.operation) for bar in top_row)]
+    gap_ends = [*(start_point(bar.operation) for bar in top_row), last]
+    lower_start_times = [bar.operation.began for row in lower_rows for bar in row]
+
+    for left, right in zip(gap_starts, gap_ends, strict=True):
+        first_in_gap = bisect_right(entries, left.time, key=by_begin)
+        first_after_gap = bisect_left(entries, right.time, key=by_begin)
+        shown_below = sum(left.time < began < right.time for began in lower_start_times)
+        number = first_after_gap - first_in_gap - shown_below
+        if number > 0:
             yield Omitted(client, number, left, right)
+
+
+def _jumps(points: Sequence[Point]) -> list[tuple[Point, Point]]:
+    """Return the pairs of consecutive points that are unusually far apart in time."""
+    median_seconds = median(right.time - left.time for left, right in pairwise(points))
+    total_seconds = points[-1].time - points[0].time
+    threshold = max(JUMP_FACTOR * median_seconds, total_seconds / MAX_JUMPS)
+    return [(left, right) for left, right in pairwise(points) if right.time - left.time > threshold]
+
+
+def _positions(
+    points: Sequence[Point],
+    jumps: Sequence[tuple[Point, Point]],
+    omitted: Iterable[Omitted],
+    bars: Iterable[Bar],
+) -> dict[Point, float]:
+    """Place each point as far left as possible, leaving room for every label, jump and gap."""
+    # For each point, the earlier points that it must keep a distance from, and those distances.
+    min_distances: dict[Point, list[tuple[Point, float]]] = defaultdict(list)
+    for left, right in pairwise(points):
+        width = SKIP_WIDTH if (left, right) in jumps else STEP_WIDTH
+        min_distances[right].append((left, width))
+    for gap in omitted:
+        min_distances[gap.right].append((gap.left, SKIP_WIDTH))
+    for bar in bars:
+        label_width = CHARACTER_WIDTH * max(map(cell_len, bar.lines)) + LABEL_PADDING
+        min_distances[end_point(bar.operation)].append((start_point(bar.operation), label_width))
+
+    x = {points[0]: 0.0}
+    for point in points[1:]:
+        x[point] = max(x[earlier] + distance for earlier, distance in min_distances[point])
+    return x

@@ -1,4 +1,4 @@
-"""Load a recorded run's timeline, and lay it out for both the PNG and HTML renderers.
+"""A recorded run's timeline, and the colors and markers that the image and the web page share.
 
 A timeline shows each host's events above a stack of panels that share a time axis. Times are in
 seconds since the start of the run. For a history, that is its first operation, as in its verdict.
@@ -9,200 +9,158 @@ from __future__ import annotations
 import csv
 import json
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Iterable
+from dataclasses import dataclass
 from datetime import datetime
 from textwrap import shorten
-from typing import Any
+from typing import NamedTuple
 
 from faultline.cluster.faults.registry import KINDS
 from faultline.cluster.observe.timeline.close_up_layout import CloseUp, read_close_up, read_witness
-from faultline.cluster.runs.record_history import client_events
-from faultline.cluster.runs.run_folders import HISTORY, Run
+from faultline.cluster.runs.events import Event
+from faultline.cluster.runs.history_measurements import witness_events
+from faultline.cluster.runs.run_folders import EVENTS, HISTORY, SAMPLES, Run
+from faultline.history.operation import grouped
 from faultline_common.reporting.formats import format_duration
 from faultline_common.wording import plural
 
 #: The maximum length of a finding, so that it fits on one line of the image.
-FINDING = 150
+MAX_FINDING_LENGTH = 150
+#: What the inputs of each kind of run are called. A job's inputs are splits.
+INPUT_NOUNS = {"stream": "file", "history": "operation"}
 NAN = float("nan")
+
 # A colorblind-safe palette (Okabe and Ito, 2008).
-BLUE, ORANGE, GREEN, RED = "#0072B2", "#E69F00", "#009E73", "#D55E00"
-PINK, SKY, YELLOW, GREY, BLACK = "#CC79A7", "#56B4E9", "#F0E442", "#888888", "#222222"
+BLUE = "#0072B2"
+ORANGE = "#E69F00"
+GREEN = "#009E73"
+RED = "#D55E00"
+PINK = "#CC79A7"
+SKY = "#56B4E9"
+YELLOW = "#F0E442"
+GREY = "#888888"
+BLACK = "#222222"
+#: The color of the lines that separate lanes.
+LIGHT_GREY = "#cccccc"
+#: The colors for lines that each belong to a host or a worker.
+HOSTS = (BLUE, ORANGE, GREEN, PINK, SKY, RED)
+
+#: The columns of samples.csv, by name. A value that was not measured is None.
+Columns = dict[str, list[float | None]]
 
 
 @dataclass(frozen=True)
 class Timeline:
     title: str
+    #: The label for the time axis.
     axis: str
-    """The label for the time axis."""
+    #: The duration of the run, in seconds.
     length: float
+    #: The hosts and clients that have lanes for their events.
     hosts: list[str]
-    columns: dict[str, list[float | None]]
-    """The columns of samples.csv."""
-    events: list[dict[str, Any]]
+    columns: Columns
+    events: list[Event]
+    #: The reason for an invalid or unknown verdict.
     finding: str = ""
-    """The reason for an invalid or unknown verdict."""
+    #: The operations around the violation, for an invalid history.
     close_up: CloseUp | None = None
-    """The operations around the violation, for an invalid history."""
+
+    @property
+    def instantaneous_events(self) -> list[Event]:
+        return [event for event in self.events if event["until"] is None]
 
 
 def read_timeline(run: Run) -> Timeline:
     """Load a run's timeline. Call this inside `RunFolders.as_owner`."""
-    facts = run.facts
-    start, length = facts["start"], facts["end"] - facts["start"]
-    columns: dict[str, list[float | None]] = defaultdict(list)
-    with (run.path / "samples.csv").open(newline="") as samples:
-        for row in csv.DictReader(samples):
-            for name, value in row.items():
-                columns[name].append(float(value) if value else None)
-    if facts["kind"] == "job":  # all inputs arrive at once, and that spike would dwarf the rest
-        columns.pop("in", None)
-    events = [json.loads(line) for line in (run.path / "events.jsonl").read_text().splitlines()]
+    columns = _read_columns(run)
+    events = [json.loads(line) for line in (run.path / EVENTS).read_text().splitlines()]
+
     close_up = None
     if witness := read_witness(run):
         if (run.path / HISTORY).exists():  # a large history may have been deleted to save space
             close_up = read_close_up(run, witness, events)
         # The verdict may be newer than the events, as it is after `judge_availability`.
         events = [event for event in events if event["kind"] != "witness"]
-        events += client_events((), witness)
+        events += witness_events(witness)
         events.sort(key=lambda event: event["at"])
-    for event in events:
-        event["at"] = min(length, max(0.0, event["at"] - start))
-        if event["until"] is not None:
-            event["until"] = min(length, max(0.0, event["until"] - start))
-        if event["kind"] == "backpressure":
-            # Older runs give the seconds spent blocked, which would contradict the bar's length.
-            share = f" ({event['text']})" if "%" in event["text"] else ""
-            event["text"] = (
-                f"backpressure for {format_duration(event['until'] - event['at'])}{share}"
-            )
-    unit = {"stream": "file", "history": "operation"}.get(facts["kind"], "split")
-    inputs = plural(int(facts["inputs"]), facts.get("unit", unit))
-    verdict = "".join(f", {text}" for text in (run.verdict, *run.unseen) if text)
-    title = f"{facts['kind']} {facts['name']}: {inputs} in {format_duration(length)}{verdict}"
-    if missing := facts.get("missing"):
-        title += f" (no data from {', '.join(missing)})"
-    start_time = datetime.fromtimestamp(start).isoformat(" ", "seconds")
-    if facts["kind"] == "history":
-        exact = datetime.fromtimestamp(start).isoformat(" ", "milliseconds")
-        start_time = f"the first operation, at {exact}"
-    axis = f"seconds since {start_time} (cluster {facts['cluster']})"
-    lanes = dict.fromkeys([*facts["hosts"], *(event["host"] for event in events)])
-    finding = shorten("" if run.verdict == "valid" else run.reason, FINDING, placeholder=" ...")
-    return Timeline(title, axis, length, list(lanes), dict(columns), events, finding, close_up)
 
-
-@dataclass(frozen=True)
-class Line:
-    """A chart line that plots a column of samples.csv. Values are divided by ``unit``."""
-
-    column: str
-    label: str
-    colour: str
-    unit: float = 1.0
-    is_filled: bool = False
-
-
-@dataclass(frozen=True)
-class Panel:
-    title: str
-    lines: tuple[Line, ...]
-    logarithmic: bool = False
-    is_main: bool = False
-    """True if the panel is drawn even without `--all`."""
-
-
-PANELS = (
-    Panel(
-        "inputs per second",
-        (Line("in", "in", BLUE), Line("out", "out", GREEN), Line("shed", "shed", RED)),
-    ),
-    Panel("running workers", (Line("workers", "all hosts", BLACK),)),
-    Panel("total throughput (MB/s)", (Line("bytes", "out", GREEN, 1e6),)),
-    Panel(
-        "operations per second",
-        (
-            Line("answered", "succeeded", GREEN),
-            Line("unanswered", "failed or unknown", BLACK),
-            Line("lost", "acknowledged, then lost", RED, is_filled=True),
-        ),
-        is_main=True,
-    ),
-    Panel("input backlog", (Line("lag", "not yet counted", BLUE),)),
-    Panel(
-        "latency (ms)",
-        (
-            Line("p50_ms", "p50", SKY),
-            Line("p90_ms", "p90", BLUE),
-            Line("p99_ms", "p99", ORANGE),
-            Line("p99.9_ms", "p99.9", RED),
-            Line("max_ms", "max", GREY),
-        ),
-        logarithmic=True,
-        is_main=True,
-    ),
-    Panel(
-        "p99 latency by stage (ms)",
-        (
-            Line("injection_p99_ms", "injection", PINK),
-            Line("queueing_p99_ms", "queueing", ORANGE),
-            Line("processing_p99_ms", "processing", GREEN),
-        ),
-        logarithmic=True,
-    ),
-    Panel(
-        "process memory (MB)",
-        (
-            Line("workers_memory", "workers", GREEN, 1e6),
-            Line("driver_memory", "drivers", BLUE, 1e6),
-        ),
-    ),
-)
-HOSTS = (BLUE, ORANGE, GREEN, PINK, SKY, RED)
-#: Dash patterns for the lines in a panel, so that color is not the only difference between them.
-#: Each has the lengths of its dashes and gaps, in line widths.
-DASHES = ((), (4, 1.5), (1, 1), (4, 1, 1, 1), (8, 2), (1, 2.5), (6, 1, 1, 1, 1, 1))
-
-
-def panels(timeline: Timeline, *, everything: bool = False) -> list[Panel]:
-    """Return the main panels, followed by the others if ``everything`` is true.
-
-    Lines without data are left out, and so are secondary panels in which nothing changes.
-    """
-    columns = timeline.columns
-    main: list[Panel] = []
-    others: list[Panel] = []
-    for panel in (
-        _by_host("missing splits per replica", columns, "lacks_", is_main=True),
-        _by_host("throughput per worker while busy (MB/s)", columns, "speed_", 1e6, is_main=True),
-        replace(PANELS[0], is_main=any(columns.get("shed", ()))),  # no other panel shows the loss
-        *PANELS[1:],
-        _by_host("Redis memory (MB)", columns, "redis_", 1e6),
-    ):
-        kept = tuple(line for line in panel.lines if any(columns.get(line.column, ())))
-        if kept and panel.is_main:
-            main.append(replace(panel, lines=kept))
-        elif any(len(set(columns[line.column])) > 1 for line in kept):
-            others.append(replace(panel, lines=kept))
-    return main + others if everything else main
-
-
-def caption(timeline: Timeline, drawn: list[Panel]) -> str:
-    """Return the label for the time axis, with a hint if there are more panels to see."""
-    more = len(panels(timeline, everything=True)) - len(drawn)
-    hint = f". Add --all to `fab timeline` to see {plural(more, 'more panel')}."
-    return timeline.axis + (hint if more else "")
-
-
-def _by_host(
-    title: str, columns: Iterable[str], prefix: str, unit: float = 1.0, *, is_main: bool = False
-) -> Panel:
-    names = (name for name in columns if name.startswith(prefix))
-    lines = (
-        Line(name, name.removeprefix(prefix), HOSTS[number % len(HOSTS)], unit)
-        for number, name in enumerate(names)
+    finding = "" if run.verdict == "valid" else run.reason
+    return Timeline(
+        title=_title(run),
+        axis=_axis_label(run),
+        length=run.end - run.start,
+        hosts=_lane_names(run, events),
+        columns=columns,
+        events=[_event_on_timeline(event, run) for event in events],
+        finding=shorten(finding, MAX_FINDING_LENGTH, placeholder=" ..."),
+        close_up=close_up,
     )
-    return Panel(title, tuple(lines), is_main=is_main)
+
+
+def _read_columns(run: Run) -> Columns:
+    columns: Columns = defaultdict(list)
+    with (run.path / SAMPLES).open(newline="") as samples:
+        for row in csv.DictReader(samples):
+            for name, cell in row.items():
+                columns[name].append(float(cell) if cell else None)
+
+    if run.kind == "job":  # all inputs arrive at once, and that spike would dwarf the rest
+        columns.pop("in", None)
+    return dict(columns)
+
+
+def _lane_names(run: Run, events: Iterable[Event]) -> list[str]:
+    """Return the cluster's hosts, followed by the clients that have events."""
+    names = [*run.facts["hosts"], *(event["host"] for event in events)]
+    return list(dict.fromkeys(names))
+
+
+def _event_on_timeline(recorded: Event, run: Run) -> Event:
+    """Return a copy of an event with its times relative to the run, and clamped to its duration."""
+
+    def seconds_into_run(at: float) -> float:
+        return min(run.end - run.start, max(0.0, at - run.start))
+
+    event = recorded.copy()
+    event["at"] = seconds_into_run(recorded["at"])
+    if recorded["until"] is None:
+        return event
+
+    until = seconds_into_run(recorded["until"])
+    event["until"] = until
+    if event["kind"] == "backpressure":
+        event["text"] = _backpressure_label(until - event["at"], recorded["text"])
+    return event
+
+
+def _backpressure_label(seconds: float, recorded_text: str) -> str:
+    label = f"backpressure for {format_duration(seconds)}"
+    # Older runs give the seconds spent blocked, which would contradict the bar's length.
+    has_percentage = "%" in recorded_text
+    return f"{label} ({recorded_text})" if has_percentage else label
+
+
+def _title(run: Run) -> str:
+    """Return a title such as "job books: 120 splits in 4.2 s, valid"."""
+    noun = run.facts.get("unit", INPUT_NOUNS.get(run.kind, "split"))
+    inputs = plural(int(run.facts["inputs"]), noun)
+    title = f"{run.kind} {run.subject}: {inputs} in {format_duration(run.end - run.start)}"
+
+    for remark in (run.verdict, *run.unseen):
+        if remark:
+            title += f", {remark}"
+    if missing_hosts := run.facts.get("missing"):
+        title += f" (no data from {', '.join(missing_hosts)})"
+    return title
+
+
+def _axis_label(run: Run) -> str:
+    start = datetime.fromtimestamp(run.start)
+    if run.kind == "history":
+        origin = f"the first operation, at {start.isoformat(' ', 'milliseconds')}"
+    else:
+        origin = start.isoformat(" ", "seconds")
+    return f"seconds since {origin} (cluster {run.facts['cluster']})"
 
 
 @dataclass(frozen=True)
@@ -211,8 +169,8 @@ class Mark:
 
     label: str
     colour: str
-    matplotlib: str
-    plotly: str
+    matplotlib_symbol: str
+    plotly_symbol: str
 
 
 MARKS = {
@@ -228,7 +186,7 @@ MARKS = {
     "checkpoint": Mark("checkpoint", GREY, "|", "line-ns-open"),
 }
 #: Band colors, keyed by effect for faults and by kind for other events.
-BANDS = {
+BAND_COLOURS = {
     "slows": ORANGE,
     "freezes": YELLOW,
     "crashes": BLACK,
@@ -240,122 +198,68 @@ BANDS = {
     "lost": RED,
 }
 #: Kinds of events that are not faults, and so do not shade the panels.
-UNSHADED = ("backpressure", "wait", "witness", "lost")
-#: Backpressure is drawn as a thin line under its label, so that it does not look like a fault. This
-#: is the line's distance from the middle of its lane, in lanes.
-UNDERLINE = 0.33
+UNSHADED_KINDS = ("backpressure", "wait", "witness", "lost")
 
 
-def mark(event: Mapping[str, Any]) -> Mark:
+class Band(NamedTuple):
+    """A period in which the panels are shaded, because a fault was active."""
+
+    colour: str
+    at: float
+    until: float
+
+
+def mark(event: Event) -> Mark:
+    """Return the marker style for an instantaneous event."""
     kind = "kill" if _is_kill(event) else event["kind"]
     return MARKS.get(kind, Mark(kind, GREY, "s", "square"))
 
 
 def colour(kind: str) -> str:
     """Return the color of the shaded band that marks this kind of event."""
-    return BANDS.get(KINDS[kind].effect if kind in KINDS else kind, GREY)
+    effect = KINDS[kind].effect if kind in KINDS else kind
+    return BAND_COLOURS.get(effect, GREY)
 
 
-def _is_kill(event: Mapping[str, Any]) -> bool:
+def tint(colour: str) -> str:
+    """Return a pale fill for a band. It is opaque, because translucent bands would mix."""
+    channels = bytes.fromhex(colour.removeprefix("#"))
+    # Each channel keeps a sixth of its distance from white.
+    pale_channels = bytes(255 - (255 - channel) // 6 for channel in channels)
+    return f"#{pale_channels.hex()}"
+
+
+def _is_kill(event: Event) -> bool:
     return event["kind"] in KINDS and KINDS[event["kind"]].effect == "kills"
 
 
 def kills(timeline: Timeline) -> list[float]:
     """Return the times at which processes were killed."""
-    moments = (event for event in timeline.events if event["until"] is None)
-    return [event["at"] for event in moments if _is_kill(event)]
+    return [event["at"] for event in timeline.instantaneous_events if _is_kill(event)]
 
 
-def bands(timeline: Timeline) -> list[tuple[str, float, float]]:
-    """Return a (color, start, end) band per fault, merging overlapping faults of the same kind.
+def bands(timeline: Timeline) -> list[Band]:
+    """Return a band for each fault, merging overlapping faults of the same kind.
 
     The bands are in drawing order, with partitions last so that no other fault covers them.
     """
-    by_kind: dict[str, list[list[float]]] = defaultdict(list)
-    for event in timeline.events:
-        spans = by_kind[event["kind"]]
-        if event["until"] is None or event["kind"] in UNSHADED:
+    all_bands = []
+    for kind, events in grouped(timeline.events, lambda event: event["kind"]).items():
+        if kind not in UNSHADED_KINDS:
+            all_bands += _merged_bands(events, colour(kind))
+
+    partition_colour = BAND_COLOURS["cuts"]
+    return sorted(all_bands, key=lambda band: (band.colour == partition_colour, band.at))
+
+
+def _merged_bands(events: Iterable[Event], colour: str) -> list[Band]:
+    """Return the periods that are covered by some events, which must be in chronological order."""
+    merged: list[Band] = []
+    for event in events:
+        if event["until"] is None:
             continue
-        if spans and event["at"] <= spans[-1][1]:
-            spans[-1][1] = max(spans[-1][1], event["until"])
+        if merged and event["at"] <= merged[-1].until:
+            merged[-1] = merged[-1]._replace(until=max(merged[-1].until, event["until"]))
         else:
-            spans.append([event["at"], event["until"]])
-    found = [(colour(kind), at, until) for kind, spans in by_kind.items() for at, until in spans]
-    return sorted(found, key=lambda band: (band[0] == BANDS["cuts"], band[1]))
-
-
-def tint(colour: str) -> str:
-    """Return a pale fill for a band. It is opaque, because translucent bands would mix."""
-    return "#" + bytes(255 - (255 - part) // 6 for part in bytes.fromhex(colour[1:])).hex()
-
-
-@dataclass(frozen=True)
-class Label:
-    """A labeled event bar, placed in a lane where it does not overlap other bars."""
-
-    event: Mapping[str, Any]
-    text: str
-    lane: int
-    text_at: float
-    """The position of the text: the start of the bar, or its end if the text does not fit inside.
-    """
-    is_before: bool
-    """True if the text goes to the left of ``text_at`` because there is no room on the right."""
-
-
-@dataclass(frozen=True)
-class Lanes:
-    """The layout of a timeline's event panel, which is divided into horizontal lanes.
-
-    Each host has one lane for instantaneous events, followed by lanes for events with a duration,
-    and one for backpressure if there was any.
-    """
-
-    first: dict[str, int]
-    labels: list[Label]
-    count: int
-
-
-def lanes(timeline: Timeline, character: float) -> Lanes:
-    """Lay out the timeline's event panel.
-
-    ``character`` is the width of one character of label text, as a fraction of the time axis.
-    """
-    first: dict[str, int] = {}
-    labels: list[Label] = []
-    count = 0
-    for host in timeline.hosts:
-        first[host] = count
-        free: list[float] = []  # when each lane becomes free
-        own = [e for e in timeline.events if e["host"] == host and e["until"] is not None]
-        pressure = [event for event in own if event["kind"] == "backpressure"]
-        for event in (event for event in own if event["kind"] != "backpressure"):
-            width = character * timeline.length * (len(event["text"]) + 2)
-            begin, end = event["at"], event["until"]
-            text_at = begin if begin + width <= end else end
-            is_before = text_at + width > timeline.length
-            if is_before:
-                text_at = begin
-                begin -= width
-            lane = next((n for n, until in enumerate(free) if until <= begin), len(free))
-            free[lane : lane + 1] = [max(end, text_at if is_before else text_at + width)]
-            labels.append(Label(event, event["text"], count + 1 + lane, text_at, is_before))
-        count += 1 + len(free)
-        for event in pressure:  # these often come in bursts, so shorten the labels to fit
-            room = (event["until"] - event["at"]) / (character * timeline.length)
-            text = next((text for text in (event["text"], "backpressure") if len(text) < room), "")
-            labels.append(Label(event, text, count, event["at"], is_before=False))
-        count += bool(pressure)
-    return Lanes(first, labels, count)
-
-
-def steps(line: Line, timeline: Timeline) -> tuple[list[float], list[float]]:
-    """Return the x and y coordinates for a step plot, using NaN for missing measurements.
-
-    The first point marks the start of the first step. Each later point marks the end of a step.
-    """
-    ends = [float(end or 0) for end in timeline.columns["second"]]
-    values = [
-        NAN if value is None else value / line.unit for value in timeline.columns[line.column]
-    ]
-    return [0.0, *ends], [values[0], *values]
+            merged.append(Band(colour, event["at"], event["until"]))
+    return merged
