@@ -17,6 +17,9 @@ from wc.jobs.spec import JobSpec, Stream
 #: Commit methods that count a split twice if its worker dies at the wrong moment.
 NON_ATOMIC_COMMITS = ("pipeline", "per-word")
 
+#: Map-reduce jobs do not use the tokenizer, so they ask for the rules that every host has.
+OLDEST_RULES = 1
+
 MIB = 1 << 20
 
 #: The size of "auto" splits is chosen to give each worker about this many splits.
@@ -57,6 +60,10 @@ def build_spec(inventory: Inventory, request: JobRequest, files: FilesByHost) ->
     name = request.name or job_lookup.automatic_name("stream" if stream else "job")
     reading = request.reading
 
+    # A column such as "user.name" is a path to a nested field.
+    has_field_path = "." in reading.column
+    has_escapes = reading.quoting in ("spark", "escaped")
+
     return JobSpec(
         name=name,
         created=time.time(),
@@ -66,21 +73,21 @@ def build_spec(inventory: Inventory, request: JobRequest, files: FilesByHost) ->
         stream=stream,
         tasks=request.tasks,
         **JOB_OPTIONS.stored_fields(request.options),
-        # How the work is divided.
+        # How the work is divided. A job that names no workers uses all of them.
         workers=tuple(workers) if request["workers"] else (),
         split_bytes=split_bytes,
         batch=_batch_size(request, files, sizes, split_bytes),
         speculate=_may_speculate(request),
-        # How the counts are stored. Without deltas, every word is in the sorted set.
+        # How the counts are stored. Without deltas, every word is published, which 0 stands for.
         publish=request["publish"] if request.has_deltas else 0,
         compressed=_is_worth_compressing(inventory, request, sum(sizes)),
         manual_repair=request["repair"] == "manual",
         # What a host must be able to read (see wc/jobs/old_formats.py).
-        rules=1 if request.tasks else request.rules,
+        rules=OLDEST_RULES if request.tasks else request.rules,
         encodings=_compression_formats(files),
         utf16=_may_have_utf16(request),
         by_field=reading.by_field,
-        paths_or_escapes="." in reading.column or reading.quoting in ("spark", "escaped"),
+        paths_or_escapes=has_field_path or has_escapes,
     )
 
 

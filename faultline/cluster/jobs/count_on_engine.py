@@ -83,7 +83,7 @@ def count_on_engine(
     """
     options = specified(raw_options)
     target = _pop_target(options)
-    reduces = REDUCES.optional("--reduces", options.pop("reduces", None), 0)
+    reduces = REDUCES.optional("--reduces", options.pop("reduces", None), default=None)
 
     if not inputs and inventory.job.input:
         inputs = input_patterns.of_inventory(inventory)
@@ -132,9 +132,9 @@ def _pop_target(options: OptionValues) -> Target:
 
 
 def _run(
-    request: JobRequest, target: Target, reduces: int, top: int, listener: Listener
+    request: JobRequest, target: Target, reduces: int | None, top: int, listener: Listener
 ) -> JobResult:
-    """Plan a job, run it and publish its output. If ``reduces`` is 0, the input size decides."""
+    """Plan a job, run it and publish its output. Without ``reduces``, the input size decides."""
     started_at = time.monotonic()
     findings = Findings(listed=time.time())
     reading = request.reading
@@ -142,8 +142,10 @@ def _run(
 
     files = _list_files(request.input, reading, findings, listener)
     input_bytes = sum(file.size for file in files)
-    split_bytes = 0 if request["split_size"] == "auto" else request["split_size"]
-    batches = map_tasks(files, reading, split_bytes)
+    if request["split_size"] == "auto":
+        batches = map_tasks(files, reading)
+    else:
+        batches = map_tasks(files, reading, task_bytes=request["split_size"])
     job = WordCountJob(batches, reduces or reduce_tasks(files), target.new_folder(), reading, top)
 
     listener.say(

@@ -60,8 +60,8 @@ def _require_uncounted(
 
     # A host may be down or gone, and hosts cannot list the files of every kind of stream.
     # In that case, only overwrite a file that looks like an earlier export.
-    is_unknown = len(replies) < len(origins)
-    if is_unknown and not _first_bytes(output).startswith(EXPORT_STARTS):
+    has_missing_replies = len(replies) < len(origins)
+    if has_missing_replies and not _first_bytes(output).startswith(EXPORT_STARTS):
         raise UsageError(
             f"Cannot write to {output}, because it matches the input of job {job} and may have "
             "been counted. Choose another file."
@@ -91,6 +91,8 @@ def _local_matches(glob: str) -> Iterator[str]:
 
 def _first_bytes(path: Path) -> bytes:
     """Return the start of a file, or nothing if we are not allowed to read it."""
-    with suppress(PermissionError), path.open("rb") as file:
-        return file.read(HEAD_BYTES)
-    return b""
+    try:
+        with path.open("rb") as file:
+            return file.read(HEAD_BYTES)
+    except PermissionError:
+        return b""

@@ -76,7 +76,7 @@ def report(findings: Findings, listener: Listener) -> InputNotes:
     notes |= _report_repeated_columns(findings, listener)
     notes |= _report_lfs_pointers(findings, listener)
 
-    if hint := _hint(findings):
+    if hint := _column_hint(findings):
         listener.say(hint)
         notes["hint"] = hint
     return notes
@@ -252,8 +252,8 @@ def latest_record_notes(outcomes: Iterable[Mapping[str, Any]]) -> RecordNotes | 
     return msgspec.convert(latest["notes"], RecordNotes)
 
 
-def _hint(findings: Findings) -> str:
-    """Suggest using or checking --column if the files call for it. The hint may be empty."""
+def _column_hint(findings: Findings) -> str | None:
+    """Suggest using or checking --column, or return None if the files do not call for it."""
     if findings.table:
         return (
             f"{printable(findings.table)} looks like a CSV file, but is counted as plain text. "
@@ -274,7 +274,7 @@ def _hint(findings: Findings) -> str:
             f"The start of {printable(min(findings.keys))} has no value for the chosen "
             f"field. Check --column. {_describe_fields(findings)}"
         )
-    return ""
+    return None
 
 
 def _describe_skipped(rows: SkippedRows) -> str:

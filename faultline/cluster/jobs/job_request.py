@@ -161,7 +161,7 @@ def stream_request(
     sending_options = {key: value for key, value in options.items() if key not in JOB_OPTIONS}
 
     stream = stream_options(**sending_options)
-    if bool(inputs) == bool(stream.watch):
+    if bool(inputs) == bool(stream.watch):  # both or neither
         raise UsageError(
             "Specify the files to send with either --input '/path/*.txt' or --watch /path."
         )

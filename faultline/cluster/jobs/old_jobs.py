@@ -15,6 +15,9 @@ from wc.jobs.spec import JobSpec
 from wc.jobs.tasks import VERSION, Tasks
 from wc.requests.input_requests import FilesReply
 
+#: The first version of the map-reduce rules that checks `combine` and describes the job's output.
+FIRST_CHECKED_VERSION = 3
+
 #: What version 3 of the map-reduce rules handles differently (wc/jobs/tasks.py).
 VERSION_2_RULES = "named tuples, byte order marks, `combine` and a second pass over the values"
 #: What version 2 handles differently from version 1.

@@ -59,7 +59,8 @@ def require_same_options(request: JobRequest, spec: JobSpec) -> None:
 def warn_of_ignored(request: JobRequest, spec: JobSpec, warn: Callable[[str], None]) -> None:
     """Warn about the options that an existing job does not follow, but that only affect speed."""
     ignored = []
-    if request.explicit.get("split_size", "auto") not in ("auto", spec.split_bytes):
+    split_size = request.explicit.get("split_size", "auto")
+    if split_size not in ("auto", spec.split_bytes):
         ignored.append("--split-size")
     if request["no_speculation"] and spec.speculate:
         ignored.append("--no-speculation")
@@ -97,7 +98,8 @@ def _differences(request: JobRequest, spec: JobSpec) -> list[str]:
     differences += _conflicts(requested, spec, request.default_quorum)
 
     if _has_different_worker_count(request, spec):
-        differences.append(f"--workers {len(spec.workers) or 'all'}")
+        worker_count = len(spec.workers) if spec.workers else "all"
+        differences.append(f"--workers {worker_count}")
     if request.tasks and not _are_same_tasks(request.tasks, spec.tasks):
         differences.append("the app, its files or its map-reduce options")
     return differences
@@ -134,8 +136,12 @@ def _format_option(name: str, value: object) -> str:
 def _has_different_worker_count(request: JobRequest, spec: JobSpec) -> bool:
     """Return True if --workers was specified, and the job uses another number of workers."""
     requested_count: int = request["workers"]
-    actual_count = len(spec.workers) or request.total_workers
-    return requested_count not in (0, actual_count)
+    if not requested_count:
+        return False
+
+    # A job that names no workers uses all of them.
+    actual_count = len(spec.workers) if spec.workers else request.total_workers
+    return requested_count != actual_count
 
 
 def _are_same_tasks(requested: Tasks, stored: Tasks | None) -> bool:

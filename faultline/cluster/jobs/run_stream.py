@@ -125,16 +125,17 @@ def _follow_until_stopped(cluster: JobHosts, spec: JobSpec, listener: Listener) 
     with suppress(KeyboardInterrupt):
         return follow_to_end()
 
+    # Only the first Ctrl-C gets here.
     listener.was_interrupted = True
     listener.say("\nStopped sending. Counting the files already sent. Press Ctrl-C again to exit.")
-    with suppress(KeyboardInterrupt):
+    try:
         _stop_sending(cluster, spec)
         return follow_to_end()
-
-    raise Interrupted(
-        f"Stream {spec.name} is still counting the files already sent. Run `fab status` to check "
-        "its progress."
-    )
+    except KeyboardInterrupt:
+        raise Interrupted(
+            f"Stream {spec.name} is still counting the files already sent. Run `fab status` to "
+            "check its progress."
+        ) from None
 
 
 def _examine_watched_files(cluster: JobHosts, spec: JobSpec) -> Findings:

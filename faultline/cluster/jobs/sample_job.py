@@ -63,7 +63,7 @@ def start(cluster: JobHosts, request: JobRequest) -> JobSpec:
 
     # The text is written to a host's own directory, which other machines cannot see.
     is_shared = request.shared and capabilities(cluster.inventory).is_local
-    if is_shared:
+    if is_shared:  # One host writes a file for every origin.
         results = cluster.call_each(origins[:1], WriteSample(files=len(origins)))
     else:
         results = cluster.call_each(origins, WriteSample(files=1))

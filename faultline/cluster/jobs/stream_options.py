@@ -32,6 +32,8 @@ IN_FLIGHT_BYTES = 256 << 20
 MAX_INPUTS = 20_000_000
 #: The default duration of a looping stream, in seconds.
 LOOP_SECONDS = 600.0
+#: The duration of a stream that runs until it has sent every input.
+NO_TIME_LIMIT = 0.0
 #: How long `--rate max` tries each rate, in seconds.
 TRIAL_SECONDS = 5.0
 #: Every schedule needs a rate, but --watch ignores it and --rate max replaces it.
@@ -69,7 +71,7 @@ def stream_options(
     if seed is not None and not poisson:
         raise UsageError("--seed requires --poisson, because only Poisson schedules are random.")
 
-    default_seconds = LOOP_SECONDS if loop else 0.0
+    default_seconds = LOOP_SECONDS if loop else NO_TIME_LIMIT
     seconds = DURATION.optional("--duration", duration, default_seconds)
     if rate == "max":
         has_custom_duration = duration is not None and seconds != TRIAL_SECONDS
@@ -104,7 +106,7 @@ def _parse_folder(watch: str | os.PathLike[str]) -> str:
 
 def _parse_rate(rate: QuantityOption, ramp: TextOption) -> Schedule:
     """Return a schedule that follows --rate or --ramp. Exactly one of them must be specified."""
-    if (rate is None) == (ramp is None):
+    if (rate is None) == (ramp is None):  # both or neither
         raise UsageError(
             "Specify the number of files per second with either --rate or --ramp. For example, "
             "use --rate 20, --rate max, or --ramp 20:200:60 (from 20 to 200 over 60 s)."
@@ -160,6 +162,7 @@ def _require_compatible_with_max_rate(policy: TextOption, has_custom_duration: b
 
 
 def _require_few_enough_inputs(schedule: Schedule, seconds: float) -> None:
+    """Raise UsageError if a stream could send more than MAX_INPUTS inputs in ``seconds``."""
     peak_rate = max(schedule.rate, schedule.ramp_rate)
     inputs = peak_rate * seconds
     if inputs > MAX_INPUTS:

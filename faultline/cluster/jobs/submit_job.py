@@ -170,14 +170,17 @@ def _activate_other_origins(cluster: JobHosts, submission: Submission) -> None:
     for attempt in range(1, ACTIVATION_ATTEMPTS + 1):
         results = cluster.call_each(other_hosts, activation(submission.spec))
         _, errors = split_results(results)
-        if not errors or attempt == ACTIVATION_ATTEMPTS:
+        if not errors:
+            return
+        if attempt == ACTIVATION_ATTEMPTS:
             break
 
         prepared, _ = split_results(prepare(cluster, submission, origins=list(errors)))
         if not prepared:  # No host took the job, so another attempt would fail too.
             break
 
-    results_or_raise(results)
+    first_error = next(iter(errors.values()))
+    raise first_error
 
 
 def _prepare_all(

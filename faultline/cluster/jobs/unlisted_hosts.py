@@ -29,6 +29,8 @@ from wc.requests.input_requests import Row
 #: inventory says that files are shared, only the beginnings of this many files are compared.
 SAMPLE_FILES = 1000
 SAMPLE_BYTES = 1 << 16
+#: The byte limit that tells DIGEST_SCRIPT to read each file to its end.
+WHOLE_FILE = 0
 
 SHARED_FILES_HINT = "If all hosts see the same files, set shared_files = true under [job]."
 
@@ -119,7 +121,7 @@ def _paths_to_compare(listings: FilesByHost, *, shared: bool) -> dict[str, list[
     paths_by_host = {}
     for host, rows in listings.items():
         paths = [path.removeprefix(FILE) for path in _local_sizes(rows) if not is_link(path)]
-        if shared:
+        if shared:  # Take an evenly spaced sample.
             step = 1 + len(paths) // SAMPLE_FILES
             paths = paths[::step]
         if paths:
@@ -133,16 +135,17 @@ def _compare_contents(
     """Return the first of the ``copies`` whose digest differs from the original's, if any."""
     all_paths = {path for paths in copies.values() for path in paths}
     paths_by_host = copies | {source.name: sorted(all_paths)}
-    byte_limit = SAMPLE_BYTES if shared else 0
+    byte_limit = SAMPLE_BYTES if shared else WHOLE_FILE
 
     def read_digests(host: Host) -> dict[str, str]:
         return _digests(cluster, host, paths_by_host[host.name], byte_limit)
 
     hosts = [cluster.inventory.host(name) for name in paths_by_host]
     results = cluster.on_all(read_digests, hosts)
-    if not shared:
-        results_or_raise(results)
-    digests_by_host, _ = split_results(results)
+    if shared:  # The job must be able to start while a host is down.
+        digests_by_host, _ = split_results(results)
+    else:
+        digests_by_host = results_or_raise(results)
 
     originals = digests_by_host.pop(source.name, {})
     for host, digests in digests_by_host.items():
@@ -153,7 +156,7 @@ def _compare_contents(
 
 
 def _digests(cluster: JobHosts, host: Host, paths: list[str], byte_limit: int) -> dict[str, str]:
-    """Return the digest of each file's first ``byte_limit`` bytes, or of all if the limit is 0."""
+    """Return the digest of each file's first ``byte_limit`` bytes on a host, by path."""
     python = f"{cluster.inventory.folder(host)}/env/bin/python"
     result = cluster.connector(host).run(
         shlex.join([python, "-I", "-c", DIGEST_SCRIPT]),

@@ -12,7 +12,7 @@ from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener
 from provision.connect.contract import CommandFailed, ConnectionFailed
 from provision.connect.factory import capabilities
-from provision.connect.hosts import results_or_raise, split_results
+from provision.connect.hosts import split_results
 from provision.inventory.schema import Host
 from wc.jobs.shipment import Shipment
 from wc.jobs.spec import JobSpec
@@ -42,7 +42,8 @@ def read_platforms(cluster: JobHosts) -> Platforms:
             raise error
 
     if not platforms:
-        results_or_raise(results)
+        first_error = next(iter(errors.values()))
+        raise first_error
     return platforms
 
 
@@ -119,8 +120,8 @@ def load(cluster: JobHosts, tasks: Tasks, platforms: Platforms) -> AppReply:
     replies, errors = split_results(cluster.call_each(hosts, request))
     for error in errors.values():
         # The job can run without a host that is down, as long as another one has loaded the app.
-        is_down = isinstance(error.__cause__, ConnectionFailed)
-        if not (is_down and replies):
+        was_reachable = not isinstance(error.__cause__, ConnectionFailed)
+        if was_reachable or not replies:
             raise error
     return next(iter(replies.values()))
 

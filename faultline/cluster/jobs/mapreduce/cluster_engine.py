@@ -193,7 +193,8 @@ class _Runner:
             yield
         except BaseException as error:
             may_have_started = self.has_earlier_files or self.started_phases
-            if may_have_started and not isinstance(error, IncompleteJobError):
+            has_failed_permanently = isinstance(error, IncompleteJobError)
+            if may_have_started and not has_failed_permanently:
                 raise
 
             tasks = self.request.tasks
@@ -228,8 +229,7 @@ class _Runner:
         self.warnings += self.findings.uncommitted_notes()
         self.warnings += self.findings.lfs_warnings()
 
-        # Earlier versions handle `combine` differently (see old_jobs.py).
-        if app["combines"] and tasks.version >= 3:
+        if app["combines"] and tasks.version >= old_jobs.FIRST_CHECKED_VERSION:
             reachable_host = next(iter(platforms))
             self.warnings += self._check_combiner(reachable_host, tasks, files)
 
@@ -250,7 +250,7 @@ class _Runner:
         split_size: SplitSize = "auto"
         if map_count := self.request.options["maps"]:
             input_bytes = sum(size_of(row) for row in rows)
-            split_size = input_bytes // map_count + 1
+            split_size = input_bytes // map_count + 1  # Round up, to avoid an extra task.
         if not app["splittable"]:
             _keep_files_whole(rows, split_size)
 

@@ -17,6 +17,7 @@ from tempfile import TemporaryDirectory
 from typing import BinaryIO
 
 from faultline.cluster.jobs.job_lookup import JobError
+from faultline.cluster.jobs.old_jobs import FIRST_CHECKED_VERSION
 from faultline.cluster.wc_client.job_hosts import Answer, HostError, JobHosts
 from faultline.history.verdict import INVALID, UNKNOWN, VALID
 from faultline_common.files.atomic_file import sync
@@ -70,9 +71,7 @@ def deliver(
     try:
         statistics = cluster.call_first(cluster.inventory.origins, request)
         if is_local:
-            # Before version 3, jobs did not record their output's contents.
-            recorded_escapes = escapes if tasks.version >= 3 else None
-            _copy_output(parts_folder, Path(tasks.output), tasks.reduces, recorded_escapes)
+            _copy_output(parts_folder, tasks, escapes=escapes)
     except (HostError, OSError) as error:
         error_type = ConnectorError if isinstance(error, HostError) else JobError
         raise error_type(
@@ -83,25 +82,25 @@ def deliver(
     return statistics
 
 
-def _copy_output(parts_folder: Path, output: Path, reduces: int, escapes: bool | None) -> None:
+def _copy_output(parts_folder: Path, tasks: Tasks, *, escapes: bool) -> None:
     """Create the output directory atomically, with a copy of each reducer's part file.
 
-    ``escapes`` is the app's `escape` setting, or None if the job does not record its contents.
-    Raises OSError on failure.
+    ``escapes`` is the app's `escape` setting. Raises OSError on failure.
     """
+    output = Path(tasks.output)
     unfinished = output.with_name(f".{output.name}.{secrets.token_hex(4)}")
     with acting_as_owner(output):
         unfinished.mkdir(parents=True)
 
     try:
-        for name in part_names(reduces):
+        for name in part_names(tasks.reduces):
             with acting_as_owner(parts_folder):
                 part = (parts_folder / name).open("rb")
             with acting_as_owner(output), part:
                 _write_durably(part, unfinished / name)
 
         with acting_as_owner(output):
-            if escapes is not None:
+            if tasks.version >= FIRST_CHECKED_VERSION:
                 contents.record(unfinished, escapes=escapes)
             (unfinished / SUCCESS).touch()
             sync(unfinished)
