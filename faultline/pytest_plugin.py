@@ -18,7 +18,10 @@ import pytest
 
 if TYPE_CHECKING:
     from faultline.api import Cluster
-    from faultline.testing.session_cluster import Clusters, SessionCluster  # noqa: F401
+    from faultline.testing.session_cluster import (
+        Clusters,
+        SessionCluster,  # noqa: F401 - used in the type of SESSION_KEY
+    )
 
 FIXTURE = "faultline_cluster"
 #: The name of both the marker and the ini option that select an inventory.
