@@ -425,7 +425,7 @@ class RedisFacts(TypedDict):
     clients: int
     #: The Unix time of the latest checkpoint.
     last_save: int
-    #: The server's role, such as `master`.
+    #: The server's role, such as `master`. With Raft, it is `leader`.
     role: str
     #: The Raft cluster, or None without Raft.
     raft: RaftFacts | None
@@ -545,7 +545,7 @@ class FaultFacts(TypedDict):
     id: str
     #: The type of fault, such as `partition`.
     fault: str
-    #: What the fault is aimed at, such as `worker-0`.
+    #: The process that the fault is aimed at, such as `worker-0`, or else the fault's ID.
     target: str
     #: A description of the fault.
     text: str

@@ -293,6 +293,7 @@ def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, s
 
     postponed = {}
     for host, result in results.items():
+        # A reply's "replica" is the error from the host's replica, or empty if there was none.
         reason = result.reason if isinstance(result, HostError) else result["replica"]
         if reason:
             postponed[host] = reason

@@ -236,6 +236,7 @@ def take_snapshot(connector: Connector, inventory: Inventory, job: str) -> Snaps
         raw = agent.call(connector, inventory.folder(host), request)
         return _decode_snapshot(inventory, host, raw)
 
+    # The block above only ends without a result if the host is not provisioned.
     return _unprovisioned_snapshot(host)
 
 
@@ -515,9 +516,8 @@ def _sentinel_servers(states: Iterable[HostState]) -> list[ServerFacts]:
 def _background_repairs(
     inventory: Inventory, states: Mapping[str, HostState]
 ) -> dict[str, RepairStats]:
-    return {
-        host.name: totals for host in inventory.repairing if (totals := states[host.name]["repair"])
-    }
+    totals_by_host = {host.name: states[host.name]["repair"] for host in inventory.repairing}
+    return {name: totals for name, totals in totals_by_host.items() if totals}
 
 
 def _checkpoints(
@@ -532,6 +532,7 @@ def _unreadable_jobs(states: Iterable[HostState]) -> dict[str, str]:
 
 
 def _planning_progress(states: Iterable[HostState]) -> int | None:
+    """Return the most files that any host has scanned, or None if no job is being planned."""
     return max((state["planning"] for state in states if state["planning"]), default=None)
 
 

@@ -73,7 +73,10 @@ def _caveats(status: Status, job: JobDetails, readable: Collection[str]) -> list
 
 def _is_partitioned(hosts: Collection[str], links: Links) -> bool:
     """Return True if any link between the given hosts is blocked."""
-    return any(source in hosts for host in hosts for source in hosts_cut_off_from(host, links))
+    for destination in hosts:
+        if any(source in hosts for source in hosts_cut_off_from(destination, links)):
+            return True
+    return False
 
 
 def _miscounts(status: Status, job: JobDetails) -> list[str]:
@@ -150,6 +153,7 @@ def _find_cause(status: Status, job: JobDetails, replica: str) -> _Cause | None:
     if status["replicas"][replica]["refuses"]:
         return _Cause("it rejects writes", "they reject writes")
 
+    # The missing splits were seen on the replicas that we read, so do not blame the others.
     links = status["reachability"]
     unread_replicas = status["replicas"].keys() - job["missing"].keys()
     senders = [host for host in hosts_cut_off_from(replica, links) if host not in unread_replicas]
@@ -158,7 +162,8 @@ def _find_cause(status: Status, job: JobDetails, replica: str) -> _Cause | None:
 
     hosts = format_list(senders)
     is_blocked_both_ways = all(replica in hosts_cut_off_from(host, links) for host in senders)
-    if is_blocked_both_ways and replica not in senders:
+    is_cut_off_from_own_workers = replica in senders
+    if is_blocked_both_ways and not is_cut_off_from_own_workers:
         return _Cause(f"it cannot reach {hosts}", f"they cannot reach {hosts}")
 
     workers = f"the workers on {hosts}"
@@ -188,8 +193,10 @@ def _describe_missing(totals: Totals, unit: str) -> str:
         verb = "is" if len(names) == 1 else "are each"
         clauses.append(f"{format_list(names)} {verb} missing {amount}")
 
-    has_shared_clause = len(clauses) < len(totals)
-    return ", and ".join(clauses) if has_shared_clause else format_list(clauses)
+    # A clause about several replicas has an "and" of its own, so set the clauses off with commas.
+    if any(len(names) > 1 for names in replicas_by_amount.values()):
+        return ", and ".join(clauses)
+    return format_list(clauses)
 
 
 def _missing_amount(splits: Counter[str], unit: str) -> str:

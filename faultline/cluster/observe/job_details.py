@@ -81,12 +81,13 @@ def job_details(job: JobState, layout: SplitRows, links: Links) -> JobDetails:
 
 def hosts_cut_off_from(destination: str, links: Links) -> list[str]:
     """Return the hosts that tried to connect to ``destination`` and failed."""
-    return [source for source, reached in links.items() if not reached.get(destination, True)]
+    return [source for source, reached in links.items() if reached.get(destination) is False]
 
 
 def _replica_rows(job: JobState, layout: SplitRows, links: Links) -> Rows:
     """Lay out each replica's splits as a row of boxes."""
-    # Retracted splits keep their place in a row, so these totals include them.
+    # Retracted splits keep their place in a row, so these totals include them. An origin that is
+    # still queuing splits has no total yet, which the layout takes as 0.
     reports = job.reports.values()
     totals = {}
     for origin in job.origins:

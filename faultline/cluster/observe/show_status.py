@@ -44,6 +44,7 @@ def status(
             failure = " ".join(sentence(error) for error in _errors(current))
             return Result(current, text, failure)
 
+        # For a program, draw on a listener that shows nothing, and only send the results.
         screen = listener if listener.is_person else Listener()
         display = partial(_live_display, everything=everything)
         with suppress(KeyboardInterrupt), screen.live(display) as draw:

@@ -182,7 +182,7 @@ def _unexplained_steps(status: Status, job: JobDetails) -> list[str]:
     if STREAM_END in steps and job["stream"] and job["stream"]["seconds"]:
         steps = [step for step in steps if step != STREAM_END]  # the headline says when it ends
 
-    for link in blocked_links(status):
+    for link in blocked_links(status):  # these are listed with the faults
         steps = [step for step in steps if not is_wait_for_replica(step, link.destination)]
     return steps
 
@@ -423,7 +423,10 @@ def _worker_table(status: Status, *, is_short: bool) -> list[Text]:
     """Format the workers' statistics. Workers with a fault come first, and are highlighted."""
     faulty = [worker for worker in status["workers"] if worker["faults"]]
     healthy = [worker for worker in status["workers"] if not worker["faults"]]
-    table = worker_statistics.lines(faulty + healthy, None if is_short else sys.stdout)
+
+    # The short form has one line per worker, so it cuts off long faults instead of wrapping them.
+    wrap_for = None if is_short else sys.stdout
+    table = worker_statistics.lines(faulty + healthy, out=wrap_for)
     if not table:
         return []
 

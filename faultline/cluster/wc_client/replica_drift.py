@@ -78,6 +78,7 @@ def compare(origin: str, replicas: Mapping[str, Dots]) -> Comparison:
     current_readings = []
     earlier_readings = []
     for replica in replicas.values():
+        # A replica that was only read once has no earlier reading.
         earlier_dots = replica.get("earlier_dots") or replica["dots"]
         current_readings.append(_Splits.decode(replica["dots"], origin))
         earlier_readings.append(_Splits.decode(earlier_dots, origin))
@@ -285,6 +286,7 @@ def latest_repair_text(copies: Sequence[RecentCopy]) -> str:
     if not copies:
         return ""
 
+    # Any other process, such as a driver, repairs replicas in the background.
     repairers = {REPAIRERS.get(copy["process"], REPAIRERS["repair"]) for copy in copies}
     age = format_age(min(copy["seconds_ago"] for copy in copies))
     return f"{age} ago, {format_list(sorted(repairers))} copied {copies_text(copies)}."

@@ -207,7 +207,7 @@ class Progress:
         """
         finished = self.outcomes.keys()
         left_behind = self.unreachable & set(self.away)
-        return finished | left_behind == self.origins.keys()
+        return (finished | left_behind) == self.origins.keys()
 
     @property
     def only_unreachable_remain(self) -> bool:
@@ -217,7 +217,9 @@ class Progress:
         origin's splits are settled.
         """
         finished = self.outcomes.keys()
-        return bool(finished) and finished | self.unreachable == self.origins.keys()
+        if not finished:
+            return False
+        return (finished | self.unreachable) == self.origins.keys()
 
 
 def follow(
@@ -256,6 +258,8 @@ class _JobFollower:
         self._advanced_at = self._started_at
         #: When to give up on the unreachable origins, if the others have finished.
         self._give_up = Deadline(LAST_SECONDS)
+        #: For each origin, the earliest time at which to ask the other hosts for its figures.
+        self._ask_others_at = dict.fromkeys(host_names, self._started_at)
 
         self._stop = threading.Event()
         #: Wakes up the main loop, so that it notices the end of the job at once.
@@ -342,20 +346,21 @@ class _JobFollower:
 
     def _follow_origin(self, host: Host) -> None:
         """Receive a host's progress until its job ends, reconnecting whenever that fails."""
-        ask_others_at = 0.0
         while not self._stop.is_set():
             try:
-                is_finished = self._receive_updates(host)
-                if is_finished:
+                is_done_following = self._receive_updates(host)
+                if is_done_following:
                     break
             except HostError as error:
-                ask_others_at = self._mark_unreachable(host, error, ask_others_at)
+                self._mark_unreachable(host, error)
             self._stop.wait(RETRY_SECONDS)
 
         self._thread_finished.set()
 
     def _receive_updates(self, host: Host) -> bool:
-        """Apply a host's updates as they arrive. Returns False if they stop too early.
+        """Apply a host's updates as they arrive, and return True if no more are needed.
+
+        Returns False if the request ends while the job is still running on the host.
 
         Raises HostError if the host is unreachable or the request fails.
         """
@@ -384,22 +389,19 @@ class _JobFollower:
             merged.pop("error", None)
         self._progress.origins[origin] = merged
 
-    def _mark_unreachable(self, host: Host, error: HostError, ask_others_at: float) -> float:
-        """Record a host's error, and ask the other hosts for its figures if that is due.
-
-        Returns when to ask them next. A large manifest takes seconds to read, so the longer they
-        take to answer, the less often we ask.
-        """
+    def _mark_unreachable(self, host: Host, error: HostError) -> None:
+        """Record a host's error, and ask the other hosts for its figures if that is due."""
         figures = HostProgress(phase="unreachable")
         now = time.monotonic()
-        if now >= ask_others_at:
+        if now >= self._ask_others_at[host.name]:
             figures = _ask_others(self._cluster, self._spec, self._progress, host.name)
+
+            # A large manifest takes seconds to read, so ask less often if the answer was slow.
             seconds_taken = time.monotonic() - now
-            ask_others_at = now + pacing.BACKOFF_FACTOR * seconds_taken
+            self._ask_others_at[host.name] = now + pacing.BACKOFF_FACTOR * seconds_taken
 
         if not self._stop.is_set():  # otherwise, `follow` may have newer figures
             self._progress.origins[host.name] |= figures | {"error": error.reason, "troubles": {}}
-        return ask_others_at
 
 
 def current_progress(cluster: JobHosts, spec: JobSpec) -> Progress:

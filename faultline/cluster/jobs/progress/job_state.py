@@ -251,7 +251,8 @@ def format_wait(step: str) -> str:
 def ask(cluster: JobHosts, name: str, hosts: Iterable[Host] | None = None) -> dict[str, HostState]:
     """Fetch a job's state from the given hosts, or from all replica hosts by default.
 
-    If the job seems to need a read repair, the hosts are asked again to confirm it.
+    An empty ``name`` selects the latest job. If the job seems to need a read repair, the hosts are
+    asked again to confirm it.
     """
     if hosts is None:
         hosts = cluster.inventory.replicas
@@ -361,7 +362,10 @@ def _current_phase(
     reports: Mapping[str, JobFacts],
     origins: Mapping[str, OriginFacts],
 ) -> tuple[Phase, list[str]]:
-    """Return a job's earliest unfinished phase, and the steps that remain in that phase."""
+    """Return a job's earliest unfinished phase, and the steps that remain in that phase.
+
+    The phase of a finished job is "done", which has no steps.
+    """
     reachable = [host for host in origins if host in answers and answers[host]["reachable"]]
     without_job = [host for host in reachable if host not in reports]
 
@@ -503,8 +507,13 @@ def _silent_hosts(answers: Mapping[str, HostState]) -> dict[str, str]:
 def _cut_off_hosts(
     answers: Mapping[str, HostState], reports: Mapping[str, JobFacts]
 ) -> tuple[str, ...]:
-    """Return the hosts for which another host has answered. Old hosts do not give their name."""
-    return tuple(host for host in reports if answers[host]["host"] not in ("", host))
+    """Return the hosts for which another host has answered."""
+    cut_off = []
+    for host in reports:
+        answered_by = answers[host]["host"]  # empty if an old host did not give its name
+        if answered_by and answered_by != host:
+            cut_off.append(host)
+    return tuple(cut_off)
 
 
 def _failed_splits(reports: Mapping[str, JobFacts]) -> dict[str, SplitError]:
@@ -521,5 +530,6 @@ def _stream_progress(reports: Mapping[str, JobFacts]) -> StreamFacts | None:
 
 
 def _is_saved(reports: Mapping[str, JobFacts]) -> bool | None:
+    """Return whether any host has saved the result, or None if no host reports this."""
     saved_by_host = [report["saved"] for report in reports.values() if report["saved"] is not None]
     return any(saved_by_host) if saved_by_host else None

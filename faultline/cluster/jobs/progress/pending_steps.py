@@ -13,6 +13,7 @@ from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 from wc.protocol.replies import COUNTING_PHASES, HostState, JobFacts, OriginFacts, StreamFacts
 
+#: The step of a stream that is still sending. Displays recognize it, and word it in their own way.
 STREAM_END = "the end of the stream (now: fab end-stream)"
 
 
@@ -36,6 +37,7 @@ def to_enqueue(origins: Mapping[str, OriginFacts], stream: StreamFacts | None) -
         elif origin["revision"] < latest_revision:
             steps.append(f"{name} to pick up the latest changes to the job's files")
 
+    # A stream queues splits until it ends, so that is what the job is really waiting for.
     is_revised = latest_revision > 0
     if steps and is_sending(stream) and not is_revised:
         return [STREAM_END]

@@ -107,8 +107,9 @@ def _record(
     if is_size_known:
         inputs = figures["splits"]
     elif inputs is None:
+        # The hosts may no longer have any measurements of an old job.
         inputs = _measured_inputs(data) or figures.get("splits", 0)
-    elif figures.get("complete"):
+    elif figures.get("complete"):  # a revision, for which the caller has passed `inputs`
         _hide_retractions(data)
 
     facts = {

@@ -310,10 +310,9 @@ def _live_display(
 
 def _poll_faults(cluster: JobHosts, view: StreamView, stop: threading.Event) -> None:
     """Keep the view's list of active faults up to date until ``stop`` is set."""
-    for _ in pacing.ticks(FAULTS_SECONDS, stop):
-        by_host, _errors = split_results(
-            cluster.each(lambda host: cluster.call(host, ListFaults()))
-        )
+    for _tick in pacing.ticks(FAULTS_SECONDS, stop):
+        results = cluster.each(lambda host: cluster.call(host, ListFaults()))
+        by_host, _ = split_results(results)
         view.faults = [(host, fault) for host, faults in by_host.items() for fault in faults]
 
 

@@ -26,6 +26,8 @@ from wc.requests.word_requests import ReadTop, StreamTop, StreamTsv, WordGroup
 
 #: Lists with more words than this are streamed from the host, and printed without borders.
 SHORT_LIST = 1000
+#: The limit that asks a host for all of a job's words.
+NO_LIMIT = 0
 
 T = TypeVar("T")
 
@@ -35,11 +37,11 @@ def read_top_words(cluster: JobHosts, job: str, limit: int, best: Container[str]
 
     A limit of 0 returns no words, and ALL_WORDS returns all of them.
     """
-    hosts = sorted(cluster.inventory.replicas, key=lambda host: host.name not in best)
+    hosts = sorted(cluster.inventory.replicas, key=lambda host: host.name in best, reverse=True)
     if limit == ALL_WORDS:
-        return ask_top(cluster, job, 0, hosts)
+        return ask_top(cluster, job, NO_LIMIT, hosts)
 
-    # Hosts treat 0 as unlimited. To get the job's state without any words, ask for one and drop it.
+    # To a host, 0 means NO_LIMIT. To get only the job's state, ask for one word and drop it.
     answer = ask_top(cluster, job, max(1, limit), hosts)
     return answer if limit else answer | {"words": []}
 
@@ -47,12 +49,12 @@ def read_top_words(cluster: JobHosts, job: str, limit: int, best: Container[str]
 def ask_top(
     cluster: JobHosts, job: str, limit: int, hosts: Sequence[Host], *, repair: bool = False
 ) -> TopWords:
-    """Return the most frequent words from the first host that responds, or all if ``limit`` is 0.
+    """Return the most frequent words from the first host that responds, or all for NO_LIMIT.
 
     A long list is returned as a WordList, which supports only iteration and `len`. Callers of
     `faultline.Cluster` always get an ordinary list.
     """
-    is_short = 0 < limit <= SHORT_LIST
+    is_short = limit != NO_LIMIT and limit <= SHORT_LIST
     stream_request = StreamTop(job=job, limit=limit, repair=repair, groups=True)
 
     def ask(host: Host) -> TopWords:
