@@ -20,6 +20,7 @@ from faultline.history.recording import LOG, wall_clock
 from faultline.history.verdict import INVALID, Verdict
 from faultline.testing.fixture_environment import FixtureEnvironment, JudgedHistory, look_back
 from faultline.testing.saved_runs import copy_logs, run_name, save_run
+from faultline_common.reporting.exit_codes import DONE, FAILED, UNKNOWN
 from provision.inventory.schema import Inventory
 
 #: A run and a history are the same if their start times differ by no more than this many seconds.
@@ -130,7 +131,8 @@ class PytestReport:
     def _faults_and_exits(self) -> Faults:
         """Return the faults and program exits since the test started, plus any lookup errors."""
         began = self._test_began
-        answer = self._cluster.run("faults", "--last", look_back(began), codes=(0, 1, 2))
+        last = look_back(began)
+        answer = self._cluster.run("faults", "--last", last, codes=(DONE, FAILED, UNKNOWN))
         if "errors" in answer:
             errors = answer["errors"]
         else:  # the whole command failed
@@ -165,7 +167,7 @@ class PytestReport:
                 continue
 
             with tempfile.TemporaryDirectory(prefix="faultline-") as folder:
-                file = Path(folder, f"{run_name(None)}.jsonl")
+                file = Path(folder, f"{run_name()}.jsonl")
                 file.write_text(_lines_with_unix_times(check.history))
                 if run := save_run(self._cluster, self._inventory, file, self.environment.reset):
                     self.environment.runs.append(run)

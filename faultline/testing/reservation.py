@@ -23,7 +23,7 @@ from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.dispatch.temporary_cluster import destroy, is_absent
 from faultline.testing.cluster_watchdog import destroy_abandoned_copies, destroyed_afterwards
 from faultline.testing.reservation_lock import COPY_SUFFIX, Lock, lock_path, try_lock
-from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.exit_codes import DONE, FAILED, CommandError
 from faultline_common.waiting import wait_until
 from provision.agent import socket_tables
 from provision.agent.programs.process_tree import descendants
@@ -73,7 +73,7 @@ class Reservation:
         if not self._ports_lock:
             return
 
-        status = CoreCluster(self._path).run("status", codes=(0, 1))
+        status = CoreCluster(self._path).run("status", codes=(DONE, FAILED))
         processes = [process for host in status["hosts"].values() for process in host["processes"]]
         pids = [process["pid"] for process in processes]
         are_all_running = bool(pids) and all(pids)
@@ -132,6 +132,7 @@ class Reservation:
         name = self._name
         lock = try_lock(lock_path(f"{name}.lock"))
         while not lock:
+            # Six characters, a hyphen and five hex digits make the longest name that is allowed.
             name = f"{self._name[:6]}-{secrets.randbits(20):05x}"
             lock = try_lock(lock_path(f"{name}{COPY_SUFFIX}"))
 

@@ -57,8 +57,8 @@ class Lock:
 def lock_path(name: str) -> Path:
     """Return the path of this user's lock file with the given name."""
     directory = "/var/tmp" if os.access("/var/tmp", os.W_OK) else "/tmp"  # noqa: S108
-    user = own_namespaces.owner().rstrip("/") or "0"
-    return Path(directory, f"faultline-pytest-{user}-{name}")
+    uid = own_namespaces.owner().rstrip("/") or "0"  # the owner is empty for root
+    return Path(directory, f"faultline-pytest-{uid}-{name}")
 
 
 def try_lock(path: Path) -> Lock | None:

@@ -15,7 +15,7 @@ from faultline.history.checker import judge
 from faultline.history.operation import read
 from faultline.history.recording import LOG, History
 from faultline.testing.fixture_environment import look_back
-from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.exit_codes import DONE, FAILED, UNKNOWN, CommandError
 from provision.agent.programs.supervisord import short_name
 from provision.host.layout import program_names
 from provision.inventory.schema import Host, Inventory
@@ -100,16 +100,16 @@ def _read_log(cluster: CoreCluster, host: Host, program: str, since: float) -> s
 
 def _read_exits(cluster: CoreCluster, since: float) -> str:
     """Return the unexpected program exits from the Unix time ``since``, in the form of a log."""
-    answer = cluster.run("faults", "--last", look_back(since), codes=(0, 1, 2))
+    answer = cluster.run("faults", "--last", look_back(since), codes=(DONE, FAILED, UNKNOWN))
     exits = [*answer.get("exits", ()), *answer.get("exits_while_full", ())]
     return saved_log(sorted(map(exit_line, exits)), since)
 
 
-def run_name(function: object) -> str:
+def run_name(client_function: object = None) -> str:
     """Name a run after the current test and its parameters, or else after the client function."""
     test = CURRENT_TEST.search(os.environ.get("PYTEST_CURRENT_TEST", ""))
     if not test:
-        function_name = str(getattr(function, "__name__", "clients"))
+        function_name = str(getattr(client_function, "__name__", "clients"))
         return function_name.strip("<>")[:NAME_LENGTH]  # "<lambda>" becomes "lambda"
 
     parameters = re.sub(r"[^A-Za-z0-9_.]+", "-", test["parameters"] or "")

@@ -48,6 +48,7 @@ def _csv_rows(count: int, words: list[str]) -> str:
 
 
 def _backslash_escape(character: re.Match[str]) -> str:
+    """Spell out a control character as Python would in a string literal."""
     return repr(character.group()).strip("'")
 
 

@@ -34,6 +34,7 @@ class UncountedFiles(TypedDict):
 def ask(cluster: JobHosts, spec: JobSpec, hosts: Sequence[Host]) -> UncountedFiles:
     """Expand a job's patterns again on ``hosts``. Raises HostError if one of them cannot."""
     request = FindUncounted(job=spec.tasks.maps if spec.tasks else spec.name)
+    # A shared file is only uncounted if every host says so, so one empty list settles it.
     if spec.shared and not cluster.call(hosts[0], request)["files"]:
         return grouped({})
 

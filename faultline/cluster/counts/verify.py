@@ -293,11 +293,12 @@ class _JobChecks:
         self, answer: Verification, errors: Mapping[str, Exception], recount: InputRecount
     ) -> Verification:
         """Set the verdict, given the ``errors`` of the replicas that could not be compared."""
-        difference_counts = {replica["different"] for replica in answer["replicas"].values()}
-        has_differences = any(difference_counts)
+        difference_counts = [replica["different"] for replica in answer["replicas"].values()]
+        has_differences = any(count > 0 for count in difference_counts)
 
         # If all replicas are equally wrong, it may be the recount that read the wrong input.
-        if has_differences and len(difference_counts) == 1:
+        are_equally_wrong = has_differences and len(set(difference_counts)) == 1
+        if are_equally_wrong:
             input_problem = recount.explain_lost_input() or self._explain_changed_input()
             if input_problem:
                 return answer | {"verdict": UNKNOWN, "reason": input_problem}
@@ -313,7 +314,7 @@ class _JobChecks:
         """Replace a host's advice to update the job, if the update would be refused."""
         problem, advice, _ = reason.partition("Run `fab start-job --update")
         try:
-            all_origins(self.cluster, self.spec)
+            all_origins(self.cluster, self.spec)  # an update needs them all, so it fails too
         except JobError as refusal:
             if advice:
                 return f"{problem}{refusal}"

@@ -26,7 +26,9 @@ PROBE_SECONDS = 3.0
 
 def report_drift(inventory: Inventory, report: FaultReport[HealResult]) -> None:
     """Report how many of the latest job's splits each replica is missing."""
-    if not report.answer.get("reachable") or len(inventory.replicas) < 2 or report.mismatch:
+    is_fully_connected = report.answer.get("reachable")
+    has_several_replicas = len(inventory.replicas) > 1
+    if not is_fully_connected or not has_several_replicas or report.mismatch:
         return
 
     with JobHosts(inventory) as cluster:
@@ -68,7 +70,7 @@ def settled_job(cluster: JobHosts, *, has_healed: bool) -> JobState | None:
     With manual repair, such a worker would make the replicas differ again after a read repair.
     """
     may_skip_replicas = has_healed and not _announce_heal(cluster)
-    host_states = ask_once(cluster, "", cluster.inventory.replicas)
+    host_states = ask_once(cluster, "", cluster.inventory.replicas)  # "" means the latest job
     job = job_state(latest(host_states.values()), host_states)
     if job is None:
         return None

@@ -80,6 +80,7 @@ def merge(
     """Copy the splits of one job, or of all jobs, from the source replicas to the targets."""
     with JobHosts(inventory) as cluster:
         repair = repair_replicas(cluster, job, sources, targets, check=False)
+        # If no job has exactly this name, it may be stored under another.
         if not repair["jobs"] and (stored_name := _stored_name(cluster, job)) != job:
             repair = repair_replicas(cluster, stored_name, sources, targets, check=False)
 

@@ -86,8 +86,9 @@ def _ask_until_complete(cluster: JobHosts, request: ReadRepair) -> dict[Host, Re
 
         replies[host] = reply
         # Splits that this host could not copy may be in the next host's archive.
-        has_splits_to_copy = not request.check and reply["left"] > 0
-        if not reply["unreachable"] and not has_splits_to_copy:
+        is_done_copying = request.check or reply["left"] == 0
+        has_reached_all = not reply["unreachable"]
+        if has_reached_all and is_done_copying:
             break
 
     if not replies:

@@ -152,8 +152,7 @@ def _new_split_lines(before: split_rows.Rows, after: split_rows.Rows) -> list[st
     """Explain any splits that only appear after the repair, which would look like double counts."""
     splits_before = split_rows.totals_of(before["union"]).total()
     splits_after = split_rows.totals_of(after["union"]).total()
-    if not 0 < splits_before < splits_after:
-        return []
-
-    new_splits = plural(splits_after - splits_before, "split")
-    return [f'"after" includes {new_splits} counted during the repair.']
+    new_splits = splits_after - splits_before
+    if splits_before > 0 and new_splits > 0:
+        return [f'"after" includes {plural(new_splits, "split")} counted during the repair.']
+    return []

@@ -31,21 +31,24 @@ def patched_keys() -> dict[int, set[Key]]:
 
 def _is_process_state(target: object) -> bool:
     """Return True if a patched object belongs to the interpreter or to pytest."""
-    dotted_name = origin_of(target).split()[-1]
+    dotted_name = origin_of(target).split()[-1]  # without a prefix such as "module" or "class"
     if dotted_name.startswith("_pytest"):
         return True
     return target is sys or target is sys.modules or target is os.environ
 
 
 def _find_patches() -> Iterator[_Patch]:
-    """Yield every patch that is currently applied."""
+    """Yield every patch that is currently applied.
+
+    A `mock.patch` only has a `target`, and a `mock.patch.dict` an `_original`, once it has started.
+    """
     monkeypatch_class = _class_if_imported("pytest", "MonkeyPatch")
     mock_patch_class = _class_if_imported("unittest.mock", "_patch")
     mock_patch_dict_class = _class_if_imported("unittest.mock", "_patch_dict")
 
     for patcher in gc.get_objects():
         if type(patcher) is monkeypatch_class:
-            for target, key, _old_value in patcher._setattr + patcher._setitem:
+            for target, key, *_ in patcher._setattr + patcher._setitem:
                 yield _Patch(target, key)
         elif type(patcher) is mock_patch_class and hasattr(patcher, "target"):
             yield _Patch(patcher.target, patcher.attribute)

@@ -200,7 +200,7 @@ def run_clients(
                 yield running
             stages.finish()
             history._dropouts += [client.name for client in running if client.has_hung]
-    except ClientError:
+    except ClientError:  # its message already includes the client's output
         raise
     except Exception as error:
         _note_client_failures(error, running)

@@ -9,6 +9,7 @@ from typing import ClassVar
 
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults.targets import Target
+from faultline_common.reporting.exit_codes import DONE, FAILED, UNKNOWN
 from provision.inventory.schema import Inventory
 from provision.inventory.units import duration
 
@@ -75,7 +76,8 @@ class ClientFaults:
     def _active_fault_ids(self) -> set[str]:
         """Return the IDs of the active faults on these clients, skipping unreachable hosts."""
         processes = {(target.host.name, target.name) for target in self.targets.values()}
-        answer = self._cluster.run("faults", "--last", "1", codes=(0, 1, 2))
+        # Any period includes the faults that are still active, so one second is enough.
+        answer = self._cluster.run("faults", "--last", "1", codes=(DONE, FAILED, UNKNOWN))
 
         active_faults = [fault for fault in answer.get("faults", ()) if not fault["ended"]]
         return {

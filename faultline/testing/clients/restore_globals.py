@@ -41,7 +41,10 @@ def install_import_hook(
     ``files`` has the path of every module that the test has imported.
     """
     already_loaded = set(sys.modules)
-    source_files = {name: files[name] for name in copied if _is_python_source(files[name])}
+    copied_files = {name: files[name] for name in copied}
+    source_files = {
+        name: file for name, file in copied_files.items() if file and file.endswith(".py")
+    }
     pending = _PendingModules(_Restorer(), fetch_snapshot)
 
     sys.meta_path.insert(0, _Finder(source_files, _restoring_loader(pending)))
@@ -54,10 +57,6 @@ def install_import_hook(
             import_module(name)
             pending.names.append(name)
     pending.restore_all()
-
-
-def _is_python_source(file: str | None) -> bool:
-    return file is not None and file.endswith(".py")
 
 
 def _restoring_loader(pending: _PendingModules) -> type[SourceFileLoader]:

@@ -49,6 +49,7 @@ class StageCoordinator:
             )
 
         self._announce(Announcement.GO)
+        # A client that is late here may only be slow. If it hangs, `finish` will kill it.
         self._wait_for(Stage.ITERATED_ONCE, self._timeout)
 
     def finish(self) -> None:
