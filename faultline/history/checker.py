@@ -121,9 +121,12 @@ def _check_keys(run: RecordedRun, keys: Sequence[Key], is_requested: bool) -> li
         if not key.was_served:
             continue
         key_findings = _check_key(key)
-        if not any(_stands(finding, run.circumstances) for finding in key_findings):
+        if not any(_prevents_valid(finding, run.circumstances) for finding in key_findings):
             passed.append(key)
-        findings += key_findings if is_requested else excluded_key_is_not_valid(key, key_findings)
+        if is_requested:
+            findings += key_findings
+        else:
+            findings += excluded_key_is_not_valid(key, key_findings)
     return apply_all(COVERAGE_RULES, Coverage(run, keys, passed)) + findings
 
 
@@ -137,7 +140,7 @@ def _check_key(key: Key) -> list[Finding]:
     return findings
 
 
-def _stands(finding: Finding, circumstances: Circumstances) -> bool:
+def _prevents_valid(finding: Finding, circumstances: Circumstances) -> bool:
     """Return True if a finding rules out a valid verdict."""
     return not finding.is_note and finding.waived_by not in circumstances.allow
 
@@ -145,7 +148,8 @@ def _stands(finding: Finding, circumstances: Circumstances) -> bool:
 def _keys_by_type(run: RecordedRun, deadline: float) -> dict[type[Key], list[Key]]:
     """Return the keys that can be checked. Within each type, the quickest to check come first."""
     skipped = set(_misused_counters(run))
-    for kind in run.by_kind.keys() - KINDS:
+    unsupported_kinds = run.by_kind.keys() - KINDS
+    for kind in unsupported_kinds:
         skipped.update(operation.of for operation in run.by_kind[kind])
     keys = {}
     for key_type in KEY_TYPES:

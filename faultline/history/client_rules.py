@@ -67,7 +67,10 @@ def history_ends_in_an_outage(run: RecordedRun) -> Iterator[Finding]:
     if failures := _final_outage(run.operations):
         reason = messages.history_ends_in_an_outage(failures, "operations")
         yield Finding.unknown(reason, waived_by=NO_RECOVERY)
-    elif failures := _final_outage([read for kind in READS for read in run.by_kind.get(kind, ())]):
+        return
+
+    reads = [read for kind in READS for read in run.by_kind.get(kind, ())]
+    if failures := _final_outage(reads):
         reason = messages.history_ends_in_an_outage(failures, "reads")
         yield Finding.unknown(reason, waived_by=NO_RECOVERY)
 
@@ -156,7 +159,9 @@ def _final_outage(operations: Sequence[Operation]) -> list[Operation]:
     earlier.sort(key=by_end)
     failures = _without_routine_refusals(failures, earlier)
     clients = {failure.process for failure in failures}
-    if len(failures) <= LAST_TRIES * len(clients) and len(failures) <= len(operations) / 2:
+    are_only_last_tries = len(failures) <= LAST_TRIES * len(clients)
+    are_most_of_the_history = len(failures) > len(operations) / 2
+    if are_only_last_tries and not are_most_of_the_history:
         return []
 
     seconds = max(map(by_begin, failures)) - min(map(by_begin, failures))

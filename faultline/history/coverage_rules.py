@@ -75,8 +75,8 @@ def key_never_worked(coverage: Coverage) -> Iterator[Finding]:
     if not unserved:
         return
     reason = messages.key_never_worked(unserved, len(coverage.keys))
-    served = len(coverage.keys) - len(unserved)
-    too_few_worked = served <= min(len(unserved), FEW_KEYS)
+    served_count = len(coverage.keys) - len(unserved)
+    too_few_worked = served_count <= FEW_KEYS and served_count <= len(unserved)
     if too_few_worked or _a_key_kept_failing(coverage) or _keys_failed_after_all_outages(coverage):
         yield Finding.unknown(reason, waived_by=NO_RECOVERY)
     else:
@@ -111,7 +111,8 @@ def swap_fails_although_value_matches(coverage: Coverage) -> Iterator[Finding]:
     registers = [key for key in coverage.passed if isinstance(key, RegisterKey)]
     successes = [swap for swap in coverage.run.by_kind.get("swap", ()) if swap.result == OK]
     last_success = max(map(by_end, successes), default=-math.inf)
-    last_failures = []
+
+    last_failures = []  # on any register, since the last successful swap
     for register in registers:
         failures = register.unexplained_swap_failures()
         if len(failures) > RARE_USES:
@@ -119,7 +120,9 @@ def swap_fails_although_value_matches(coverage: Coverage) -> Iterator[Finding]:
             yield Finding.unknown(reason, waived_by=NO_RECOVERY)
         else:
             last_failures += [swap for swap in failures if swap.began > last_success]
-    if len(last_failures) > (LAST_TRIES if successes else 0):
+
+    tolerated_failures = LAST_TRIES if successes else 0
+    if len(last_failures) > tolerated_failures:
         reason = messages.swap_fails_although_value_matches(last_failures)
         yield Finding.unknown(reason, waived_by=NO_RECOVERY)
 
@@ -132,10 +135,12 @@ def pass_could_hide_doubling(coverage: Coverage) -> Iterator[Finding]:
     counters = [key for key in coverage.passed if isinstance(key, CounterKey)]
     imprecise = [counter for counter in counters if counter.could_hide_doubling()]
     most_are_precise = len(imprecise) < len(counters) / 2
-    major_size = max(RARE_USES, MAJOR_SHARE * sum(len(counter.updates) for counter in counters))
+    total_updates = sum(len(counter.updates) for counter in counters)
+    largest_minor_size = max(RARE_USES, MAJOR_SHARE * total_updates)
+
     for counter in imprecise:
         reason = convergence_messages.pass_could_hide_doubling(counter.name, counter.totals)
-        if most_are_precise and len(counter.updates) <= major_size:
+        if most_are_precise and len(counter.updates) <= largest_minor_size:
             yield Finding.note(reason, subject="doubling", size=len(counter.updates))
         else:
             yield Finding.unknown(reason)
@@ -168,9 +173,13 @@ def _keys_failed_after_all_outages(coverage: Coverage) -> bool:
         for operation in run.unsuccessful
         if operation.of not in unserved_names and not operation.was_served
     ]
-    calm_since = max(map(by_end, other_failures), default=run.start)
+    last_other_failure = max(map(by_end, other_failures), default=run.start)
     last_heal = max(map(intended_end, run.circumstances.faults), default=-math.inf)
-    halfway = (max(calm_since, last_heal) + max(map(by_end, run.operations))) / 2
+    calm_since = max(last_other_failure, last_heal)
+    run_end = max(map(by_end, run.operations))
+
+    # Only count the second half of the calm period, so that the system has had time to recover.
+    halfway = (calm_since + run_end) / 2
     failures = [
         failure
         for key in coverage.unserved

@@ -97,10 +97,11 @@ def gather(history: Sequence[Operation], circumstances: Circumstances) -> Eviden
 
     Faults that ended before the history began are ignored.
     """
+    # Both of these have a column for each field of a Tally.
     counts: dict[str, list[int]] = defaultdict(lambda: [0, 0, 0])
+    start_times: list[list[float]] = [[], [], []]
     for client in circumstances.clients:
-        counts[client] = [0, 0, 0]
-    start_times: list[list[float]] = [[], [], []]  # for each field of a Tally
+        counts[client] = [0, 0, 0]  # list a client even if it recorded nothing
     for operation in history:
         column = _column(operation)
         counts[operation.process][column] += 1
@@ -127,10 +128,12 @@ def _column(operation: Operation) -> int:
 def _with_tally(
     fault: During, faults: Sequence[During], start_times: Sequence[Sequence[float]]
 ) -> During:
+    """Return the fault with the counts of the operations that started during it."""
     until = math.inf if fault.ended is None else fault.ended
-    if until == fault.began:
-        later = bisect_left(faults, math.nextafter(fault.began, math.inf), key=by_begin)
-        until = faults[later].began if later < len(faults) else math.inf
+    if until == fault.began:  # it was instantaneous, so count until the next fault
+        next_index = bisect_left(faults, math.nextafter(fault.began, math.inf), key=by_begin)
+        until = faults[next_index].began if next_index < len(faults) else math.inf
+
     counts = (bisect_left(times, until) - bisect_left(times, fault.began) for times in start_times)
     return fault._replace(tally=Tally(*counts))
 
@@ -142,11 +145,14 @@ def _merged(faults: Sequence[Fault]) -> list[During]:
     the target. These reports are merged into a single fault.
     """
     reports: dict[object, list[Fault]] = defaultdict(list)
-    for index, fault in enumerate(sorted(faults, key=lambda fault: fault["host"] or "")):
-        reports[fault["id"] if _spans_hosts(fault) else index].append(fault)
+    in_host_order = sorted(faults, key=lambda fault: fault["host"] or "")
+    for index, fault in enumerate(in_host_order):
+        group = fault["id"] if _spans_hosts(fault) else index  # any other fault stays on its own
+        reports[group].append(fault)
+
     spans = []
     for parts in reports.values():
-        began = max(part["began"] for part in parts)
+        began = max(part["began"] for part in parts)  # when it was active on all of its hosts
         spans.append(During(_description(parts), began, _end(parts, began), Tally()))
     return sorted(spans, key=by_begin)
 
@@ -167,10 +173,13 @@ def _description(parts: Sequence[Fault]) -> str:
     """Describe a fault's effect on every host. An isolated host comes first."""
     first = parts[0]
     kind = first.get("fault", "partition")
-    if not (kind and _spans_hosts(first)):
-        return " ".join(filter(None, [first["host"], first["target"], first["text"]]))
+    if not kind or not _spans_hosts(first):
+        words = [first["host"], first["target"], first["text"]]
+        return " ".join(word for word in words if word)
+
+    parts_by_effect = grouped(parts, lambda part: part["text"])
     effects = []
-    for group in sorted(grouped(parts, lambda part: part["text"]).values(), key=len):
+    for group in sorted(parts_by_effect.values(), key=len):
         hosts = ", ".join(part["host"] for part in group)
         effects.append(f"{hosts}: {group[0]['text']}")
     return f"{kind}, {'; '.join(effects)}"
@@ -195,11 +204,11 @@ def _least_successful(rows: list[_Row], noun: str) -> list[_Row]:
 
     Those rows stay in their original order, and the rest are summed into a final row.
     """
-    if len(rows) <= ROWS + 1:
+    if len(rows) <= ROWS + 1:  # a summary of a single row would save nothing
         return rows
-    indexes = sorted(range(len(rows)), key=lambda index: rows[index].tally.answered)
-    kept = [rows[index] for index in sorted(indexes[:ROWS])]
-    rest = [rows[index].tally for index in indexes[ROWS:]]
+    worst_first = sorted(range(len(rows)), key=lambda index: rows[index].tally.answered)
+    kept = [rows[index] for index in sorted(worst_first[:ROWS])]
+    rest = [rows[index].tally for index in worst_first[ROWS:]]
     return [*kept, _Row(f"{len(rest):,} more {noun}", _sum(rest))]
 
 

@@ -68,10 +68,12 @@ def no_success_after_last_fault(run: RecordedRun) -> Iterator[Finding]:
         return
 
     last_attempt = max(map(by_begin, run.operations), default=-math.inf)
-    came_too_late = last_attempt - last_fault.began <= _time_to_answer(run, last_fault.began)
+    seconds_tested = last_attempt - last_fault.began
+    last_came_too_late = seconds_tested <= _time_to_answer(run, last_fault.began)
+    earlier_fault_was_tested = last_success >= first_fault.began
     if first_fault.began > last_attempt:
         yield Finding.unknown(messages.faults_came_too_late(first_fault), waived_by=NO_RECOVERY)
-    elif came_too_late and last_success >= first_fault.began:
+    elif last_came_too_late and earlier_fault_was_tested:
         yield Finding.note(messages.last_fault_came_too_late(last_fault))
     else:
         reason = messages.no_success_after_last_fault(last_fault)

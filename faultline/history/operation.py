@@ -33,6 +33,7 @@ EARLIEST = 1e9
 LATEST = 1e10
 #: Values longer than this many characters are truncated for display.
 SHOWN = 60
+BYTE_ORDER_MARK = "\ufeff"
 T = TypeVar("T")
 K = TypeVar("K")
 by_begin = attrgetter("began")
@@ -146,8 +147,10 @@ def read(text: str, file: str = "history", *, strict: bool = False) -> list[Oper
     """
     operations = []
     # Avoid `splitlines`, which would copy the text and also split at U+2028 inside a string.
-    for number, match in enumerate(re.finditer(r"(?m)^.*", text.removeprefix("\ufeff")), 1):
-        if not (line := match[0].strip()):
+    line_matches = re.finditer(r"(?m)^.*", text.removeprefix(BYTE_ORDER_MARK))
+    for number, match in enumerate(line_matches, start=1):
+        line = match[0].strip()
+        if not line:
             continue
         try:
             operations.append(_operation(line, strict))
@@ -163,9 +166,10 @@ def _operation(text: str, strict: bool) -> Operation:
         line = _decode(text)
     except ValueError:  # Python's json can write NaN and lone surrogates, which msgspec rejects
         line = msgspec.convert(_loads(text), _Line)
-    if not -math.inf < line.began <= line.ended < math.inf:
-        if line.ended < line.began:
-            raise ValueError("The operation ended before it began.")
+
+    if line.ended < line.began:
+        raise ValueError("The operation ended before it began.")
+    if not (math.isfinite(line.began) and math.isfinite(line.ended)):
         raise ValueError("Timestamps must be finite.")
     if line.result not in (OK, FAIL, UNKNOWN):
         raise ValueError(f"'result' must be ok, fail or unknown, got {line.result!r}.")
@@ -173,6 +177,8 @@ def _operation(text: str, strict: bool) -> Operation:
         raise ValueError("The value of a swap must be [old, new].")
     if strict:
         _require_known(line)
+
+    # A long history repeats the same few names, so interning them saves memory.
     return Operation(
         intern(str(line.process)),
         intern(line.kind),

@@ -36,6 +36,8 @@ from provision.inventory.units import ListOption
 
 #: Used to report invalid or unknown verdicts, and hung clients.
 LOG = logging.getLogger("faultline")
+#: An operation's error is cut off after this many characters.
+ERROR_CHARACTERS = 200
 NoAnswer = type[Exception] | tuple[type[Exception], ...]
 
 
@@ -124,20 +126,22 @@ class History:
             yield operation
             _settle_value(operation)
         except BaseException as error:
-            if operation.result != FAIL:
+            if operation.result != FAIL:  # an update may have had an effect, but a read has none
                 operation.result = FAIL if kind in READS else UNKNOWN
-            operation.error = f"{type(error).__name__}: {error}"[:200]
-            if isinstance(operation.value, Iterator):
+            operation.error = f"{type(error).__name__}: {error}"[:ERROR_CHARACTERS]
+            if isinstance(operation.value, Iterator):  # recording it could send more requests
                 operation.value = value
             raise
         finally:
             operation.ended = self.now()
+            # Record the copy from the start of the block, unless the block assigned a new value.
             was_assigned = operation.value is not value and not isinstance(value, Iterator)
-            ended = operation if was_assigned else replace(operation, value=original)
-            self._journal.append(identifier, ENDED, ended.line())
+            recorded = operation if was_assigned else replace(operation, value=original)
+            self._journal.append(identifier, ENDED, recorded.line())
 
     @contextmanager
     def _ask(self, kind: str, key: object, value: object = ...) -> Iterator[Operation]:
+        """Record a `with` block as a request, and suppress the errors that mean no response."""
         from http.client import HTTPException  # noqa: PLC0415 - slow, and unused by `fab`
 
         no_answer: tuple[type[Exception], ...] = (OSError, HTTPException, *self._no_answer)
@@ -147,7 +151,8 @@ class History:
         except no_answer:
             pass
         except Exception as error:
-            if (module := type(error).__module__) != "builtins":
+            module = type(error).__module__
+            if module != "builtins":  # it may be a client library's own type for a timeout
                 name = f"{module}.{type(error).__qualname__}"
                 error.add_note(f"To treat this error as a missing response, pass no_answer={name}.")
             raise
@@ -313,19 +318,25 @@ class Environment:
         """
         if not operations:
             return [], []
-        failed = [operation for operation in operations if operation.result != OK]
-        last_refusals = {reason: at - epoch for at, reason in self.refused}
-        gaps = [
-            reason
-            for reason, at in last_refusals.items()
-            if any(operation.began <= at <= operation.ended for operation in failed)
-        ]
+
+        gaps = self._refusals_during_failures(operations, epoch)
         start = epoch + min(operation.began for operation in operations)
         try:
             faults = self.ask(start)["faults"]
         except CommandError as error:
             return [], [*gaps, f"could not list the faults: {error}"]
-        return [_since(epoch, fault) for fault in faults if intended_end(fault) >= start], gaps
+        active_faults = [_since(epoch, fault) for fault in faults if intended_end(fault) >= start]
+        return active_faults, gaps
+
+    def _refusals_during_failures(self, operations: Sequence[Operation], epoch: float) -> list[str]:
+        """Return the messages of the refused connections that may have made an operation fail."""
+        failed = [operation for operation in operations if operation.result != OK]
+        last_refusals = {reason: refused_at - epoch for refused_at, reason in self.refused}
+        return [
+            reason
+            for reason, refused_at in last_refusals.items()
+            if any(operation.began <= refused_at <= operation.ended for operation in failed)
+        ]
 
 
 def _since(epoch: float, fault: Fault) -> Fault:

@@ -51,15 +51,18 @@ class Recovery:
         self.by_kind = grouped(operations, attrgetter("kind"))
 
         last_attempt = operations[-1].began if operations else -math.inf
-        end = run.circumstances.stopped or last_attempt
-        faults = [fault for fault in run.circumstances.faults if fault["began"] <= end]
-        self.is_healed = all(intended_end(fault) <= end for fault in faults)
+        stopped_at = run.circumstances.stopped or last_attempt
+        faults = [fault for fault in run.circumstances.faults if fault["began"] <= stopped_at]
+        self.is_healed = all(intended_end(fault) <= stopped_at for fault in faults)
         self.faults_began: float = min((fault["began"] for fault in faults), default=-math.inf)
+
         self.last_fault_change = self.faults_began
         for fault in faults:
-            if not is_on_client(fault):  # a client may pause itself in every iteration
-                change = intended_end(fault) if intended_end(fault) <= end else fault["began"]
-                self.last_fault_change = max(self.last_fault_change, change)
+            if is_on_client(fault):
+                continue  # a client may pause itself in every iteration
+            healed_at = intended_end(fault)
+            changed_at = healed_at if healed_at <= stopped_at else fault["began"]
+            self.last_fault_change = max(self.last_fault_change, changed_at)
 
     def all_shortfalls(self) -> list[Shortfall]:
         """Apply the rules. Each problem is reported once, by the broadest rule that sees it."""
@@ -69,7 +72,8 @@ class Recovery:
                 if shortfalls := list(rule(self, kind)):
                     problems += shortfalls
                     break
-        problems = problems or list(client_did_not_recover(self))
+        if not problems:
+            problems = list(client_did_not_recover(self))
         return [*client_stopped_early(self), *problems]
 
     def shortfalls(self) -> list[Shortfall]:
@@ -189,22 +193,27 @@ def _still_failing(
     This is a violation if the run waited for as long as its ``patience`` after healing everything.
     Otherwise, it is unknown if the system had time to recover, and a note if it may not have had.
     """
-    index = _index_of_last(attempts, worked)
-    if index is None or index == len(attempts) - 1:
-        return None
-    last_success = attempts[index]
-    failures = recovery.after_faults(attempts[index + 1 :])
+    success_index = _index_of_last(attempts, worked)
+    if success_index is None or success_index == len(attempts) - 1:
+        return None  # they never worked, or they still do
+    failures = recovery.after_faults(attempts[success_index + 1 :])
     if not failures:
         return None
-    has_recovered = last_success.began >= recovery.last_fault_change
-    if has_recovered and failures[-1].began - failures[0].began <= recovery.relapse_seconds:
+
+    has_recovered = attempts[success_index].began >= recovery.last_fault_change
+    failed_only_briefly = failures[-1].began - failures[0].began <= recovery.relapse_seconds
+    if has_recovered and failed_only_briefly:
         return None
 
     seconds = failures[-1].ended - max(recovery.last_fault_change, failures[0].began)
     reason = messages.did_not_recover(description, failures, seconds)
-    if recovery.is_healed and 0 < recovery.circumstances.patience <= seconds:
-        witness = (*attempts[index:-1][:2], attempts[-1])
+    patience_ran_out = 0 < recovery.circumstances.patience <= seconds
+    if recovery.is_healed and patience_ran_out:
+        # Show the last success, and the first and last failure after it.
+        *earlier, last_failure = attempts[success_index:]
+        witness = (*earlier[:2], last_failure)
         return replace(Finding.violation(NO_RECOVERY, reason, witness), waived_by=NO_RECOVERY)
+
     had_time_to_recover = bool(recovery.circumstances.clients) or seconds > LATE_SECONDS
     if had_time_to_recover or _other_operations_recovered(recovery, failures):
         return Finding.unknown(reason, waived_by=NO_RECOVERY)
@@ -216,8 +225,11 @@ def _other_operations_recovered(recovery: Recovery, failures: Sequence[Operation
     for name, attempts in grouped(failures, recovery.circumstances.client_of).items():
         if len(attempts) <= LAST_TRIES or any(attempt.was_served for attempt in attempts):
             continue
+        # The success must be followed by several failures, so that they were not down to chance.
+        failing_since = attempts[0].began
+        last_tries_began = attempts[-LAST_TRIES].began
         successes = filter(_succeeded, recovery.by_client[name])
-        if any(attempts[0].began < ok.began < attempts[-LAST_TRIES].began for ok in successes):
+        if any(failing_since < success.began < last_tries_began for success in successes):
             return True
     return False
 

@@ -21,7 +21,8 @@ class RegisterKey(Key):
 
     def has_observed_update(self) -> bool:
         if any(update.kind == "swap" for update in self.acknowledged):
-            return True
+            return True  # a successful swap has observed a value, as a read does
+
         first_written: dict[str, float] = {}
         for update in sorted(self.updates, key=by_begin):
             first_written.setdefault(_value_after(update), update.began)
@@ -36,6 +37,8 @@ class RegisterKey(Key):
         failures = [swap for swap in swaps if swap.result == FAIL and swap.began > last_success]
         if not failures:
             return []
+
+        # A failed swap says nothing about the register's value, so compare with everything else.
         others = [use for use in self.operations if use.kind != "swap" or use.result != FAIL]
         others.sort(key=by_begin)
         return [swap for swap in failures if _expected_the_current_value(swap, others)]

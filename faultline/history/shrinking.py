@@ -21,10 +21,10 @@ def shrink(items: Sequence[T], fails: Callable[[Sequence[T]], bool]) -> Sequence
         chunk_size = math.ceil(len(items) / chunks)
         candidates = _without_each_chunk(items, chunk_size)
         smaller = next((candidate for candidate in candidates if fails(candidate)), None)
-        if smaller is not None:
+        if smaller is not None:  # go on with the chunks that are left
             items = smaller
             chunks = max(2, chunks - 1)
-        elif chunk_size > 1:
+        elif chunk_size > 1:  # every chunk is needed, so try smaller ones
             chunks = min(len(items), 2 * chunks)
         else:
             break

@@ -28,11 +28,13 @@ def number_was_read_as_text(key: Key) -> Iterator[Finding]:
     """
     written = [update.value[1] if update.kind == "swap" else update.value for update in key.updates]
     if any(isinstance(value, str) for value in written):
-        return
+        return  # the clients wrote strings too, so a string that was read may be one of those
+
     numbers = [value for value in written if isinstance(value, int | float)]
     numbers_as_text = {*map(canonical, numbers), *map(str, numbers)}
     for read in key.reads:
-        for value in read.value if isinstance(read.value, list) else [read.value]:
+        values_read = read.value if isinstance(read.value, list) else [read.value]
+        for value in values_read:
             if isinstance(value, str) and value in numbers_as_text:
                 yield Finding.unknown(messages.number_was_read_as_text(key.name, value))
                 return

@@ -60,17 +60,20 @@ def _plain_bytes(value: bytes | bytearray | memoryview) -> object:
 
 
 def _plain_number(value: Real | Decimal) -> object:
+    """Convert a number to an int or a float, or to a tagged fraction if neither is equal to it."""
     if isinstance(value, Integral):
         return int(value)
     if isinstance(value, Decimal) and not value.is_finite():
         return math.nan if value.is_nan() else float(value)
     if not isinstance(value, Decimal | Fraction):
         return float(value)
+
     exact = Fraction(value)
     if exact.denominator == 1:
         return exact.numerator
     with suppress(OverflowError):
         rounded = float(exact)
+        # Accept the float's exact value, or its digits, which makes Decimal("0.1") equal to 0.1.
         if exact in (Fraction(rounded), Fraction(repr(rounded))):
             return rounded
     return {"<number>": str(exact)}  # different numbers must not be rounded to the same float
@@ -182,9 +185,10 @@ def unrecordable_part(record: object) -> str:
     if isinstance(record, dict):
         if UNRECORDABLE in record:
             return f"a value of type {record[UNRECORDABLE]}"
-        record = [*record, *record.values()]
+        record = [*record.keys(), *record.values()]  # search them like the items of a list
     if isinstance(record, list):
         for item in record:
+            # Skipping integers saves a call for each element of a large set.
             if type(item) is not int and (part := unrecordable_part(item)):
                 return part
     return ""

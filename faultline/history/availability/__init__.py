@@ -58,6 +58,8 @@ def with_availability(
     """Return the worse of a verdict and that of `judge_availability`, if it has ``arguments``."""
     if not arguments or verdict.verdict == INVALID:
         return verdict
+
+    # Invalid is worse than unknown, which is worse than valid. In a tie, `verdict` stands.
     availability = judge_availability(history, verdict.given, **arguments)
     if availability.verdict == INVALID:
         return availability

@@ -66,16 +66,24 @@ def waited_for_the_heal(run: MeasuredRun, client: Client, period: Period) -> str
 def gap(run: MeasuredRun, client: Client, period: Period, span: Span) -> str:
     """Say why a long time without success proves nothing."""
     fault = _period(run, period)
-    if client.next_success(span.began) == math.inf:
+    never_succeeded_again = client.next_success(span.began) == math.inf
+    if never_succeeded_again:
         if client.operations[-1].result == OK:
             return stopped_too_early(run, client, period)
         return f"{client.name} stopped during an outage, too early to test {fault}"
 
     when = f"{_times(run, span.began, span.ended)}, after {fault}"
-    if any(stall.began <= span.ended and span.began <= stall.ended for stall in client.stalls):
+    touches_a_stall = any(
+        stall.began <= span.ended and span.began <= stall.ended for stall in client.stalls
+    )
+    if touches_a_stall:
         return f"{client.name} may have been paused or killed during its outage {when}"
+
     outages = (outage for outage in run.outages if outage.client is client)
-    if any(outage.began < span.ended and span.began < outage.ended for outage in outages):
+    overlaps_an_outage = any(
+        outage.began < span.ended and span.began < outage.ended for outage in outages
+    )
+    if overlaps_an_outage:
         return f"{client.name} had an outage that spans several faults, {when}"
     return f"{client.name} was not trying during its outage {when}"
 
@@ -93,7 +101,8 @@ def _outage(run: MeasuredRun, outage: Outage) -> str:
     client = outage.client
     operation = f"`{client.kind}`" if client.kind else "operation"
     duration = f"{outage.ended - outage.began:.2f} s"
-    if client.next_success(outage.began) != outage.ended:
+    ended_with_a_success = client.next_success(outage.began) == outage.ended
+    if not ended_with_a_success:
         duration = f"at least {duration}"
     return (
         f"{client.name} had no successful {operation} for {duration}"

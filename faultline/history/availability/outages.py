@@ -100,12 +100,13 @@ class Client:
         fault also counts against the period that contains its middle.
         """
         for gap in overlapping(self.long_gaps, period.span):
-            inside = gap.clipped_to(period.span)
-            whole = gap.clipped_to(period.limited)
-            if inside.seconds > self.within:
-                yield inside
-            elif whole.seconds > self.within and period.began <= whole.middle < period.ended:
-                yield whole
+            inside_period = gap.clipped_to(period.span)
+            whole_gap = gap.clipped_to(period.limited)
+            period_has_middle = period.began <= whole_gap.middle < period.ended
+            if inside_period.seconds > self.within:
+                yield inside_period
+            elif whole_gap.seconds > self.within and period_has_middle:
+                yield whole_gap
 
     def outages_in(self, spans: Sequence[Span]) -> Iterator[Outage]:
         """Yield the client's outages. Only the time within a single span counts towards each."""
@@ -120,12 +121,13 @@ class Client:
     def _running_in_each(self, spans: Sequence[Span]) -> Iterator[list[Operation]]:
         """Yield the operations that were running during each span, in order of their start."""
         running: list[Operation] = []
-        started_before = 0
+        seen_count = 0
         for span in spans:
-            started = bisect_left(self._operations_by_start, span.ended, key=by_begin)
-            candidates = running + self._operations_by_start[started_before:started]
+            # Add the operations that have started since the last span, and drop the finished ones.
+            started_count = bisect_left(self._operations_by_start, span.ended, key=by_begin)
+            candidates = running + self._operations_by_start[seen_count:started_count]
             running = [operation for operation in candidates if operation.ended > span.began]
-            started_before = started
+            seen_count = started_count
             yield running
 
     def _split_at_long_rests(self, operations: Sequence[Operation]) -> list[list[Operation]]:
@@ -149,4 +151,5 @@ def _rest_before_success(attempts: Sequence[Operation]) -> float:
     if success is None:
         return 0.0
     earlier_ends = (attempt.ended for attempt in attempts if attempt.began < success.began)
-    return max(0.0, success.began - max(earlier_ends, default=success.began))
+    busy_until = max(earlier_ends, default=success.began)
+    return max(0.0, success.began - busy_until)

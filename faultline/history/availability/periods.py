@@ -52,13 +52,15 @@ def periods_from_starts(faults: Sequence[During], run_start: float) -> list[Peri
     starts = sorted(faults_by_start)
     periods: list[Period] = []
     for began, ended in pairwise([*starts, math.inf]):
-        active = faults_by_start[began]
-        fault = active[0]
+        active_faults = faults_by_start[began]
+        fault = active_faults[0]
         active_since = began
-        if periods and periods[-1].healed >= began:
-            active = [periods[-1].last_healed, *active]
-            active_since = periods[-1].active_since
-        last_healed = max(active, key=_heal_time)
+        if periods and periods[-1].healed >= began:  # an earlier fault is still active
+            previous = periods[-1]
+            active_faults = [previous.last_healed, *active_faults]
+            active_since = previous.active_since
+
+        last_healed = max(active_faults, key=_heal_time)
         limited = Span(starts[0], math.inf)
         periods.append(Period(fault, START, began, ended, active_since, last_healed, limited))
     return periods

@@ -61,7 +61,7 @@ def simultaneous(outages: Iterable[Outage], within: float) -> Iterator[list[Outa
     group: list[Outage] = []
     for outage in sorted(outages, key=by_begin):
         lasting = [earlier for earlier in group if earlier.ended - outage.began > within]
-        if len(lasting) < len(group):
+        if len(lasting) < len(group):  # the group is about to lose a member, so it is complete
             yield group
         group = [*lasting, outage]
     if group:

@@ -40,21 +40,22 @@ def _apply_client_rules(run: MeasuredRun, period: Period, outages: list[Outage])
     A host with one of the period's ``outages`` is known to be down, and uses up a spare place.
     """
     down = {outage.host for outage in outages}
-    doubts: dict[Client, Finding] = {}
+    unknowns: dict[Client, Finding] = {}
     notes: dict[Client, Finding] = {}
     for client in run.clients:
         if client.host in down:
             continue
         finding = _first_finding(run, client, period)
         if finding and finding.is_unknown:
-            doubts[client] = finding
+            unknowns[client] = finding
         elif finding:
             notes[client] = finding
 
-    unproven = down | {client.host for client in doubts}
-    if run.quorum.is_lost_without(unproven):
-        return list(doubts.values())
-    if run.quorum.is_lost_without(unproven | {client.host for client in notes}):
+    unproven_hosts = down | {client.host for client in unknowns}
+    if run.quorum.is_lost_without(unproven_hosts):
+        return list(unknowns.values())
+    hosts_with_notes = {client.host for client in notes}
+    if run.quorum.is_lost_without(unproven_hosts | hosts_with_notes):
         return list(notes.values())
     return []
 
@@ -135,7 +136,9 @@ def long_gap_with_failures(run: MeasuredRun, client: Client, period: Period) -> 
         failing = Span(min(map(by_begin, failures)), failures[-1].ended).clipped_to(gap)
         # A swap that lost a race is normal, however often it happens in a short time.
         unserved = [failure for failure in failures if not failure.was_served]
-        if len(unserved) > LAST_TRIES or failing.seconds > client.within / 2:
+        failed_often = len(unserved) > LAST_TRIES
+        failed_for_long = failing.seconds > client.within / 2
+        if failed_often or failed_for_long:
             yield Finding.unknown(messages.gap(run, client, period, gap))
 
 
@@ -180,24 +183,26 @@ def did_not_recover(run: MeasuredRun) -> Iterator[Finding]:
     """Require what worked before the faults to work afterwards, except on the spare hosts."""
     selected = {client.name for client in run.clients}
     client_findings = []
-    hosts = set()
+    affected_hosts = set()
     for shortfall in run.recovery.shortfalls():
         if shortfall.finding.is_note:
             continue
         finding = Finding.unknown(shortfall.finding.reason, waived_by=shortfall.finding.waived_by)
-        if shortfall.client is None:
+        if shortfall.client is None:  # it concerns every client, so spare hosts do not help
             yield finding
         elif shortfall.client in selected:
             client_findings.append(finding)
-            hosts.add(host_of(shortfall.client))
-    if run.quorum.is_lost_without(hosts):
+            affected_hosts.add(host_of(shortfall.client))
+
+    if run.quorum.is_lost_without(affected_hosts):
         yield from client_findings
 
 
 def only_reads_succeeded(run: MeasuredRun) -> Iterator[Finding]:
     """Note an outage that the clients would have had without their reads."""
     if _any_surely_lost(run, run.simultaneous_outages):
-        return
+        return  # there is a violation even with the reads
+
     outages: list[Outage] = []
     for client in run.clients:
         updates = [operation for operation in client.operations if operation.kind not in READS]

@@ -59,18 +59,22 @@ def element_was_lost(
 
 def _whereabouts(lost: set[str], final_contents: Mapping[str, set[str]]) -> str:
     """Say which final reads lack the lost elements."""
-    kept = lost & set().union(*final_contents.values())
-    if not kept:
+    on_some_replica: set[str] = set().union(*final_contents.values())
+    surviving = lost & on_some_replica
+    if not surviving:
         return f"missing from every final read: {format_clients(final_contents)}"
-    complete = {client for client, contents in final_contents.items() if kept <= contents}
-    behind = final_contents.keys() - complete
-    if complete:
-        where = f"missing on {format_clients(behind)}, but present on {format_clients(complete)}"
+
+    holders = {client for client, contents in final_contents.items() if surviving <= contents}
+    if holders:
+        others = final_contents.keys() - holders
+        where = f"missing on {format_clients(others)}, but present on {format_clients(holders)}"
     else:
         where = "each missing on some replicas, but not on all"
-    if kept == lost:
+
+    vanished = lost - surviving
+    if not vanished:
         return where
-    return f"{len(lost - kept):,} missing from every final read, and {len(kept):,} {where}"
+    return f"{len(vanished):,} missing from every final read, and {len(surviving):,} {where}"
 
 
 def element_was_duplicated(name: str, count: int, example: str, copies: int) -> str:

@@ -51,7 +51,9 @@ class CounterKey(ReplicatedKey):
             findings += too_many_possible_totals(self)
         findings += apply_all(FINAL_READ_RULES, self)
         findings += client_never_read_the_counter(self)
-        if all(finding.is_note or finding.waived_by for finding in findings):
+
+        may_be_valid = all(finding.is_note or finding.waived_by for finding in findings)
+        if may_be_valid:
             findings += apply_all(NOTE_RULES, self)
         return findings
 
@@ -100,7 +102,10 @@ class CounterKey(ReplicatedKey):
         """
         if not self.unanswered or not self.agreed_read or not self.agreed_read.value:
             return False
-        for other_total in (Fraction(self.agreed_read.value, 2), 2 * self.agreed_read.value):
+
+        final_total = self.agreed_read.value
+        for other_total in (Fraction(final_total, 2), 2 * final_total):
+            # The range that the unanswered increments must add up to for about that total.
             margin = abs(other_total) * TOLERANCE
             lowest = math.ceil(other_total - margin) - self.totals.acknowledged
             highest = math.floor(other_total + margin) - self.totals.acknowledged
@@ -108,7 +113,7 @@ class CounterKey(ReplicatedKey):
                 if self.unanswered_sums.has_sum_between(lowest, highest):
                     return True
             except TooManySumsError:
-                return True
+                return True  # it cannot be ruled out
         return False
 
 
@@ -172,7 +177,8 @@ def no_choice_explains_all_reads(counter: CounterKey) -> Iterator[Finding]:
     final_read = counter.agreed_read
     if not final_read or not counter.unanswered or not counter.earlier_reads:
         return
-    unexplained: list[Operation] = []
+
+    unexplained: list[Operation] = []  # an impossible read for each choice that was tried
     needed = final_read.value - counter.totals.acknowledged
     for flags in subsets_with_sum(_amounts(counter.unanswered), needed):
         if len(unexplained) == MAX_CHOICES or time.monotonic() > counter.deadline:
@@ -180,7 +186,7 @@ def no_choice_explains_all_reads(counter: CounterKey) -> Iterator[Finding]:
         choice = [*counter.acknowledged, *compress(counter.unanswered, flags)]
         read = _first_impossible_read(counter.earlier_reads, choice)
         if read is None:
-            return
+            return  # this choice explains every read
         unexplained.append(read)
 
     last_read = max(unexplained, key=by_end)
@@ -196,21 +202,24 @@ def final_totals_disagree(counter: CounterKey) -> Iterator[Finding]:
 
     This is not a violation if unanswered increments may have taken effect between the reads.
     """
+    # A client's final read stands with the reads just before it that returned the same value.
     reads_by_value: dict[int, list[Operation]] = {}
     for read in counter.final_reads:
-        polls = reversed(counter.late_reads[read.process])
-        reads_by_value.setdefault(read.value, []).extend(_with_value(polls, read.value))
-    pairs = list(pairwise(reads_by_value[value] for value in sorted(reads_by_value)))
-    for lower, higher in pairs:
+        newest_first = reversed(counter.late_reads[read.process])
+        reads_by_value.setdefault(read.value, []).extend(_with_value(newest_first, read.value))
+    groups = [reads_by_value[value] for value in sorted(reads_by_value)]
+    if len(groups) <= 1:
+        return
+
+    for lower, higher in pairwise(groups):
         if not _could_become(counter, lower, higher) and not _could_become(counter, higher, lower):
             witness = [lower[0], higher[0]]
-            yield Finding.violation(
-                "diverged", convergence_messages.final_totals_disagree(witness), witness
-            )
+            reason = convergence_messages.final_totals_disagree(witness)
+            yield Finding.violation("diverged", reason, witness)
             return
-    if pairs:
-        lower, higher = pairs[0]
-        yield Finding.unknown(convergence_messages.increment_came_late([lower[0], higher[0]]))
+
+    lower, higher = groups[:2]
+    yield Finding.unknown(convergence_messages.increment_came_late([lower[0], higher[0]]))
 
 
 def too_many_possible_totals(counter: CounterKey) -> Iterator[Finding]:
@@ -226,14 +235,14 @@ def client_never_read_the_counter(counter: CounterKey) -> Iterator[Finding]:
     clients = counter.clients_without_late_read.keys() - counter.unfinished_readers
     if not clients or not counter.final_reads:
         return
-    if required := clients & set(counter.circumstances.clients):
-        yield Finding.unknown(
-            convergence_messages.no_final_read(counter, required), waived_by=STOPPED_CLIENTS
-        )
+
+    run_by_faultline = clients & set(counter.circumstances.clients)
+    if run_by_faultline:
+        reason = convergence_messages.no_final_read(counter, run_by_faultline)
+        yield Finding.unknown(reason, waived_by=STOPPED_CLIENTS)
     else:
-        yield Finding.note(
-            convergence_messages.no_final_read(counter, clients), subject="unread replicas"
-        )
+        reason = convergence_messages.no_final_read(counter, clients)
+        yield Finding.note(reason, subject="unread replicas")
 
 
 def only_reader_saw_several_totals(counter: CounterKey) -> Iterator[Finding]:
@@ -307,7 +316,7 @@ def _first_impossible_read(
     The reads must be in order of completion. Raises TooManySumsError if no read is clearly
     impossible, but some could not be checked.
     """
-    unsent = sorted(increments, key=by_begin, reverse=True)
+    unsent = sorted(increments, key=by_begin, reverse=True)  # `pop` returns the earliest
     sums = SubsetSums(unit=math.gcd(*_amounts(increments)))
     skipped_a_read = False
     for read in reads:

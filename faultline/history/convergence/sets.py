@@ -127,10 +127,11 @@ def element_was_lost(key: SetKey) -> Iterator[Finding]:
         return
     last_start = max(map(by_begin, key.final_reads))
     confirmations = filter(None, map(key.confirmation, key.adds))
-    required = sum(confirmation.ended < last_start for confirmation in confirmations)
+    required_count = sum(confirmation.ended < last_start for confirmation in confirmations)
     reason = convergence_messages.element_was_lost(
-        key.name, list(key.lost), required, key.final_contents
+        key.name, list(key.lost), required_count, key.final_contents
     )
+
     first_loss = next(iter(key.lost.values()))
     witness = (first_loss.confirmation, first_loss.read)
     lost = tuple(loss.confirmation for loss in key.lost.values())
@@ -141,7 +142,9 @@ def element_was_duplicated(key: SetKey) -> Iterator[Finding]:
     """Report the elements that a read contains more often than they were added."""
     duplicates: dict[str, _Repeat] = {}
     for repeat in key.sightings.repeats:
-        if 0 < key.times_added(repeat.element, repeat.read) < repeat.copies:
+        # An element that was never added is reported as unexpected instead.
+        times_added = key.times_added(repeat.element, repeat.read)
+        if 0 < times_added < repeat.copies:
             duplicates.setdefault(repeat.element, repeat)
     if duplicates:
         element, copies, read = next(iter(duplicates.values()))
@@ -173,16 +176,19 @@ def final_sets_disagree(key: SetKey) -> Iterator[Finding]:
     late = [absence for absence in key.absences if absence.element not in key.lost]
     if not late:
         return
+
+    # If the elements merely arrived late, each final read has all those of any smaller read.
     late_elements = {absence.element for absence in late}
-    extras = {client: contents & late_elements for client, contents in key.final_contents.items()}
-    clients = sorted(extras, key=lambda client: len(extras[client]))
+    arrived = {client: contents & late_elements for client, contents in key.final_contents.items()}
+    clients = sorted(arrived, key=lambda client: len(arrived[client]))
     for smaller, larger in pairwise(clients):
-        if only_in_smaller := extras[smaller] - extras[larger]:
-            only_in_larger = extras[larger] - extras[smaller]
+        if only_in_smaller := arrived[smaller] - arrived[larger]:
+            only_in_larger = arrived[larger] - arrived[smaller]
             examples = {smaller: min(only_in_smaller), larger: min(only_in_larger)}
             reason = convergence_messages.final_sets_diverged(key.name, examples)
             yield Finding.violation("diverged", reason, map(key.final_read, examples))
             return
+
     element, confirmation, read = late[0]
     reason = convergence_messages.element_came_late(
         key.name, element, confirmation.process, read.process

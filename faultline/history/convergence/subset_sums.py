@@ -77,11 +77,13 @@ class SubsetSums:
     def _include_pending(self) -> None:
         if self._gaps > MAX_GAPS:
             raise TooManySumsError
+
         sizes = (abs(amount) // self._unit for amount in self._pending)
         for size in sorted(_batches(sizes)):  # small sizes leave the fewest gaps
             self._gaps += len(self._distances) - 1
             if self._gaps > MAX_GAPS:
                 raise TooManySumsError
+            # Each distance so far is possible both without this size and with it.
             shifted = [(first + size, last + size) for first, last in self._distances]
             self._distances = _merged(self._distances + shifted)
         self._pending = []
@@ -120,6 +122,7 @@ def _overlaps(ranges: Ranges, lowest: int, highest: int) -> bool:
 
 
 def _merged(ranges: Ranges) -> Ranges:
+    """Sort ranges, and join those that overlap or touch."""
     ranges = sorted(ranges)
     merged = ranges[:1]
     for first, last in ranges:

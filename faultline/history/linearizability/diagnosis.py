@@ -49,6 +49,7 @@ def _unwritten_value(
     conflict: Sequence[RegisterStep], steps_by_begin: Sequence[RegisterStep]
 ) -> _UnwrittenValue | None:
     """Return the latest unwritten value in a conflict, preferring one that is not empty."""
+    # In reverse order, the earliest update of each value overwrites the later ones.
     first_stored = {step.stores: step.began for step in reversed(steps_by_begin)}
     unwritten = [
         _UnwrittenValue(step.expects, step)
@@ -73,7 +74,8 @@ def _cause_of(unwritten: _UnwrittenValue, register: Register) -> _Cause | None:
 
     if value in EMPTY:
         return None  # it may be the initial value, so only its timing is wrong
-    if any(step.stores and step.ended < observer.began for step in register.steps):
+    was_updated_before = any(step.stores and step.ended < observer.began for step in register.steps)
+    if was_updated_before:
         return _Cause(messages.unwritten_value(name, value))
     return _Cause(messages.unwritten_first_value(name, value))
 

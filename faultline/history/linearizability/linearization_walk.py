@@ -74,7 +74,8 @@ class Walk:
             if advanced.position > self._furthest_position:
                 self._furthest_position = advanced.position
                 visits_without_progress = 0
-            if advanced.position > state.position:
+
+            if advanced.position > state.position:  # it got further without having to choose
                 self._frontier.add(advanced, penalty)
             elif state.position < end:
                 self._branch(state, penalty)
@@ -133,11 +134,14 @@ class _Frontier:
         earlier = self._cache.get(key, ())
         usable = state.usable
         for usable_earlier in earlier:
-            if usable | usable_earlier == usable_earlier:
+            if (usable | usable_earlier) == usable_earlier:  # a subset, so it has no new option
                 return
         self._cache[key] = (usable, *earlier[:COMPARED_STATES])
+
+        # The heap pops its smallest entry, so the position and the serial number are negated.
         self._added += 1
-        heapq.heappush(self._heap, (penalty - state.position, -self._added, state))
+        rank = penalty - state.position
+        heapq.heappush(self._heap, (rank, -self._added, state))
         if self._added % self._capacity == 0:
             self._free_memory()
 

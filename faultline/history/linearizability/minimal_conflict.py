@@ -25,11 +25,12 @@ def minimize(
 ) -> Sequence[RegisterStep]:
     """Return a minimal conflict, or the smallest that was found before time or memory ran out."""
     candidates = register.with_sources(_with_last_lost_update(register, conflict))
-    smallest = _SmallestConflict([step for step in candidates if step.ended < NEVER], find_conflict)
+    acknowledged = [step for step in candidates if step.ended < NEVER]
+    smallest = _SmallestConflict(acknowledged, find_conflict)
     with suppress(TimeoutError, MemoryError):
         smallest.shrink()
-        earlier = _with_first_stale_read(register, smallest.steps)
-        if earlier and smallest.try_instead(earlier):
+        with_earlier_read = _with_first_stale_read(register, smallest.steps)
+        if with_earlier_read and smallest.try_instead(with_earlier_read):
             smallest.shrink()
     return smallest.steps
 

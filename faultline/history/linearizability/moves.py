@@ -128,14 +128,19 @@ class Moves:
         unobserved = State(position=0, value=None, owed=0, usable=0)
         if not self._initial_values:
             yield Move(unobserved, fails_at=None)
+
+        # The values that some step can only get from the initial state, most urgent first.
         needed = []
         for value in self._initial_values:
-            if (time := self._fails_without(value, unobserved, -math.inf)) is not None:
-                needed.append((time, value))
+            needed_by = self._fails_without(value, unobserved, -math.inf)
+            if needed_by is not None:
+                needed.append((needed_by, value))
         needed.sort()
+
         for value in self._initial_values:
-            failures = (time for time, needed_value in needed if needed_value != value)
-            yield Move(State(position=0, value=value, owed=0, usable=0), next(failures, None))
+            failure_times = (time for time, needed_value in needed if needed_value != value)
+            fails_at = next(failure_times, None)
+            yield Move(State(position=0, value=value, owed=0, usable=0), fails_at)
 
     def advance(self, state: State) -> State:
         """Skip ahead to the next event that needs a choice: the end of a step that is undecided."""
@@ -147,13 +152,14 @@ class Moves:
             event = events[position]
             bit = 1 << event.slot
             if event.is_end:
-                if (owed | usable) & bit:
+                if (owed | usable) & bit:  # the step ends while it is still undecided
                     break
-            elif event.step.stores:
+            elif event.step.stores:  # an update starts
                 usable |= bit
                 if event.is_required:
                     owed |= bit
-            elif event.step.expects != state.value:  # a matching read can take effect at once
+            elif event.step.expects != state.value:
+                # A read starts, and must wait for its value. A matching read takes effect at once.
                 owed |= bit
             position += 1
         return State(position, state.value, owed, usable)
@@ -162,10 +168,12 @@ class Moves:
         """Yield the moves that are possible when a step ends, most promising first."""
         self._running.seek(state.position)
         ending = self.events[state.position]
-        if not state.owed & (1 << ending.slot):
+        can_give_up = (state.owed & (1 << ending.slot)) == 0
+        if can_give_up:
             yield self._give_up(state, ending)
             if self._times.observable_until(ending.step.stores) < ending.time:
-                return
+                return  # every step that expects its value has ended, so applying it cannot help
+
         hidden = self._hidden_by_write(state, ending.time)
         for slot in self._updates_to_try(state, ending):
             yield self._apply(state, ending, slot, hidden, reuse_unanswered)
@@ -184,21 +192,27 @@ class Moves:
         If the update is a write, the ``hidden`` steps take effect just before it.
         """
         update = self._running.step_in_slot[slot]
-        bit = 1 << slot
-        done = bit | self._running.reads_of(update.stores)
-        if not update.expects:
-            done |= hidden
-        owed = state.owed & ~done
+        update_bit = 1 << slot
+        took_effect = update_bit | self._running.reads_of(update.stores)
+        if not update.expects:  # it is a write
+            took_effect |= hidden
+        owed = state.owed & ~took_effect
 
+        # Applying an update uses it up, unless this walk may repeat unanswered updates.
         is_unanswered = update.ended == NEVER
         stays_usable = is_unanswered and reuse_unanswered and slot != ending.slot
-        usable = state.usable if stays_usable else state.usable ^ bit
+        usable = state.usable if stays_usable else state.usable ^ update_bit
 
+        # Forget a value that no remaining step expects, so that equivalent states are equal.
         is_observable = self._times.observable_until(update.stores) >= ending.time
+        value = update.stores if is_observable else None
+
+        # The search stays at this event until the step that ends here has been decided.
         is_ending_undecided = (owed | usable) & (1 << ending.slot)
         position = state.position if is_ending_undecided else state.position + 1
-        after = State(position, update.stores if is_observable else None, owed, usable)
-        fails_at = self._fails_without(state.value, after, ending.time)
+
+        after = State(position, value, owed, usable)
+        fails_at = self._fails_without(state.value, after, ending.time)  # the old value is gone
         return Move(after, fails_at, is_unanswered and not stays_usable)
 
     def _updates_to_try(self, state: State, ending: Event) -> list[int]:
@@ -210,19 +224,22 @@ class Moves:
         """
         running = self._running
         ending_bit = 1 << ending.slot
-        undecided = state.owed | state.usable
+        undecided_steps = state.owed | state.usable
         slots = set()
         for expects in {None, state.value}:  # the writes, and the swaps that would succeed
-            for stores, alike in running.by_effect[expects].items():
-                usable = alike & state.usable
-                if not usable:
+            for stores, same_effect in running.by_effect[expects].items():
+                candidates = same_effect & state.usable
+                if not candidates:
                     continue
-                if expects and usable & state.owed:  # unlike a write, a swap cannot be hidden later
-                    slots.add(running.first_to_end(usable & state.owed))
-                if usable & ending_bit:
+
+                # Always try a swap that is owed. Unlike a write, it cannot be hidden later.
+                if expects and candidates & state.owed:
+                    slots.add(running.first_to_end(candidates & state.owed))
+
+                if candidates & ending_bit:  # one of them ends now
                     slots.add(ending.slot)
-                elif running.expecting.get(stores, 0) & undecided:
-                    slots.add(running.first_to_end(usable))
+                elif running.expecting.get(stores, 0) & undecided_steps:  # a step needs the value
+                    slots.add(running.first_to_end(candidates))
 
         def priority(slot: int) -> tuple[bool, float, int]:
             update = running.step_in_slot[slot]
@@ -238,13 +255,16 @@ class Moves:
         They also include the reads of those values, unless a later step expects the same value.
         """
         running = self._running
-        hidden = running.expecting.get(None, 0)
+        hidden = running.expecting.get(None, 0)  # the writes, which expect no value
         for value, writes in running.by_effect[None].items():
             observers = running.expecting.get(value, 0)
-            if not observers or not writes & state.usable:
-                continue
-            are_all_reads = not observers & state.usable
-            if are_all_reads and self._times.last_observer_began[value] <= now:
+            if not observers or (writes & state.usable) == 0:
+                continue  # no step expects the value, or its writes are used up
+            if observers & state.usable:
+                continue  # one observer is a swap, which would leave a trace
+
+            is_expected_later = self._times.last_observer_began[value] > now
+            if not is_expected_later:
                 hidden |= observers
         return hidden
 
@@ -254,12 +274,18 @@ class Moves:
         Return that step's end time, or None if there is no such step.
         """
         running = self._running
-        if value is None or value == state.value or running.storing.get(value, 0) & state.usable:
+        if value is None or value == state.value:
             return None
+        if running.storing.get(value, 0) & state.usable:
+            return None  # a running update can store it again
+
+        # The step that needs the value first either starts later, or is already waiting for it.
         needed_by = self._times.next_needed_by(value, now)
-        if waiting := running.expecting.get(value, 0) & state.owed:
-            first_waiting = running.step_in_slot[running.first_to_end(waiting)]
+        waiting_steps = running.expecting.get(value, 0) & state.owed
+        if waiting_steps:
+            first_waiting = running.step_in_slot[running.first_to_end(waiting_steps)]
             needed_by = min(needed_by, first_waiting.ended)
+
         if self._times.next_stored_from(value, now) <= needed_by:
-            return None
+            return None  # a later update can store it in time
         return needed_by

@@ -86,9 +86,9 @@ class Register:
         sources = []
         for observer in observers:
             if candidates := updates_by_value.get(observer.expects):
-                started = bisect_right(candidates, observer.ended, key=by_begin)
-                sources.append(candidates[max(0, started - 1)])
-        return list(dict.fromkeys([*observers, *sources]))
+                last_started = bisect_right(candidates, observer.ended, key=by_begin) - 1
+                sources.append(candidates[max(0, last_started)])
+        return list(dict.fromkeys([*observers, *sources]))  # in order, without duplicates
 
 
 def effect(operation: Operation) -> tuple[str | None, str | None]:

@@ -32,6 +32,7 @@ def check_register(name: str, operations: Sequence[Operation], deadline: float) 
     if violation or zones.finds_every_conflict:
         return violation
 
+    # Some value was written twice, so only the slower search can rule out a conflict.
     try:
         return _find_violation(register, Search(register.steps, deadline).conflict)
     except (TimeoutError, MemoryError) as error:

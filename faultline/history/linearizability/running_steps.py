@@ -56,8 +56,11 @@ class RunningSteps:
         else:
             passed = self.events[position : self._position][::-1]
         self._position = position
+
+        # Most seeks are short, and checking the deadline would slow them down.
+        events = timed(passed, self._deadline) if len(passed) > BATCH_SIZE else passed
         # Passing an event in either direction switches its step between running and not running.
-        for event in timed(passed, self._deadline) if len(passed) > BATCH_SIZE else passed:
+        for event in events:
             step = event.step
             bit = 1 << event.slot
             self.step_in_slot[event.slot] = step
@@ -72,14 +75,16 @@ class RunningSteps:
 
     def first_to_end(self, steps: int) -> int:
         """Return the slot of the step that ends first. In a tie, the lowest slot wins."""
-        remaining = steps & ~self._unanswered
-        if not remaining:
-            return (steps & -steps).bit_length() - 1  # the lowest bit
+        answered = steps & ~self._unanswered
+        if not answered:  # none of the steps ever ends, so they all tie
+            lowest_bit = steps & -steps
+            return lowest_bit.bit_length() - 1
+
         first_slot = 0
         first_end = NEVER
-        while remaining:
-            slot = remaining.bit_length() - 1
-            remaining ^= 1 << slot
+        while answered:  # take out one slot at a time, from the highest to the lowest
+            slot = answered.bit_length() - 1
+            answered ^= 1 << slot
             ended = self.step_in_slot[slot].ended
             if ended <= first_end:
                 first_slot = slot
@@ -96,6 +101,7 @@ def _assign_slots(events: Iterable[Event]) -> int:
             event.slot = slot_of_step.pop(event.step.index)
             heapq.heappush(free_slots, event.slot)
         else:
+            # If no slot is free, the running steps fill them all, so add one at the end.
             event.slot = heapq.heappop(free_slots) if free_slots else len(slot_of_step)
             slot_of_step[event.step.index] = event.slot
     return len(free_slots) + len(slot_of_step)

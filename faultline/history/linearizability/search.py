@@ -24,6 +24,10 @@ PATIENCE = 1000
 DETOURS = (15, 50, 2)
 #: The smallest number of recent steps to check in isolation.
 SHORTEST_TAIL = 8
+#: Each further tail is this many times as long as the previous one.
+TAIL_GROWTH = 4
+#: A tail is only checked if the patience allows this many states for each of its steps.
+STATES_PER_STEP = 4
 
 
 class Search:
@@ -49,12 +53,14 @@ class Search:
             if outcome is Outcome.FOUND_ORDER:
                 if walk.is_exact:
                     return []
-                continue
+                continue  # the order may repeat an unanswered update, so it proves nothing
+
+            # The walk failed or is stuck. Look for a small conflict just before that point.
             reached = steps[: bisect_right(steps, walk.horizon, key=by_end)]
-            tail = self._conflicting_tail(reached, patience)
-            if tail or outcome is Outcome.NO_ORDER:
+            conflict = self._conflicting_tail(reached, patience)
+            if conflict or outcome is Outcome.NO_ORDER:
                 self._patience_limit = patience
-                return tail or reached
+                return conflict or reached
         return []
 
     def _turns(self, moves: Moves) -> Iterator[tuple[Walk, int]]:
@@ -71,13 +77,15 @@ class Search:
         self, steps: Sequence[RegisterStep], patience: int
     ) -> Sequence[RegisterStep]:
         """Return the last few steps if it is quick to prove that they conflict, or else []."""
+        # The second limit ends the loop once a tail has included all the steps.
+        longest = min(patience // STATES_PER_STEP, TAIL_GROWTH * len(steps))
         length = SHORTEST_TAIL
-        while length <= min(patience // 4, 4 * len(steps)):
+        while length <= longest:
             tail = steps[-length:]
             walk = Walk(self._moves(tail), self._deadline, is_exact=False)
             if walk.run(patience) is Outcome.NO_ORDER:
                 return tail
-            length *= 4
+            length *= TAIL_GROWTH
         return []
 
     def _moves(self, required: Sequence[RegisterStep]) -> Moves:

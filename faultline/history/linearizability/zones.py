@@ -55,11 +55,11 @@ class _Beginning(NamedTuple):
 
         This lets a client write the initial value later without it counting as a repetition.
         """
-        value, held_until, _ = self
+        initial_value, held_until, _ = self
         return [
             step
             for step in steps
-            if step.expects != value or step.stores or step.began > held_until
+            if step.stores or step.expects != initial_value or step.began > held_until
         ]
 
 
@@ -146,11 +146,16 @@ class Zones:
     def _beginnings(
         self, steps: Sequence[RegisterStep], first: RegisterStep, first_change: RegisterStep | None
     ) -> Iterator[_Beginning]:
+        """Yield each possible initial value, with each swap that may have replaced it, or none."""
         for value in self._initial_values(steps, first):
+            # The value is gone once a step has ended that found or stored a different one.
             if value != first.expects:
                 held_until = first.ended
+            elif first_change:
+                held_until = first_change.ended
             else:
-                held_until = first_change.ended if first_change else math.inf
+                held_until = math.inf
+
             for swap in self._openers:
                 if swap.expects == value and swap.began <= held_until:
                     yield _Beginning(value, held_until, swap)
@@ -225,6 +230,7 @@ class _Chains:
                 raise _Conflict(swap)
             _compare(zones, self._deadline)
         except _Conflict as conflict:
+            # An update may be unanswered, so report the step that proves that it took effect.
             return [self._proofs[step.stores] if step.stores else step for step in conflict.steps]
         return []
 
@@ -243,14 +249,17 @@ class _Chains:
                 if update is None:
                     raise _Conflict(self._proofs[value])
                 if not update.expects or update is self._opener:
-                    heads.append(update)
+                    heads.append(update)  # it depends on no earlier update
                     continue
-                if update.expects in self._swaps:
-                    raise _Conflict(update, self._swaps[update.expects])
-                self._swaps[update.expects] = update
-                if update.expects not in self._proofs:
-                    self._proofs[update.expects] = self._proofs[value]
-                    old_values.append(update.expects)
+
+                old_value = update.expects
+                if old_value in self._swaps:
+                    raise _Conflict(update, self._swaps[old_value])
+                self._swaps[old_value] = update
+                if old_value not in self._proofs:
+                    # Whatever proves the swap's new value also proves its old one.
+                    self._proofs[old_value] = self._proofs[value]
+                    old_values.append(old_value)
             values = old_values
         return heads
 
@@ -288,5 +297,5 @@ def _compare(zones: Iterable[_Zone], deadline: float) -> None:
             raise _Conflict(
                 holder.first_to_end, holder.last_to_begin, zone.first_to_end, zone.last_to_begin
             )
-        if zone.precedes(zone):
+        if zone.precedes(zone):  # one of the chain's steps ends before another starts
             holder = zone
