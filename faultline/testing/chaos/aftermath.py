@@ -81,21 +81,25 @@ def program_hosts(inventory: Inventory) -> list[str]:
 
 def heal(cluster: CoreCluster, history: History) -> str:
     """Heal all faults, and record each attempt. Return the last error, or "" on success."""
-    problem = ""
-    for _ in range(HEAL_TRIES):
-        if problem:
-            time.sleep(HEAL_PAUSE_SECONDS)
-        with history.operation("nemesis", "heal", "heal --all") as attempt:
-            try:
-                answer = cluster.heal(all=True)
-                attempt.value = answer.get("errors")
-                problem = reason(answer)
-            except Error as error:
-                attempt.value = error.answer.get("error") or error.answer.get("errors")
-                problem = reason(error.answer) or str(error)
-        if not problem:
-            break
+    problem = _try_to_heal(cluster, history)
+    tries = 1
+    while problem and tries < HEAL_TRIES:
+        time.sleep(HEAL_PAUSE_SECONDS)
+        problem = _try_to_heal(cluster, history)
+        tries += 1
     return problem
+
+
+def _try_to_heal(cluster: CoreCluster, history: History) -> str:
+    """Run and record `heal --all` once. Return its error, or "" on success."""
+    with history.operation("nemesis", "heal", "heal --all") as attempt:
+        try:
+            answer = cluster.heal(all=True)
+            attempt.value = answer.get("errors")
+            return reason(answer)
+        except Error as error:
+            attempt.value = error.answer.get("error") or error.answer.get("errors")
+            return reason(error.answer) or str(error)
 
 
 def await_programs(cluster: CoreCluster, hosts: Sequence[str]) -> Readiness:
@@ -107,8 +111,10 @@ def await_programs(cluster: CoreCluster, hosts: Sequence[str]) -> Readiness:
         reasons = answer["not_ready"]
         errors = answer["errors"]
     except Error as error:
+        # Use whatever the command found out. An error that names no host applies to all of them.
         reasons = error.answer.get("not_ready", {})
         errors = error.answer.get("errors") or dict.fromkeys(hosts, str(error))
+
     not_ready = [
         NotReady(host, program, format_not_ready(why))
         for host in hosts
@@ -137,7 +143,7 @@ def recent_faults(cluster: CoreCluster, seconds: float, hosts: Sequence[str] = (
     try:
         return cluster.faults(last=round(seconds + STARTUP_SECONDS, 3))
     except Error as error:
-        if "exits" in error.answer:
+        if "exits" in error.answer:  # the command ran, but some hosts did not respond
             return cast(Faults, error.answer)
         errors = dict.fromkeys(hosts, str(error))
         return Faults(faults=[], exits=[], exits_while_full=[], errors=errors)

@@ -70,10 +70,12 @@ def chaos(
     scenario.require_faults(inventory, options.faults)
     workloads = WORKLOADS if inventory.cluster.counting else (NONE,)
     chosen_workload = one_of(*workloads).option("--workload", workload or workloads[0])
+
     plans: Iterator[Planned]
     if written := load_written(inventory, options, workloads):
         _require_agreement(written, options.seconds, workload, options.faults)
         _require_suitable_input(inventory, written.workload, inputs)
+        # A replay's steps have run before, but may need a firewall that this cluster lacks.
         if options.schedule or not capabilities(inventory).has_firewall:
             rehearse(str(inventory.path), written.steps, options.schedule or str(options.replay))
         plans = itertools.repeat(Planned(written))
@@ -111,7 +113,7 @@ def random_plans(
 
     if options.seed is None:
         reachable = set(scenario.reachable_faults(inventory, workload, faults))
-        seeds = choose_seeds(reachable, faults_of_seed, options.runs, 1, rng)
+        seeds = choose_seeds(reachable, faults_of_seed, options.runs, direction=1, rng=rng)
     else:
         seeds = itertools.count(options.seed)
     for seed in seeds:
@@ -153,11 +155,13 @@ def _require_agreement(
 ) -> None:
     """Raise UsageError if an option contradicts the scenario of --schedule or --replay."""
     injected = {step.fault_name(faults) for step in written.steps if not step.is_end}
-    if seconds not in (None, written.seconds):
+    if seconds is not None and seconds != written.seconds:
         raise _mismatch("--duration", f"lasts {written.seconds:g} s")
     if workload and workload != written.workload:
         raise _mismatch("--workload", f"runs {written.workload!r}")
-    if set(faults) & scenario.LINK_EFFECTS.keys():
+
+    # Delay, loss and reset are variants of a partition, so naming one of them allows partitions.
+    if any(name in scenario.LINK_EFFECTS for name in faults):
         injected.discard("partition")
     if faults and not injected.issubset(faults):
         raise _mismatch("--faults", f"injects {', '.join(sorted(injected))}")

@@ -95,13 +95,17 @@ class Minimizer(Generic[P]):
 
     def _shrink(self, deadline: float) -> None:
         __tracebackhide__ = True
+        # A good guess saves most of the runs that the systematic search would need.
         for guess in _guesses(self._original):
-            if len(guess) < len(self._original.scenario.steps) and self._fails(1, deadline, guess):
+            is_smaller = len(guess) < len(self._original.scenario.steps)
+            if is_smaller and self._fails(tries=1, deadline=deadline, steps=guess):
                 break
+
         for tries in TRIES:
-            fails = partial(self._fails, tries, deadline)
+            fails = partial(self._fails, tries, deadline)  # it also updates self._smallest
             steps = [outcome.step for outcome in _possible_causes(self._smallest)]
-            if len(shrink(steps, fails)) == len(steps):
+            needed_steps = shrink(steps, fails)
+            if len(needed_steps) == len(steps):
                 fails(steps)  # the steps may all be needed, but the pauses may not
 
     def _replay(self, deadline: float) -> None:
@@ -111,7 +115,8 @@ class Minimizer(Generic[P]):
         while len(self._replays) < REPLAYS:
             played = self._play_before(deadline, self._smallest.scenario)
             self._replays.append(self._outcome(played))
-            if self._replays.count(VALID) == PASSES_BEFORE_STRETCHING and not has_stretched:
+            is_unreliable = self._replays.count(VALID) == PASSES_BEFORE_STRETCHING
+            if is_unreliable and not has_stretched:
                 has_stretched = True
                 self._try_longer_faults(deadline)
 
@@ -123,8 +128,9 @@ class Minimizer(Generic[P]):
         longer = [step if step in conditions else _stretched(step) for step in scenario.steps]
         time_for_a_replay = 2 * scenario.seconds + self._overhead
         with suppress(OutOfTimeError):
-            self._fails(2, deadline - time_for_a_replay, longer)
-        if self._smallest.scenario != scenario:
+            self._fails(tries=2, deadline=deadline - time_for_a_replay, steps=longer)
+
+        if self._smallest.scenario != scenario:  # the longer faults failed, and took its place
             self._replays.clear()
 
     def _fails(self, tries: int, deadline: float, steps: Sequence[Step]) -> bool:
@@ -132,9 +138,11 @@ class Minimizer(Generic[P]):
         __tracebackhide__ = True
         scenario = _with_only(steps, self._smallest.scenario, self._pause)
         if scenario == self._smallest.scenario:
-            return True
+            return True  # it is already known to fail
         if not steps:
-            tries = 1
+            tries = 1  # a run without any faults is unlikely to fail
+
+        # Runs that passed in an earlier round count towards the tries.
         while self._passes[scenario] < tries:
             played = self._play_before(deadline, scenario)
             if self._outcome(played) == INVALID:
@@ -183,9 +191,12 @@ def _guesses(failure: Played) -> Iterator[Sequence[Step]]:
     conditions = failure.scenario.conditions
     causes = [outcome.step for outcome in _possible_causes(failure)]
     attacks = _attacks([step for step in causes if step not in conditions])
-    attack_of = {step: index for index, attack in enumerate(attacks) for step in attack}
-    indexes = [attack_of[step] for step in _suspects(failure) if step in attack_of]
-    for index in list(dict.fromkeys(indexes))[:GUESSES]:
+    attack_index = {step: index for index, attack in enumerate(attacks) for step in attack}
+    suspect_indexes = [attack_index[step] for step in _suspects(failure) if step in attack_index]
+    distinct_indexes = list(dict.fromkeys(suspect_indexes))
+
+    # Try each suspect attack alone, and then together with the attack before it.
+    for index in distinct_indexes[:GUESSES]:
         attack = attacks[index]
         if len(attack) == 1:
             yield [*conditions, _stretched(attack[0])]
@@ -223,10 +234,11 @@ def _with_only(steps: Sequence[Step], scenario: Scenario, pause: float) -> Scena
 def _without_long_pauses(steps: Sequence[Step], pause: float) -> list[Step]:
     """Move steps earlier, so that no pause exceeds ``pause``. Overlaps stay as they are."""
     moved = []
-    busy_until = START_SECONDS - pause
+    busy_until = START_SECONDS - pause  # so that the first step starts by START_SECONDS
     seconds_saved = 0.0
     for step in steps:
-        seconds_saved += max(0, step.at - busy_until - pause)
+        idle_seconds = step.at - busy_until
+        seconds_saved += max(0, idle_seconds - pause)
         busy_until = max(busy_until, step.until)
         moved.append(replace(step, at=round(step.at - seconds_saved, 3)))
     return moved

@@ -124,25 +124,28 @@ class Nemesis:
         remaining steps are postponed too.
         """
         conditions = scenario.conditions
-        zero = start
-        busy_until = -math.inf
+        shifted_start = start  # it moves later whenever a step is delayed
+        busy_until = -math.inf  # when the faults so far will be over
         with ThreadPoolExecutor(len(scenario.steps) + 1) as threads:
             for step in sorted(scenario.steps, key=lambda step: step.at):
                 aimed = None
-                if self._sleep_until(zero + step.at):
-                    aimed = aim(step, busy_until - self.history.now(), self.stop)
+                if self._sleep_until(shifted_start + step.at):
+                    busy_seconds = busy_until - self.history.now()
+                    aimed = aim(step, busy_seconds, self.stop)
                 if self.stop.is_set():
                     self._not_started.append(StepOutcome(step, Effect.CANCELLED))
                     continue
-                zero = max(zero, self.history.now() - step.at)
+
+                shifted_start = max(shifted_start, self.history.now() - step.at)
                 if aimed is None:
                     self._not_started.append(StepOutcome(step, Effect.SKIPPED))
                     continue
+
                 self.show(f"{self.history.now() - start:.0f} s: {step.run}")
                 self._started.append((step, threads.submit(self.take, aimed)))
                 if step not in conditions:
-                    busy_until = max(busy_until, zero + step.until)
-            self._sleep_until(zero + scenario.seconds)
+                    busy_until = max(busy_until, shifted_start + step.until)
+            self._sleep_until(shifted_start + scenario.seconds)
 
     def _sleep_until(self, time: float) -> bool:
         """Wait for a time of the history. Return False if the scenario was stopped."""
@@ -156,6 +159,8 @@ class Nemesis:
             operation = record.enter_context(self.history.operation("nemesis", name, step.run))
             earlier_firings = self._firings(kind) if kind else {}
             injection = Injection(operation, self._run(step, operation))
+
+            # If the fault only fires later, keep its record open until we know whether it did.
             if kind and kind.firings and injection.hits:
                 self._armed.append(_Armed(kind, injection, earlier_firings, record.pop_all()))
         return injection
@@ -175,7 +180,9 @@ class Nemesis:
             _Hit(hit["host"], hit["target"], hit.get("id"), hit.get("seconds_left", 0.0))
             for hit in targets_hit(answer)
         ]
-        # With "wait" replication, any future primary may be missing writes, at any later time.
+
+        # Narrow down which hosts may lose counts, and until when. This is impossible with "wait"
+        # replication, where any future primary may be missing writes, at any later time.
         if self.inventory.redis.replication != "wait":
             seconds = max((hit.seconds_left for hit in hits), default=0.0)
             operation.value = {
@@ -201,9 +208,11 @@ class Nemesis:
         """Return the outcome of every step, in order. Call this once the faults are healed."""
         started = [(step, future.result()) for step, future in self._started]
         self._record_armed_faults()
-        first = min((injection.operation.began for _, injection in started), default=math.inf)
+
+        first_began = min((injection.operation.began for _, injection in started), default=math.inf)
+        seconds_ago = max(0.0, self.history.now() - first_began)
         # The workloads report the hosts that cannot be asked.
-        faults = recent_faults(self.cluster, max(0.0, self.history.now() - first))["faults"]
+        faults = recent_faults(self.cluster, seconds_ago)["faults"]
         outcomes = [_outcome(step, injection, faults) for step, injection in started]
         return sorted([*outcomes, *self._not_started], key=lambda outcome: outcome.step.at)
 
@@ -217,7 +226,8 @@ class Nemesis:
 
     def _firings(self, kind: Kind) -> Firings:
         """Ask each reachable host which faults of this kind have fired."""
-        if not (read_firings := kind.firings):
+        read_firings = kind.firings
+        if not read_firings:
             return {}
         with Hosts(self.inventory) as hosts:
             results = hosts.each(
@@ -230,16 +240,18 @@ class Nemesis:
 def _decide_whether_it_fired(armed: _Armed, unclaimed: Firings) -> None:
     """Set the result of an armed fault, and remove its firings from ``unclaimed``."""
     operation, hits = armed.injection
+    # A firing only shows as a difference, so the host must have responded both before and after.
     responding_hosts = unclaimed.keys() & armed.earlier_firings.keys()
     inspected = [hit for hit in hits if hit.host in responding_hosts]
     fired: list[Firing] = []
     for hit in inspected:
-        new = unclaimed[hit.host] - armed.earlier_firings[hit.host]
-        on_target = {firing for firing in new if firing.target == hit.target}
+        new_firings = unclaimed[hit.host] - armed.earlier_firings[hit.host]
+        on_target = {firing for firing in new_firings if firing.target == hit.target}
         unclaimed[hit.host] -= on_target
         fired += on_target
     if fired:
-        return
+        return  # its result stays "ok"
+
     if len(inspected) == len(hits):
         operation.result = FAIL
         operation.value["error"] = "the fault was armed but never fired"

@@ -54,19 +54,21 @@ def retrying(scenario: Scenario) -> str:
 
 def shrinking_summary(shrunk: Shrunk[P], if_out_of_time: str) -> str:
     """Say how far a scenario was shrunk. ``if_out_of_time`` is the sentence for a timeout."""
-    before = shrunk.steps_before
-    after = len(shrunk.smallest.scenario.steps)
+    steps_before = shrunk.steps_before
+    steps_left = len(shrunk.smallest.scenario.steps)
     sentences = []
-    if not after:
+    if not steps_left:
         sentences.append("The test also fails without any faults.")
-    elif after < before:
-        sentences.append(f"Its {before} faults shrank to {after}.")
+    elif steps_left < steps_before:
+        sentences.append(f"Its {steps_before} faults shrank to {steps_left}.")
+
+    # Say why it is not smaller. A single fault needs no explanation.
     if shrunk.error:
         sentences.append("An error ended the attempt to shrink and replay it (see below).")
-    elif after > 1 and not shrunk.is_minimal:
+    elif steps_left > 1 and not shrunk.is_minimal:
         sentences.append(if_out_of_time)
-    elif after == before > 1:
-        sentences.append(f"None of its {before} faults could be removed.")
+    elif steps_left > 1 and steps_left == steps_before:
+        sentences.append(f"None of its {steps_before} faults could be removed.")
     return " ".join(sentences)
 
 

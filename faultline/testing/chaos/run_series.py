@@ -73,9 +73,11 @@ def play_series(
             title = run_messages.run_title(number, runs, plan.seed)
             began = clock()
             played = _play_with_progress(workload, plan.scenario, title, listener)
-            if not (played.is_idle and plan.may_redraw and redraws < REDRAWS):
+            should_redraw = played.is_idle and plan.may_redraw and redraws < REDRAWS
+            if not should_redraw:
                 break
             listener.say(run_messages.run_does_not_count(title))
+
         path = workload.save(played, plan.seed)
         if played.error:
             played.error.add_note(f"This happened in {title}, which is saved in {path}")
@@ -104,8 +106,9 @@ def shrink_run(
     ``pause`` is the longest time without a fault that the scenario needs, in seconds.
     """
     __tracebackhide__ = True
-    if not (seconds and run.played.is_repeatable):
+    if not seconds or not run.played.is_repeatable:
         return run
+
     listener.say(run_messages.shrinking(run.played.scenario, seconds))
     # Probation only reveals a crash, so it would be wasted on a violation in the history.
     probation = 0.0 if run.played.verdict.witness else PROBATION_SECONDS
@@ -117,8 +120,9 @@ def shrink_run(
             return play(workload, scenario, lambda _: None, probation)
 
         shrunk = Minimizer(run.played, replay, pause).run(seconds)
-    path = run.path
+
+    smallest_path = run.path
     if shrunk.smallest is not run.played:
-        path = workload.save(shrunk.smallest, run.seed)
-    path = workload.keep_smallest(shrunk.smallest.scenario, path, run.path)
-    return replace(run, path=path, shrunk=shrunk)
+        smallest_path = workload.save(shrunk.smallest, run.seed)
+    reported_path = workload.keep_smallest(shrunk.smallest.scenario, smallest_path, run.path)
+    return replace(run, path=reported_path, shrunk=shrunk)

@@ -19,7 +19,7 @@ from __future__ import annotations
 import math
 import random
 import shlex
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -161,8 +161,12 @@ def faults_of(inventory: Inventory, more: Sequence[Kind] = ()) -> dict[str, list
     LINK_FAULTS must be passed as ``more``, because they would change the scenarios of old seeds.
     """
     has_target = {ANY: bool(inventory.programs), LINKS: True, HOST: True}
+    ordered_names = dict.fromkeys([*FIRST, *KINDS])
+    registered_kinds = [KINDS[name] for name in ordered_names]
+
     by_name: dict[str, list[Kind]] = {}
-    for kind in (*(KINDS[name] for name in dict.fromkeys([*FIRST, *KINDS])), *more):
+    for kind in (*registered_kinds, *more):
+        # Any other kind targets a worker, the driver or Redis, which only the word count has.
         can_hit = has_target.get(kind.program, inventory.cluster.counting)
         if kind.drawn_as and can_hit and not kind.refusal(inventory):
             by_name.setdefault(kind.drawn_as, []).append(kind)
@@ -190,7 +194,8 @@ def draw_command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
 
     Faults that work on any process, such as `kill`, are aimed at the user's programs.
     """
-    words = [kind.name, kind.draw(rng, inventory) if kind.draw else kind.options]
+    options = kind.draw(rng, inventory) if kind.draw else kind.options
+    words = [kind.name, options]
     if kind.program == ANY:
         targets = [
             f"--process {program.name} --host {host}"
@@ -198,9 +203,9 @@ def draw_command(kind: Kind, rng: random.Random, inventory: Inventory) -> str:
             for host in program.hosts
         ]
         words.append(rng.choice(targets))
-    elif kind.program not in (LINKS, HOST):
-        hosts = {"driver": inventory.origins, "redis": inventory.redis_hosts}
-        host = rng.choice(hosts.get(kind.program, inventory.hosts))
+    elif kind.program not in (LINKS, HOST):  # it targets a program of the word count
+        hosts_by_program = {"driver": inventory.origins, "redis": inventory.redis_hosts}
+        host = rng.choice(hosts_by_program.get(kind.program, inventory.hosts))
         words.append(f"--host {host.name}")
         if kind.program == "worker":
             words.append(f"--worker {rng.randrange(inventory.workers_of(host).per_host)}")
@@ -231,19 +236,19 @@ def draw(
     given workload.
     """
     by_name = faults_of(inventory, LINK_FAULTS)
-    reached = reachable_faults(inventory, workload, faults)
+    reachable = reachable_faults(inventory, workload, faults)
     if not faults:
         raise UsageError("This cluster does not support any of the faults that chaos can inject.")
-    if not reached:
+    if not reachable:
         raise UsageError(
             f"--faults {','.join(faults)} would never fire with --workload {workload}."
         )
+
     rng = random.Random(seed)  # noqa: S311 - not used for security
     steps = []
-    start = 0.0
-    while (start := start + rng.uniform(0.5, 1.5) * interval) < seconds:
+    for start in _batch_times(rng, interval, seconds):
         for _ in range(intensity):
-            kinds = by_name[rng.choice(reached)]
+            kinds = by_name[rng.choice(reachable)]
             # Choosing from a single item still advances the generator, which would break old seeds.
             kind = rng.choice(kinds) if len(kinds) > 1 else kinds[0]
             run = draw_command(kind, rng, inventory)
@@ -251,6 +256,19 @@ def draw(
                 run += f" --for {rng.randint(SHORTEST, LONGEST)}"
             steps.append(Step(round(start, 1), run))
     return Scenario(workload, seconds, tuple(steps))
+
+
+def _batch_times(rng: random.Random, interval: float, seconds: float) -> Iterator[float]:
+    """Yield random times before ``seconds``, which are ``interval`` apart on average.
+
+    Old seeds rely on each time being drawn only after the faults of the previous batch.
+    """
+    start = 0.0
+    while True:
+        start += rng.uniform(0.5, 1.5) * interval
+        if start >= seconds:
+            return
+        yield start
 
 
 def load(text: str, name: str, workloads: Sequence[str] = WORKLOADS) -> Scenario:
@@ -262,38 +280,45 @@ def load(text: str, name: str, workloads: Sequence[str] = WORKLOADS) -> Scenario
     document = parse_toml(text, name)
     if not document:
         raise UsageError(f"{name} is empty.")
+
     workload = document.pop("workload", workloads[0])
     if workload not in workloads:
         raise UsageError(
             f"{name}: Cannot use workload {workload!r}. Choose from {', '.join(workloads)}."
         )
+
     rows = document.pop("steps", [])
     if not isinstance(rows, list):
         raise UsageError(
             f"{name}: 'steps' must be an array of tables. Start each step with [[steps]]."
         )
     steps = [parse_step(row, f"{name}, step {number}") for number, row in enumerate(rows, 1)]
+
     seconds = document.pop("seconds", None)
-    if document:
+    if document:  # all the valid keys have been taken out
         key = next(iter(document))
         raise UsageError(
             f"{name}: Unknown key {key!r}. Valid keys are 'workload', 'seconds' and 'steps'."
         )
-    last = max((step.at for step in steps), default=0.0)
-    if seconds is not None and not (isinstance(seconds, int | float) and seconds >= last):
+
+    last_start = max((step.at for step in steps), default=0.0)
+    is_long_enough = isinstance(seconds, int | float) and seconds >= last_start
+    if seconds is not None and not is_long_enough:
         raise UsageError(
-            f"{name}: 'seconds' must be a number and must be at least {last:g}"
+            f"{name}: 'seconds' must be a number and must be at least {last_start:g}"
             f" (the time of the last step), got {seconds!r}."
         )
-    return Scenario(workload, seconds or last + LONGEST, tuple(steps))
+    return Scenario(workload, seconds or last_start + LONGEST, tuple(steps))
 
 
 def parse_step(row: object, name: str) -> Step:
+    """Convert a table of a scenario file to a step. Raises UsageError if it is invalid."""
     if not isinstance(row, dict) or row.keys() != {"at", "run"} or not isinstance(row["run"], str):
         raise UsageError(
             f'{name}: A step must have exactly two keys, at = SECONDS and run = "COMMAND".'
         )
-    if type(row["at"]) not in (int, float) or not 0 <= row["at"] < math.inf:
+    is_number = type(row["at"]) in (int, float)  # `isinstance` would also accept True and False
+    if not (is_number and 0 <= row["at"] < math.inf):
         raise UsageError(
             f"{name}: 'at' must be a non-negative number of seconds, got {row['at']!r}."
         )

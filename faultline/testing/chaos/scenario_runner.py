@@ -136,6 +136,7 @@ def play(
     hosts = program_hosts(workload.inventory)
     load = workload.prepare(scenario, show)
     nemesis = Nemesis(cluster, workload.inventory, load.history, show)
+
     aftermath = Aftermath()  # in case the load fails before the first step
     with load.running():
         try:
@@ -143,13 +144,14 @@ def play(
             show("healing")
         finally:
             heal_error = heal(cluster, load.history)
-        healed = load.history.now()
+        healed_at = load.history.now()
         steps = nemesis.finish()
+
         readiness = Readiness()
         if hosts:
             show("waiting for your programs")
             readiness = await_programs(cluster, hosts)
-            time.sleep(max(AFTER_SECONDS, _probation_left(steps, healed, probation)))
+            time.sleep(max(AFTER_SECONDS, _probation_left(steps, healed_at, probation)))
         aftermath = Aftermath(steps, heal_error, readiness)
         load.finish(aftermath)
     return load.judge(aftermath, find_exits(cluster, hosts, load.since))

@@ -42,9 +42,12 @@ def choose_seeds(
     for _ in range(tries):
         start = direction * rng.randint(1, LARGEST_SEED)
         window = range(start, start + direction * min(runs, WINDOW), direction)
-        openings.append(_opening(window, kinds, kinds_of_seed))
-        if not openings[-1].missing:
+        opening = _opening(window, kinds, kinds_of_seed)
+        openings.append(opening)
+        if not opening.missing:
             break
+
+    # Play the best opening first, and then the rest of its range in order.
     best = min(openings, key=lambda opening: len(opening.missing))
     yield from best.seeds
     yield from (seed for seed in itertools.count(best.start, direction) if seed not in best.seeds)

@@ -36,6 +36,8 @@ TEXT = {"job": (20, 60), "stream": (0.2, 200), "map-reduce": (5, 30), "slow-job"
 END_SECONDS = 180.0
 #: Bytes to append to a file that changes.
 GROWTH = 10_000
+#: The probability that a revision in the "mixed" workload retracts a file instead of changing it.
+RETRACT_CHANCE = 0.4
 #: The combined CPU limit for a slow job's workers, as a percentage of one core.
 SLOW_PERCENT = 6
 APP = DATA / "apps/wordcount.py"
@@ -152,18 +154,17 @@ class Work:
         """Count all files, then modify one file and recount it."""
         until = self._history.now() + seconds
         folder = self._next_folder()
-        if not self._files.inputs:
+        has_generated_files = not self._files.inputs  # the user's files are never modified
+        if has_generated_files:
             shutil.copytree(os.path.dirname(self._pattern), folder, copy_function=os.link)
         job = self._start(self._files.inputs or f"{folder}/*.txt", split_size="64KB")
+
         with suppress(Error):  # the job can still finish after the faults are healed
             self._follow(job, seconds)
-            if not self._files.inputs:
+            if has_generated_files:
                 self._outdated.add(job)
                 with self._history.operation("work", "revise", job):
-                    file = min(folder.iterdir())
-                    content = file.read_bytes()
-                    file.unlink()  # other jobs have hard links to it
-                    file.write_bytes(content + content[:GROWTH])
+                    _grow_first_file(folder)
                     self._follow(job, until - self._history.now(), "--update")
 
     def _mix(self, seconds: float) -> None:
@@ -174,14 +175,18 @@ class Work:
         rng = self._rng
         folder = self._next_folder()
         generated_text.add_random(folder, rng, rng.randint(3, 25))
+
+        quorum = 2 if len(self._inventory.replicas) > 1 else None
+        # None selects an option's default. It is listed twice to make it the most likely choice.
         self._start(
             self._files.inputs or f"{folder}/**/*.txt",
             split_size=rng.choice((4096, 65536, 1 << 20)),
             tokenizer=rng.choice((None, None, "letters")),
-            write_quorum=rng.choice((None, None, 2 if len(self._inventory.replicas) > 1 else None)),
+            write_quorum=rng.choice((None, None, quorum)),
             publish=rng.choice((None, None, "all", 100)),
         )
         time.sleep(min(seconds, rng.uniform(2, 4)))
+
         # Never modify the first job, so that its reads can be compared with its final counts.
         if len(self.jobs) > 1 and not self._files.inputs:
             self._revise(self.jobs[rng.randint(1, len(self.jobs) - 1)])
@@ -193,11 +198,13 @@ class Work:
         file = rng.choice(sorted(folder.rglob("*.txt")))
         try:
             with self._history.operation("work", "revise", job, SHRINKS):
-                if rng.random() < 0.4 and file.name != "0.txt":
+                # One file always stays, so that the job never runs out of input.
+                if rng.random() < RETRACT_CHANCE and file.name != "0.txt":
                     file.unlink()
                     self._cluster.retract(job=job, input=str(file), no_wait=True)
                 else:
-                    with file.open(rng.choice("aw"), encoding="utf-8") as changed:
+                    mode = rng.choice("aw")  # append to the file, or overwrite it
+                    with file.open(mode, encoding="utf-8") as changed:
                         changed.write(generated_text.random_words(rng))
                     generated_text.add_random(folder, rng, rng.randint(0, 3))
                     self._cluster.start_job(name=job, update=True, force=True, no_wait=True)
@@ -223,8 +230,10 @@ class Work:
 
         A command that failed may still have started its job, so this asks the healed cluster.
         """
-        if not self._not_begun or self._workload == "map-reduce":  # it can also fail halfway
+        if not self._not_begun:
             return
+        if self._workload == "map-reduce":
+            return  # its command can also fail halfway through the job
         with suppress(Error):  # an unreachable host may have the job
             existing = {job["name"] for job in self._cluster.jobs()["jobs"]}
             for job in sorted(self._not_begun.keys() - existing):
@@ -243,19 +252,19 @@ class Work:
             self._require_convergence(job)
 
     def _await_end(self, job: str) -> None:
+        """Wait for a job to finish, and record whether it did."""
         with self._history.operation("work", "end", job) as end:
-            problem = None
-            if self._workload == "map-reduce":  # its command has already waited
-                problem = self._not_begun.get(job)
-            else:
+            if self._workload != "map-reduce":  # the map-reduce command has already waited
                 try:
                     end.value = self._finish(job)
+                    return
                 except Error as error:
-                    problem = str(error)
-            if problem is not None:
-                # A job that never started cannot be expected to finish.
-                end.result = UNKNOWN if job in self._not_begun else FAIL
-                end.value = self._not_begun.get(job, problem)
+                    end.result = FAIL
+                    end.value = str(error)
+
+            if job in self._not_begun:  # a job that never started cannot be expected to finish
+                end.result = UNKNOWN
+                end.value = self._not_begun[job]
 
     def _require_convergence(self, job: str) -> None:
         """Record a failure if the replicas all respond, but still differ after a read repair."""
@@ -299,6 +308,14 @@ class Work:
             "takeovers": end["stats"].get("takeovers", 0),
             "adoptions": [row["action"] for row in end["repairs"]].count("adopted"),
         }
+
+
+def _grow_first_file(folder: Path) -> None:
+    """Make the first file in a folder longer, by repeating its beginning."""
+    file = min(folder.iterdir())
+    content = file.read_bytes()
+    file.unlink()  # other jobs have hard links to it
+    file.write_bytes(content + content[:GROWTH])
 
 
 def _jobs_of(cluster: CoreCluster, run: str) -> list[str]:

@@ -21,10 +21,10 @@ def record_ineffective_faults(
     history: History, steps: Sequence[StepOutcome], *, has_traffic: bool
 ) -> None:
     """Record the faults that ended early, and the partitions that no packet ran into."""
-    zero = _unix_start(history)
+    unix_start = _unix_start(history)
     for outcome in steps:
         for fault in outcome.vanished:
-            times = {"step": outcome.began, "ended": fault["ended"] - zero}
+            times = {"step": outcome.began, "ended": fault["ended"] - unix_start}
             _record(history, "vanished", fault_ended_early(fault), times)
         if outcome.effect is Effect.NO_TRAFFIC:
             # A link may be quiet by chance, but an unused port is as good as no fault.
@@ -47,10 +47,10 @@ def record_readiness(history: History, hosts: Iterable[str], readiness: Readines
 
 def record_exits(history: History, hosts: Iterable[str], exits: Exits) -> None:
     """Record which programs on each host exited unexpectedly."""
-    zero = _unix_start(history)
+    unix_start = _unix_start(history)
 
     def time_in_run(at: float) -> str:
-        return f"{at - zero:.1f} s"
+        return f"{at - unix_start:.1f} s"
 
     for host in hosts:
         problems = [
@@ -83,11 +83,13 @@ def record_leftovers(
     except Error as error:
         _record(history, "settled", "cluster", error=str(error))
         return
-    unreachable = {name: host["error"] for name, host in status["hosts"].items()}
+
+    status_errors = {name: host["error"] for name, host in status["hosts"].items()}
     for name, state in hosts.items():
-        obstacle = state.get("error") or unreachable.get(name)
-        if not obstacle and name in changed_before:
-            obstacle = CHANGED_BEFORE
+        why_unknown = state.get("error") or status_errors.get(name)
+        if not why_unknown and name in changed_before:
+            why_unknown = CHANGED_BEFORE
+
         problems = [
             f"{name}: a fault is still active ({fault['text']})"
             for fault in status["faults"]
@@ -95,7 +97,7 @@ def record_leftovers(
         ]
         if state["changed"]:
             problems.append(f"{name}: no longer in its provisioned state")
-        _record(history, "settled", name, problems, obstacle)
+        _record(history, "settled", name, problems, error=why_unknown)
 
 
 def _record(

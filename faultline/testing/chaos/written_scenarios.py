@@ -41,7 +41,8 @@ def load_written(
     if not options.replay:
         return None
     run = find_run(options.replay, lambda: inventory)
-    if "test" in run.facts and not clients:
+    run_had_clients = "test" in run.facts
+    if run_had_clients and not clients:
         raise UsageError(
             f"Cannot replay {run.name} without its clients. Use `{replay_command(run)}`."
         )
@@ -88,13 +89,15 @@ def rehearse(inventory_path: str, steps: Sequence[Step], name: str) -> None:
 
 def _dry_run(inventory_path: str, step: Step) -> None:
     cluster = CoreCluster(inventory_path)
-    kind = ended_by(step.words)
-    if kind is None or kind.name == step.words[0]:
+    healed_kind = ended_by(step.words)
+    # A fault's own command has a --dry-run, even when it is used to end the fault.
+    if healed_kind is None or healed_kind.name == step.words[0]:
         cluster.run(*step.words, "--dry-run")
         return
-    # Commands that only heal faults have no --dry-run.
+
+    # Commands that only heal faults have no --dry-run, so check their options and targets here.
     _, options = parse(step.words, cluster.commands())
-    if kind.program != LINKS:
+    if healed_kind.program != LINKS:
         inventory = open_inventory(inventory_path, reaches_hosts=False)
         host, process, worker = map(options.get, ("host", "process", "worker"))
-        end(FaultCall(inventory, Listener(), host, process, worker, dry_run=True), kind)
+        end(FaultCall(inventory, Listener(), host, process, worker, dry_run=True), healed_kind)

@@ -45,10 +45,15 @@ class Snapshot:
         thousands of splits each.
         """
         for host, bitmap in self.bitmaps.items():
+            # Split 0 is the leftmost bit, so the bitmaps must have the same length to line up.
             digits = len(bitmap)
             other_bitmap = other.bitmaps.get(host, "")[:digits].ljust(digits, "0")
-            if missing := int(bitmap or "0", 16) & ~int(other_bitmap or "0", 16):
-                bits = f"{missing:0{4 * digits}b}"
+            counted_here = int(bitmap or "0", 16)
+            counted_there = int(other_bitmap or "0", 16)
+
+            missing = counted_here & ~counted_there
+            if missing:
+                bits = f"{missing:b}".zfill(4 * digits)  # a hexadecimal digit has four bits
                 yield from (Split(host, number) for number, bit in enumerate(bits) if bit == "1")
 
     def as_witness(self, summary: str) -> Operation:
@@ -232,6 +237,7 @@ def _add_remark(history: ChaosHistory, remark: Operation) -> None:
 
 
 def _add_work(history: ChaosHistory, work: Operation) -> None:
+    """Add an operation of the workload, such as the start or the end of a job."""
     job = work.of
     if work.kind == NONE:
         history.has_workload = False
@@ -243,7 +249,8 @@ def _add_work(history: ChaosHistory, work: Operation) -> None:
         history.revisions.append(Revision(job, work.began, may_remove_text=work.value == SHRINKS))
     elif work.kind == "end" and work.result == OK:
         history.job_ends.append(JobEnd(job, OK, error=""))
-        history.figures = history.figures or work.value or {}
+        if not history.figures:  # only a slow job reports any
+            history.figures = work.value or {}
     elif work.kind == "end":
         history.job_ends.append(JobEnd(job, work.result, _error(work)))
     elif work.kind == "verify" and work.result == OK:

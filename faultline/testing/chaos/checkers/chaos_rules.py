@@ -32,7 +32,7 @@ def no_counted_split_was_lost(history: ChaosHistory) -> Iterator[Finding]:
     # Jepsen's `set-full` checker does the same for sets (https://github.com/jepsen-io/jepsen).
     reads_by_job = grouped(reads_with_final_result(history), lambda read: read.job)
     for final in sorted(history.final_reads, key=lambda read: read.job):
-        first_sightings: dict[Split, Snapshot] = {}
+        first_sightings: dict[Split, Snapshot] = {}  # the first read that had each lost split
         for read in reads_by_job.get(final.job, ()):
             for split in read.splits_missing_from(final):
                 first_sightings.setdefault(split, read)

@@ -67,6 +67,7 @@ def _run(options: argparse.Namespace, listener: Listener) -> AnyResult:
     hosts = _hosts(options.inventory) if options.inventory else HOSTS
     selection = _named_set(options.links, hosts) if options.links else _random_sets(options, hosts)
     coverage = Coverage(len(selection.sets), selection.description, options.seed)
+
     if options.inventory:
         _run_trials(options.inventory, selection, coverage, listener, options.keep_going)
     else:
@@ -79,6 +80,7 @@ def _run(options: argparse.Namespace, listener: Listener) -> AnyResult:
                 )
             finally:
                 cluster.keeps_files = bool(coverage.failed)  # the summary refers to their runs
+
     if options.report:
         options.report.write_text(cut_report.page(coverage))
     return coverage.result()

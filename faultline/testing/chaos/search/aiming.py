@@ -83,12 +83,13 @@ class Schedules:
         kind = self._kind(rng)
         role = LEADER if rng.random() < AT_LEADER else None
         steps = [self._step(rng, kind, at, FIRST, role)]
-        if LEADER in steps[0].run and kind.drawn_as in WEIGHTS:
+        may_depose_leader = LEADER in steps[0].run and kind.drawn_as in WEIGHTS
+        if may_depose_leader:
             if rng.random() < DURING_ELECTION:
                 at += rng.uniform(*PAUSE) * self.interval
-                steps.append(self._step(rng, self._kind(rng), at, FURTHER, None))
+                steps.append(self._step(rng, self._kind(rng), at, FURTHER, role=None))
             if rng.random() < AFTER_ELECTION:
-                steps.append(self._step(rng, self._kind(rng), at, FURTHER, NEW_LEADER))
+                steps.append(self._step(rng, self._kind(rng), at, FURTHER, role=NEW_LEADER))
         return steps
 
     def _kind(self, rng: Random) -> Kind:
@@ -107,8 +108,11 @@ class Schedules:
         """Replace the hosts in a command with roles. The first one gets ``role``, if given."""
         hosts = candidates(self.inventory)
         for program in self.inventory.programs:
-            if f"--process {program.name} " in run and not set(hosts) <= set(program.hosts):
+            is_target = f"--process {program.name} " in run
+            if is_target and not set(program.hosts).issuperset(hosts):
                 return run  # the host with a given role may not run this program
+
+        # Hand out the roles in the order in which the command mentions the hosts.
         _, *followers = roles(hosts)
         rng.shuffle(followers)
         free_roles = [role, *followers] if role else [*followers, LEADER]

@@ -81,7 +81,7 @@ def search(
 
     verdict = conclude(runs, arguments, workload.cluster)
     test = current_test()
-    if test and verdict.run:  # pytest truncates values in assertions
+    if test and verdict.run:  # a run failed, and pytest would truncate its report in an assertion
         test.chaos_reports.append(str(verdict))
         test.runs.append(verdict.run)
     elif not verdict:
@@ -144,7 +144,10 @@ class RandomSchedules:
             return cls(settings)
         # An outage can only exceed its limit if nothing else happens for longer than that.
         rest = workload.availability["within"] + 1
-        return cls(settings, rest, hold=0 if workload.availability.get("after") == HEAL else rest)
+        if workload.availability.get("after") == HEAL:
+            return cls(settings, rest, hold=0)
+        # The limit also applies during a fault, so the faults must last longer than it too.
+        return cls(settings, rest, hold=rest)
 
     def plans(self, options: ChaosOptions, rng: Random) -> Iterator[Planned]:
         """Yield schedules without end, from the user's seed or else from well-chosen ones."""

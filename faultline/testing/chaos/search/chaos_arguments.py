@@ -31,6 +31,7 @@ SINGLE_RUN_OPTIONS = ("seed", "duration", "schedule", "replay")
 RANDOM_OPTIONS = ("seed", "faults", "interval", "intensity")
 #: The default time limit for shrinking a random schedule.
 SHRINK_SECONDS = 180.0
+RUN_IS_TOO_SHORT = "The schedule must start before the run ends. Pass a longer `duration`."
 
 
 @dataclass(frozen=True)
@@ -45,11 +46,16 @@ class SearchOptions:
     def parse(cls, command: Command, options: Options, shrink_for: Duration) -> SearchOptions:
         """Validate the ``options`` of the chaos ``command``. Raises UsageError for a bad one."""
         options = dict(options)
-        if all(options.get(name) is None for name in ("runs", *SINGLE_RUN_OPTIONS)):
+        is_single_run = any(options.get(name) is not None for name in SINGLE_RUN_OPTIONS)
+        if options.get("runs") is None and not is_single_run:
             options["runs"] = RUNS
-        if (test := current_test()) and test.replay:
+
+        test = current_test()
+        if test and test.replay:  # --faultline-replay overrides what the test asks for
             options = {"runs": options.get("runs"), "replay": test.replay}
             shrink_for = None
+
+        # The command only accepts a name or a path as its schedule, so set a list of steps aside.
         pairs = None
         if not isinstance(options.get("schedule"), str | os.PathLike | None):
             pairs = options.pop("schedule")
@@ -58,10 +64,8 @@ class SearchOptions:
 
         chaos = _parse_with_any_seed(options)
         listed = None if pairs is None else _listed(pairs, chaos.seconds)
-        if isinstance(shrink_for, timedelta):
-            shrink_for = shrink_for.total_seconds()
         is_random = not (listed or chaos.schedule or chaos.replay)
-        seconds = duration(0).optional("shrink_for", shrink_for, SHRINK_SECONDS if is_random else 0)
+        seconds = _shrink_seconds(shrink_for, default=SHRINK_SECONDS if is_random else 0)
         return cls(chaos, listed, seconds if chaos.shrinks else 0)
 
     def written_scenario(self, inventory: Inventory, *, has_leader: bool) -> Scenario | None:
@@ -71,10 +75,20 @@ class SearchOptions:
             return None
         name = self.chaos.schedule or self.chaos.replay or "schedule"
         for step in scenario.steps:
-            if (role := leaders.ROLE.search(step.run)) and not has_leader:
+            role = leaders.ROLE.search(step.run)
+            if role and not has_leader:
                 raise UsageError(f"{name} uses {role[0]}, so it needs the `leader` function.")
-        rehearse(str(inventory.path), [_stand_in(step, inventory) for step in scenario.steps], name)
+
+        stand_ins = [_stand_in(step, inventory) for step in scenario.steps]
+        rehearse(str(inventory.path), stand_ins, name)
         return scenario
+
+
+def _shrink_seconds(shrink_for: Duration, default: float) -> float:
+    """Convert the `shrink_for` argument to seconds. Raises UsageError if it is invalid."""
+    if isinstance(shrink_for, timedelta):
+        shrink_for = shrink_for.total_seconds()
+    return duration(0).optional("shrink_for", shrink_for, default)
 
 
 def _stand_in(step: Step, inventory: Inventory) -> Step:
@@ -123,10 +137,14 @@ def _listed(pairs: Iterable[object], seconds: float | None) -> Scenario:
                     f'schedule, step {number}: Expected a pair such as (1, "kill --host h2"), got'
                     f" {pair!r}."
                 )
-    if seconds is None and steps:
+
+    if seconds is None:  # the run lasts as long as its steps do
+        if not steps:
+            raise UsageError(RUN_IS_TOO_SHORT)
         return Scenario.of(steps)
-    if seconds is None or any(step.at >= seconds for step in steps):
-        raise UsageError("The schedule must start before the run ends. Pass a longer `duration`.")
+
+    if any(step.at >= seconds for step in steps):
+        raise UsageError(RUN_IS_TOO_SHORT)
     return Scenario(NONE, seconds, tuple(steps))
 
 
@@ -146,12 +164,17 @@ def availability_arguments(availability: object, clients: ClientPlan) -> Options
     """Return the arguments for `judge_availability`. Raises UsageError if they are invalid."""
     if availability is None:
         return {}
-    arguments: Options = {"within": availability, "after": HEAL}
+
+    arguments: Options
     if isinstance(availability, Mapping):
         arguments = dict(availability)
+    else:  # a bare number is the time limit after each heal
+        arguments = {"within": availability, "after": HEAL}
+
     try:
         if not isinstance(arguments.get("clients"), str | None):
-            arguments["clients"] = sorted(arguments["clients"])
+            arguments["clients"] = sorted(arguments["clients"])  # a list can be saved as JSON
+        # Checking an empty history reveals bad arguments before any run has started.
         judge_availability([], Circumstances(clients=list(clients.places)), **arguments)
     except (TypeError, ValueError) as error:
         raise UsageError(f"Cannot use availability={availability!r}. {error}") from None

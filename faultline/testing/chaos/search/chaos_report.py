@@ -107,15 +107,18 @@ def _regression_test(run: SavedRun[PlayedClients], arguments: Mapping[str, objec
     """Return a statement that plays the smallest scenario with the test's ``arguments``."""
     smallest = run.smallest
     scenario = smallest.scenario
-    names = _globals_of(arguments["clients"])
-    sources = {name: _source(value, names) for name, value in arguments.items()}
+    test_globals = _globals_of(arguments["clients"])
+    sources = {name: _source(value, test_globals) for name, value in arguments.items()}
+
     # The schedule is offered exactly as it failed, with the steps that had no effect.
     if not all(outcome.took_effect for outcome in smallest.steps):
         sources["allow"] = repr(sorted(set(smallest.verdict.given.allow)))
     is_reliable = set(run.replays) == {INVALID} and len(run.replays) >= RELIABLE_RUNS
     sources["runs"] = str(RELIABLE_RUNS if is_reliable else UNRELIABLE_RUNS)
-    if not scenario.steps or Scenario.of(scenario.steps) != scenario:
+    steps_imply_duration = bool(scenario.steps) and Scenario.of(scenario.steps) == scenario
+    if not steps_imply_duration:
         sources["duration"] = f"{scenario.seconds:g}"
+
     return [
         "    assert faultline_cluster.chaos(",
         *(f"        {name}={source}," for name, source in sources.items()),
@@ -149,11 +152,14 @@ def _name_of(function: object, names: Mapping[str, object]) -> str:
     for name, value in names.items():
         if value is function:
             return name
+
+    # It may belong to a module that the test has imported.
     short_name = getattr(function, "__name__", "")
     for name, value in names.items():
         is_module = isinstance(value, ModuleType) and name.isidentifier()
         if is_module and vars(value).get(short_name) is function:
             return f"{name}.{short_name}"
+
     if isinstance(function, type) and function.__module__ != "builtins":
         return f"{function.__module__}.{function.__qualname__}"
     return short_name if short_name.isidentifier() else "YOUR_FUNCTION"  # a lambda or a partial

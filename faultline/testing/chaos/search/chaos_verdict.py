@@ -56,11 +56,13 @@ def conclude(
     """Combine the runs' verdicts, and explain the invalid run or else the first unknown one."""
     paths = [run.path for run in runs]
     invalid = [run for run in runs if run.played.is_invalid]
-    failed = invalid or [run for run in runs if not run.played.verdict]
+    not_valid = [run for run in runs if run.played.verdict.verdict != VALID]
+    failed = invalid or not_valid
     if not failed:
         verdicts = [run.played.verdict for run in runs]
         notes = abridged(_worst_notes(runs))
         reason = chaos_report.no_violations(verdicts, notes)
+        # The reason already includes the first note.
         report = [f"{VALID}: {reason}", *(f"note: {note}" for note in notes[1:])]
         return ChaosVerdict(VALID, reason, paths, _report=report)
 

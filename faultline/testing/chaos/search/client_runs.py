@@ -161,6 +161,7 @@ class ClientLoad:
                 self._logs[log.name] = log.read_text(errors="replace")
 
     def _set_up(self, setup: Setup) -> None:
+        """Run the user's setup as a client on the first host. Raises Error if it hangs."""
         __tracebackhide__ = True
         first_host = next(iter(self._plan.places.values()))
         function = partial(_call_setup, setup)
@@ -169,7 +170,7 @@ class ClientLoad:
         with run_clients(
             self._cluster, self._inventory, plan, history, self._log_folder
         ) as started:
-            (process,) = started
+            (process,) = started  # leaving the block runs the setup, and waits for it
         if process.has_hung:
             raise Error(f"setup did not finish within {plan.timeout:g} s. Pass a longer `timeout`.")
 
@@ -204,15 +205,17 @@ class ClientLoad:
 
     def aim(self, step: Step, busy_seconds: float, stop: threading.Event) -> Step | None:
         """Replace a step's roles with hosts. Skip it if it needs an election, and none is held."""
-        if leaders := self._leaders:
+        leaders = self._leaders
+        if leaders:
             if NEW_LEADER in step.run:
-                seconds = busy_seconds + ELECTION_SECONDS
-                if not leaders.await_election(self._elections, seconds, stop):
+                timeout = busy_seconds + ELECTION_SECONDS
+                if not leaders.await_election(self._elections, timeout, stop):
                     return None
-            elif busy_seconds <= 0:
+            elif busy_seconds <= 0:  # the earlier faults are over, so a new attack begins
                 self._await_agreement(leaders, stop)
             step = resolved(step, leaders.update())
             self._elections = len(leaders.elections)
+
         if step.words[0] in MEASURED:
             return replace(step, run=f"{step.run} --unmeasured")
         return step
@@ -245,9 +248,11 @@ class ClientLoad:
             allow=self._plan.allow,
             patience=self._workload.timeout / 2 if had_a_chance_to_recover else 0,
         )
+
         recorded = RecordedRun(operations, circumstances)
         judged = judge_run(ClientRun(recorded, aftermath, exits, self._workload.is_strict))
         verdict = with_availability(judged.verdict, operations, self._workload.availability)
+
         is_exit_allowed = PROGRAM_EXITS in self._plan.allow
         return PlayedClients(
             self._scenario,

@@ -25,7 +25,7 @@ from typing import TextIO
 
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
-from faultline.history.recording import wall_clock
+from faultline.history.recording import ERROR_CHARACTERS, wall_clock
 from faultline.testing.chaos.aftermath import program_hosts
 from faultline.testing.chaos.scenario import Step
 from faultline.testing.clients.block import ClientPlan, Clients, run_clients
@@ -94,9 +94,11 @@ class Leaders:
         # A deposed leader may keep naming itself, so a new answer wins a tie.
         contenders = [new_answer, *self.hosts] if new_answer else self.hosts
         leader = max(contenders, key=votes.count)
-        previous, *followers = self.hosts
-        if leader != previous:
-            self.hosts = [leader, *(host for host in followers if host != leader), previous]
+
+        previous_leader, *followers = self.hosts
+        if leader != previous_leader:
+            other_followers = [host for host in followers if host != leader]
+            self.hosts = [leader, *other_followers, previous_leader]
             self.elections.append((at, leader))
 
     def await_agreement(self, seconds: float, stop: threading.Event | None = None) -> bool:
@@ -105,23 +107,25 @@ class Leaders:
         def agree() -> bool:
             self.check()
             leader = self.update()[0]
-            named = {name for host, name in self._believed.items() if not self._errors[host]}
-            return named - {None} == {leader}
+            answers = {name for host, name in self._believed.items() if not self._errors[host]}
+            answers.discard(None)  # a host that knows of no leader does not disagree
+            return answers == {leader}
 
         return _wait_for(agree, seconds, stop)
 
     def await_first(self, seconds: float) -> None:
         """Wait for the first leader of a run. Raises Error if there is none in time."""
         if not self.await_agreement(seconds):
-            said = (
-                f"\n  {host}: {self._errors.get(host) or self._believed.get(host) or 'no leader'}"
-                for host in sorted(self.hosts)
-            )
+            results = "".join(f"\n  {host}: {self._result_on(host)}" for host in sorted(self.hosts))
             raise Error(
                 f"The hosts did not agree on a leader within {seconds:g} s. Check your programs'"
-                f" logs and the `leader` function, whose last results were:{''.join(said)}"
+                f" logs and the `leader` function, whose last results were:{results}"
             )
         self.elections = [(wall_clock(), self.hosts[0])]
+
+    def _result_on(self, host: str) -> str:
+        """Describe what the user's function last returned or raised on a host."""
+        return self._errors.get(host) or self._believed.get(host) or "no leader"
 
     def await_election(
         self, number: int, seconds: float, stop: threading.Event | None = None
@@ -177,16 +181,20 @@ def watching(
 def _report_leaders(find: FindLeader, file: Path, history: ClientHistory, host: Host) -> None:
     """Append a line to ``file`` whenever this host's answer changes. This runs on the host."""
     no_answer: tuple[type[Exception], ...] = (OSError, HTTPException, *history._no_answer)
-    previous = None
-    for _ in history.values():
+    last_reported = None
+    for _ in history.values():  # it sets the pace, and ends when the clients are stopped
         try:
-            answer = host_named(find(host), host.name, host.addresses), ""
+            leader = host_named(find(host), host.name, host.addresses)
+            problem = ""
         except no_answer as error:
-            answer = None, f"{type(error).__name__}: {error}"[:200]
-        if answer != previous:
-            previous = answer
+            leader = None
+            problem = f"{type(error).__name__}: {error}"[:ERROR_CHARACTERS]
+
+        if (leader, problem) != last_reported:
+            last_reported = (leader, problem)
             with file.open("a") as answers:
-                answers.write(f"{json.dumps([wall_clock(), host.name, *answer])}\n")
+                line = json.dumps([wall_clock(), host.name, leader, problem])
+                answers.write(f"{line}\n")
 
 
 def host_named(answer: object, asked: str, addresses: Mapping[str, str]) -> str | None:
@@ -199,10 +207,13 @@ def host_named(answer: object, asked: str, addresses: Mapping[str, str]) -> str 
         return None
     if answer is True:
         return asked
-    words = re.findall(r"[\w.-]+", answer.decode() if isinstance(answer, bytes) else str(answer))
-    match [name for name, address in addresses.items() if name in words or address in words]:
-        case [name]:
-            return name
+
+    # The answer may be a URL or a sentence, as long as it mentions exactly one host.
+    text = answer.decode() if isinstance(answer, bytes) else str(answer)
+    words = re.findall(r"[\w.-]+", text)
+    mentioned = [name for name, address in addresses.items() if name in words or address in words]
+    if len(mentioned) == 1:
+        return mentioned[0]
     raise ValueError(
         f"The leader function returned {answer!r}, which does not identify one host. Return the"
         " leader's name or address, True if this host is the leader, or None if it does not know."

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from faultline.history.checker import judge
 from faultline.history.circumstances import IDLE_FAULTS, NO_RECOVERY, PROGRAM_EXITS, Circumstances
 from faultline.history.fault_rules import slept_through
-from faultline.history.findings import INVALID, Finding, apply_all
+from faultline.history.findings import INVALID, VALID, Finding, apply_all
 from faultline.history.messages import NO_OPERATION_DURING_ANY_FAULT
 from faultline.history.recorded_run import RecordedRun
 from faultline.history.verdict import Verdict, with_allow_hint
@@ -128,21 +128,22 @@ class Judged(NamedTuple):
 def judge_run(run: ClientRun) -> Judged:
     """Check a run's history together with the findings of the rules."""
     operations = run.recorded.operations
-    on_programs = apply_all(PROGRAM_RULES, run)
-    on_steps = apply_all(STEP_RULES, run)
-    circumstances = _including(on_programs, run.recorded.circumstances)
+    program_findings = apply_all(PROGRAM_RULES, run)
+    step_findings = apply_all(STEP_RULES, run)
+    circumstances = _including(program_findings, run.recorded.circumstances)
     # The history's rules would reject any idle partition, even in a random schedule.
     circumstances = replace(circumstances, allow=[*circumstances.allow, IDLE_FAULTS])
     verdict = judge(operations, **vars(circumstances))
 
     is_idle = False
-    untested = [finding.reason for finding in on_steps if finding.is_unknown]
-    notes = [finding.reason for finding in [*on_steps, *on_programs] if finding.is_note]
+    idle_reasons = [finding.reason for finding in step_findings if finding.is_unknown]
+    notes = [finding.reason for finding in step_findings + program_findings if finding.is_note]
     if verdict.verdict == INVALID or run.allows(IDLE_FAULTS):
-        notes += untested
-    elif untested:
-        is_idle = bool(verdict)
-        first, *others = untested
+        notes += idle_reasons  # they cannot change the verdict
+    elif idle_reasons:
+        # Check again with these reasons as gaps, which makes the verdict unknown.
+        is_idle = verdict.verdict == VALID
+        first, *others = idle_reasons
         gaps = [*circumstances.gaps, with_allow_hint(first, IDLE_FAULTS), *others]
         verdict = judge(operations, **vars(replace(circumstances, gaps=gaps)))
     return Judged(verdict.with_notes(map(Finding.note, notes)), is_idle)

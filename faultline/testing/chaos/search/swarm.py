@@ -62,16 +62,19 @@ class Swarm:
         seconds = self._settings.seconds
         plot = self._choose_plot()
         conditions = []
-        if plot.condition and not (self._rest or self._hold):
+        tests_availability = self._rest or self._hold
+        if plot.condition and not tests_availability:
             conditions = self._condition(plot.condition)
+
         steps: list[Step] = []
         at = min(START_SECONDS, seconds / 2)
         while at < seconds:
             attack = self._attack(plot, at)
             if steps and any(step.at >= seconds for step in attack):
-                break
+                break  # only the first attack may be cut short by the end of the run
             steps += starting_before(seconds, attack)
-            at = max(step.until for step in attack) + max(self._rest, self._length(0.2, 0.7))
+            pause = max(self._rest, self._length(0.2, 0.7))
+            at = max(step.until for step in attack) + pause
         return Scenario.of(steps, conditions)
 
     def _choose_mixture(self) -> list[str]:
@@ -84,6 +87,7 @@ class Swarm:
         return mixture
 
     def _choose_plot(self) -> _Plot:
+        """Return the plot whose turn it is, or a simpler one if only one host may be attacked."""
         plots = [
             _Plot(self._fall_behind),
             _Plot(self._mix),
@@ -133,24 +137,29 @@ class Swarm:
 
         The leader may stay down for longer, so that the outcome depends on its followers' disks.
         """
-        ahead = hosts[: -self._minority]
+        ahead = hosts[: -self._minority]  # the leader comes first
         behind = hosts[-self._minority :]
         lag = self._length()
-        steps = [self._step(0, self._cut, behind, lag + 0.5)]
-        if len(ahead) < 2 or self._rng.random() < 0.3:
-            return [*steps, self._step(lag, self._restart, ahead, BLINK_SECONDS)]
-        steps.append(self._step(lag, self._restart, ahead[:1], self._length(1, 1.5)))
-        return [*steps, self._step(lag, self._restart, ahead[1:], BLINK_SECONDS)]
+        cut_off = self._step(0, self._cut, behind, lag + 0.5)
+
+        restart_together = len(ahead) < 2 or self._rng.random() < 0.3
+        if restart_together:
+            return [cut_off, self._step(lag, self._restart, ahead, BLINK_SECONDS)]
+
+        leader_restart = self._step(lag, self._restart, ahead[:1], self._length(1, 1.5))
+        follower_restart = self._step(lag, self._restart, ahead[1:], BLINK_SECONDS)
+        return [cut_off, leader_restart, follower_restart]
 
     def _restart_all(self, hosts: list[str]) -> list[Step]:
         """Force an election, so that there is a term to forget, and then restart every node.
 
         One node stays down while the others move on, and returns just as they restart again.
         """
-        first = self._step(0, self._cut, hosts[:1], self._length(0.8))
-        late = self._step(first.until, self._restart, hosts[:1], self._length(1.6, 2))
-        others = self._step(first.until, self._restart, hosts[1:], BLINK_SECONDS)
-        return [first, late, others, self._step(late.until - 0.2, self._restart, hosts, 0.2)]
+        cut_off = self._step(0, self._cut, hosts[:1], self._length(0.8))
+        long_restart = self._step(cut_off.until, self._restart, hosts[:1], self._length(1.6, 2))
+        quick_restart = self._step(cut_off.until, self._restart, hosts[1:], BLINK_SECONDS)
+        final_restart = self._step(long_restart.until - 0.2, self._restart, hosts, 0.2)
+        return [cut_off, long_restart, quick_restart, final_restart]
 
     def _chase_leader(self, hosts: list[str]) -> list[Step]:
         """Depose the leader, and cut off its successor before it has replicated much."""
@@ -173,10 +182,14 @@ class Swarm:
     def _condition(self, name: str) -> list[Step]:
         """Return a mild fault that lasts for the whole run, to widen the window of every race."""
         if name not in self._kinds or name in (self._cut, self._restart):
-            return []
+            return []  # it is not available, or the attacks already use it
+
+        # It must outlast the final attack, which may go on after the planned end of the run.
         seconds = self._settings.seconds + 5 * self._pace + SPARE_SECONDS
         if name == "slow":
             return [self._step(0, name, self._hosts()[-1:], round(seconds))]
+
+        # With each host in a group of its own, the effect applies to every link.
         groups = "|".join(host.name for host in self._settings.inventory.hosts)
         delay = min(1000, self._settings.interval * self._rng.choice((20, 40, 60)))
         effect = f"--delay {delay:g}ms" if name == "delay" else "--loss 5"
@@ -223,11 +236,15 @@ class Swarm:
     def _links_of(self, hosts: Sequence[str], is_partial: bool) -> str:
         """Return the options that select the links of some hosts, or only one of those links."""
         all_hosts = [host.name for host in self._settings.inventory.hosts]
+        # A link can lead to another server, or to a host that has no role.
         others = [host for host in self._hosts() if host not in hosts]
         others += [host for host in all_hosts if host not in self._servers]
-        if not others:
+        if not others:  # every host is a target, so cut them off from each other
             return f"--groups '{'|'.join(hosts)}'"
         if not is_partial:
             return f"--isolate {','.join(hosts)}"
-        pair = ":".join(self._rng.sample([hosts[0], self._rng.choice(others)], 2))
-        return f"{self._rng.choice(('--between', '--one-way'))} {pair}"
+
+        peer = self._rng.choice(others)
+        pair = ":".join(self._rng.sample([hosts[0], peer], 2))  # in either direction
+        option = self._rng.choice(("--between", "--one-way"))
+        return f"{option} {pair}"
