@@ -191,7 +191,10 @@ def _report_unreadable(
 
 
 def _merge_by_time(lines_by_host: Mapping[str, Iterable[Line]]) -> list[_HostLine]:
-    """Merge the hosts' lines by time, without changing the order of any host's own lines."""
+    """Merge the hosts' lines by time, without changing the order of any host's own lines.
+
+    Lines without a time come first.
+    """
     logs = [[_HostLine(host, line) for line in lines] for host, lines in lines_by_host.items()]
     return list(heapq.merge(*logs, key=lambda entry: entry.line.at or 0))
 

@@ -43,6 +43,8 @@ TIE_SECONDS = 0.01
 START_UP_MESSAGES = 2
 #: A log of this size may have lost its beginning, because only the end of a log is saved.
 LARGE_BYTES = 1 << 20
+#: A log whose first line is at most this long after the start of the run is assumed to be complete.
+FIRST_LINE_SECONDS = 1
 #: A log with no time this close to the window probably has a wrong clock or time zone.
 FAR_SECONDS = 1500
 
@@ -132,7 +134,7 @@ class _Log(NamedTuple):
     """The part of a log that is within the window, and a warning if it does not cover all of it."""
 
     messages: list[_Message]
-    note: str
+    note: str | None
 
 
 class _Candidate(NamedTuple):
@@ -186,7 +188,12 @@ def _read_log(path: Path, window: Window) -> _Log:
             is_start_up = _is_start_up(text, start_up_patterns, window)
             entries.append(_Entry(at, number, text, is_start_up))
 
-    note = _coverage_note(path, window, earliest, latest, opening_text)
+    note = None
+    has_times = math.isfinite(earliest)
+    if has_times:
+        note = _coverage_note(path, window, earliest, latest)
+    elif opening_text:
+        note = f"{path.name} has no usable times. It begins: {opening_text}"
     return _Log(_group_by_message(entries, window), note)
 
 
@@ -207,24 +214,15 @@ def _is_start_up(text: str, start_up_patterns: set[str], window: Window) -> bool
     return _pattern(text) in start_up_patterns and not window.is_important(text)
 
 
-def _coverage_note(
-    path: Path, window: Window, earliest: float, latest: float, opening_text: str
-) -> str:
-    """Explain why a log does not cover the window, or return "" if there is nothing to report.
-
-    ``earliest`` and ``latest`` are the range of the log's times, and are infinite if it has none.
-    """
-    has_times = earliest != math.inf
-    if not has_times:
-        return f"{path.name} has no usable times. It begins: {opening_text}" if opening_text else ""
-
+def _coverage_note(path: Path, window: Window, earliest: float, latest: float) -> str | None:
+    """Return a warning if the times in a log, ``earliest`` to ``latest``, do not cover a window."""
     if earliest > window.end + FAR_SECONDS or latest < window.start - FAR_SECONDS:
         return f"{path.name} has no lines near this time. Check its time zone."
 
-    starts_late = earliest > max(window.start, window.run_start + 1)
+    starts_late = earliest > max(window.start, window.run_start + FIRST_LINE_SECONDS)
     if starts_late and path.stat().st_size > LARGE_BYTES:
         return f"{path.name} only goes back to {earliest - window.run_start:.3f} s."
-    return ""
+    return None
 
 
 def _group_by_message(entries: Iterable[_Entry], window: Window) -> list[_Message]:
@@ -240,7 +238,7 @@ def _candidates(path: Path, messages: Sequence[_Message], window: Window) -> lis
     hidden: set[int] = set()
     if window.key_times:
         start_up = [index for index, message in enumerate(messages) if message[0].is_start_up]
-        hidden.update(start_up[:-START_UP_MESSAGES])
+        hidden.update(start_up[:-START_UP_MESSAGES])  # all but the last few
 
     candidates = []
     for message_index, message in enumerate(messages):
@@ -262,7 +260,7 @@ def _costs_of_repeats(message: _Message, window: Window) -> dict[int, float]:
     is_important = window.is_important(message[0].text)
     basic_cost = _basic_cost(message[0], is_important)
     if not window.key_times:
-        # Offer only the last repeat, and prefer the messages that are late in the log.
+        # Offer only the last repeat. Its factor falls from 2 toward 1, the later it is in the log.
         age_factor = 1 + 1 / (1 + message[-1].number)
         return {len(message) - 1: basic_cost * age_factor}
 
@@ -329,6 +327,7 @@ def _summarize_message(
     for index, (first, end) in zip(chosen_indexes, pairwise(boundaries), strict=True):
         entry = message[index]
         text = shortened(display_text(Line(entry.at, entry.text)), MAX_LINE_LENGTH)
-        if similar := end - first - 1:
-            text += f"  [+{similar:,} similar]"
+        other_repeats = end - first - 1
+        if other_repeats > 0:
+            text += f"  [+{other_repeats:,} similar]"
         yield ChosenLine(entry.number, entry.at, path.stem, text, is_exit=path.name == EXITS)

@@ -27,6 +27,8 @@ PERCENTILES = {"p50": 50.0, "p90": 90.0, "p99": 99.0, "p99.9": 99.9, "max": 100.
 PARTS = ("injection", "queueing", "processing")
 #: The window for measuring throughput, since a worker may count less than one split per second.
 SPEED_SECONDS = 10.0
+#: The index of a host's first real measurement. The row before it has the counters' initial values.
+_FIRST_MEASUREMENT = 1
 
 
 def rows_since(rows: Iterable[Row], start: float) -> list[Row]:
@@ -91,7 +93,8 @@ class _HostSeries:
 
         ``counters_of`` returns the part of a row that contains the counter.
         """
-        index = min(bisect_left(self._times, at, lo=1), len(self._rows) - 1)
+        last_index = len(self._rows) - 1
+        index = min(bisect_left(self._times, at, lo=_FIRST_MEASUREMENT), last_index)
         earlier = self._rows[index - 1]
         later = self._rows[index]
         if at >= later["at"]:
@@ -104,11 +107,12 @@ class _HostSeries:
         return float(earlier_value + fraction * (later_value - earlier_value))
 
     def latest(self, at: float) -> Row:
-        """Return the most recent row as of the given time, or the first row if there was none yet.
+        """Return the most recent row as of the given time, or else the first measurement.
 
         Rounding up to the next row would make a change appear before the event that caused it.
         """
-        return self._rows[max(1, bisect_right(self._times, at) - 1)]
+        index = bisect_right(self._times, at) - 1
+        return self._rows[max(_FIRST_MEASUREMENT, index)]
 
     def worker_speeds(self, at: float) -> dict[str, float | None]:
         """Return each worker's median throughput around the given time. See `_median_speed`."""
@@ -121,7 +125,7 @@ class _HostSeries:
 
     def latencies(self, since: float, until: float, stage: str) -> list[Histogram]:
         """Return the latency histograms of one stage that were recorded between two times."""
-        first = max(1, self._rows_recorded_by(since))
+        first = max(_FIRST_MEASUREMENT, self._rows_recorded_by(since))
         end = self._rows_recorded_by(until)
         return [row.get("latency", {}).get(stage, {}) for row in self._rows[first:end]]
 
@@ -161,6 +165,7 @@ def seconds(rows: Mapping[str, Sequence[Row]]) -> list[TableRow]:
 
     Values that were not measured are None.
     """
+    # A host that measured nothing only has the row with its initial values.
     hosts = {name: _HostSeries(series) for name, series in rows.items() if len(series) > 1}
     if not hosts:
         return []
@@ -300,7 +305,7 @@ def percentiles(histogram: Histogram, shares: Iterable[float]) -> list[float | N
 
     milliseconds: list[float | None] = []
     for share in shares:
-        rank = max(1, int(share / 100 * total_count + 0.5))
+        rank = max(1, int(share / 100 * total_count + 0.5))  # unlike round(), halves go up
         microseconds, _ = buckets[bisect_left(cumulative_counts, rank)]
         milliseconds.append(microseconds / 1000)
     return milliseconds

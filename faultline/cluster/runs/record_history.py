@@ -107,8 +107,10 @@ def _report(verdict: Verdict, path: Path) -> Iterator[str]:
 
     run = Run.load(path)
     violation_lines = moment(run) if run else []
-    for line in violation_lines or [str(path)]:
-        yield Verbatim(line)
+    if violation_lines:  # they end with the run's path
+        yield from map(Verbatim, violation_lines)
+    else:
+        yield Verbatim(str(path))
 
     yield f"Run `fab timeline --run {path.name}` to plot the history."
 

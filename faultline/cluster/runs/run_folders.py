@@ -104,7 +104,7 @@ class Run:
         if not has_ended:
             warnings.append("recorded while still running")
         elif not is_complete:
-            is_solution = "unit" in self.facts
+            is_solution = "unit" in self.facts  # only a solution's run names its kind of input
             warnings.append("counts not exact" if is_solution else "not all splits were counted")
 
         verdict = self.saved_verdict
@@ -127,7 +127,8 @@ class Run:
         if "revision" in figures:
             return bool(figures["revision"] == revision)
 
-        # Older versions only recorded whether the job had been revised.
+        # Older versions only recorded whether the job had been revised. A revised run may be of
+        # any revision, and any other run is of the original job, which is revision 0.
         return bool(figures.get("revised")) or revision == 0
 
     @property
@@ -320,7 +321,7 @@ class RunFolders:
             descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         try:
             is_acquired = True
-            with suppress(OSError):
+            with suppress(OSError):  # the file system does not support locking
                 if exclusive:
                     is_acquired = file_locks.try_lock(descriptor)
                 else:
@@ -351,19 +352,23 @@ class RunFolders:
             return  # do not overwrite a user's file
 
         temporary_link = self.path / f"{_TEMPORARY_LINK_PREFIX}{os.getpid()}"
-        linked_name = None
-        while (newest_name := self._newest_name()) != linked_name:
-            if newest_name:
+        newest_name = self._newest_name()
+        while True:
+            if newest_name is None:
+                link.unlink(missing_ok=True)
+            else:
                 temporary_link.symlink_to(newest_name)
                 temporary_link.replace(link)
-            else:
-                link.unlink(missing_ok=True)
-            linked_name = newest_name
 
-    def _newest_name(self) -> str:
-        """Return the name of the newest run, or an empty string if there are no runs."""
+            linked_name = newest_name
+            newest_name = self._newest_name()
+            if newest_name == linked_name:
+                return
+
+    def _newest_name(self) -> str | None:
+        """Return the name of the newest run, or None if there are no runs."""
         runs = self.all()
-        return runs[0].name if runs else ""
+        return runs[0].name if runs else None
 
 
 def find_run(name: str, open_inventory: Callable[[], Inventory]) -> Run:

@@ -109,7 +109,8 @@ def _measure_recovery(
     latencies_before = [second.latency_ms for second in seconds if second.end <= fault.at]
     baseline_latencies = latencies_before[-BASELINE_SECONDS:]
     later_seconds = [second for second in seconds if second.end > fault.at]
-    if not any(baseline_latencies) or not later_seconds:
+    has_baseline = any(baseline_latencies)  # latency is zero until the first file is in flight
+    if not has_baseline or not later_seconds:
         return None
 
     baseline_ms = median(baseline_latencies)
@@ -120,7 +121,8 @@ def _measure_recovery(
     recovery_seconds = None
     quiet_index = _start_of_quiet_period(affected, fault.until, NORMAL_FACTOR * baseline_ms)
     if quiet_index is not None:
-        recovered_at = affected[quiet_index - 1].end if quiet_index else fault.until
+        # The quiet period starts when the second before it ends.
+        recovered_at = affected[quiet_index - 1].end if quiet_index > 0 else fault.until
         recovery_seconds = max(0.0, recovered_at - fault.until)
         # Do not blame this fault for peaks that occur after the recovery.
         affected = affected[: quiet_index + QUIET_SECONDS]

@@ -198,7 +198,10 @@ def read_close_up(run: Run, witness: Sequence[Operation], events: Sequence[Event
 
 
 def _index_history(run: Run) -> _Index:
-    """List each client's operations by start time. This is much quicker than parsing them all."""
+    """List each client's operations by start time. This is much quicker than parsing them all.
+
+    Looking up a client that is not in the history adds it, with no operations.
+    """
     path = run.path / HISTORY
     run_start = run.start
     index: dict[str, list[_IndexEntry]] = defaultdict(list)

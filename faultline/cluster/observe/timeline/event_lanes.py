@@ -76,7 +76,7 @@ def lay_out_events(timeline: Timeline, character_width: float) -> Lanes:
     next_lane = 0
     for host in timeline.hosts:
         first_by_host[host] = next_lane
-        next_lane += 1
+        next_lane += 1  # the first lane is for instantaneous events
 
         events = [event for event in lasting_events if event["host"] == host]
         backpressure = [event for event in events if event["kind"] == "backpressure"]

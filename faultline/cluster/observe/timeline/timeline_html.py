@@ -222,8 +222,10 @@ def _bar_trace(bar: EventBar, axis_seconds: float) -> Scatter:
     kind = bar.event["kind"]
     times = _hover_times(bar, axis_seconds)
     labels = [""] * len(times)
-    label_index = 0 if bar.text_at == bar.at else -1
-    labels[label_index] = _plotly_text(bar.text)
+    if bar.text_at == bar.at:
+        labels[0] = _plotly_text(bar.text)
+    else:
+        labels[-1] = _plotly_text(bar.text)
 
     # For backpressure, this trace only provides the label and the hover text.
     thickness = 0 if kind == "backpressure" else BAR_PIXELS
