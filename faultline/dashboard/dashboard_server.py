@@ -8,7 +8,6 @@ import tempfile
 import webbrowser
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from html import escape
 from pathlib import Path
 from typing import TypedDict
 from urllib.parse import quote
@@ -108,8 +107,10 @@ def _redirect_page(address: str) -> Iterator[str]:
 
     This keeps the token off the browser's command line, which is visible to every local user.
     """
+    from faultline.dashboard import page_templates  # noqa: PLC0415 - jinja2 is slow to import
+
     with tempfile.NamedTemporaryFile("w", prefix="faultline-", suffix=".html") as file:
-        file.write(f'<meta http-equiv="refresh" content="0; url={escape(address)}">\n')
+        file.write(page_templates.render("redirect.html", address=address))
         file.flush()
         yield Path(file.name).as_uri()
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import html
 import json
 import secrets
 import shlex
@@ -22,7 +21,13 @@ from prometheus_client import CONTENT_TYPE_LATEST
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
 from starlette.requests import Request
-from starlette.responses import JSONResponse, PlainTextResponse, Response, StreamingResponse
+from starlette.responses import (
+    HTMLResponse,
+    JSONResponse,
+    PlainTextResponse,
+    Response,
+    StreamingResponse,
+)
 from starlette.routing import Route
 
 from faultline.cluster.commands.option_types import flag
@@ -30,7 +35,7 @@ from faultline.cluster.dispatch.command_line import parse
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults import registry
 from faultline.cluster.faults.kind import ANY, HOST, Effect, Kind
-from faultline.dashboard import metrics
+from faultline.dashboard import metrics, page_templates
 from faultline.dashboard.collector import INTERVAL_SECONDS, Collector
 from faultline.dashboard.dashboard_status import DashboardStatus
 from faultline.imports import PREAMBLE
@@ -41,12 +46,14 @@ from provision.inventory.units import listed
 
 #: Commands run in a subprocess, so the page shows the same output as a terminal would.
 PROGRAM = (sys.executable, "-P", "-c", f"{PREAMBLE} from faultline.__main__ import main; main()")
-PAGE = Path(__file__).with_name("page")
-MEDIA_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript"}
+#: The page's scripts and style sheet.
+ASSETS = Path(__file__).with_name("page")
+MEDIA_TYPES = {".css": "text/css", ".js": "text/javascript"}
 #: Buttons can only inject and heal faults, provision the hosts, start jobs and run read repair.
 ALLOWED_COMMANDS = (*registry.COMMANDS, "provision", "start-job", "read-repair")
 #: Allow only same-origin resources, plus the inline styles that the charts need.
 SECURITY_POLICY = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:"
+PAGE_HEADERS = {"content-security-policy": SECURITY_POLICY, "referrer-policy": "no-referrer"}
 #: The maximum number of characters of command output to show on the page.
 MAX_OUTPUT_LENGTH = 2000
 #: The maximum length of the word that the page can ask for, in characters.
@@ -167,32 +174,31 @@ class Dashboard:
     async def page(self, request: Request) -> Response:
         """Serve the page or one of its static assets."""
         name = request.url.path.strip("/") or "index.html"
+        if name == "index.html":
+            return HTMLResponse(self._render_index(), headers=PAGE_HEADERS)
         if name == "plotly.js":
             return Response(_plotly_source(), media_type=MEDIA_TYPES[".js"])
 
-        file = PAGE / name
-        if file.name not in {path.name for path in PAGE.iterdir()}:
+        if name not in {path.name for path in ASSETS.iterdir()}:
             return PlainTextResponse("Page not found.\n", status_code=404)
 
-        text = file.read_text()
-        if file.suffix == ".html":
-            text = self._fill_placeholders(text)
+        file = ASSETS / name
+        return Response(file.read_text(), media_type=MEDIA_TYPES[file.suffix], headers=PAGE_HEADERS)
 
-        headers = {"content-security-policy": SECURITY_POLICY, "referrer-policy": "no-referrer"}
-        return Response(text, media_type=MEDIA_TYPES[file.suffix], headers=headers)
-
-    def _fill_placeholders(self, page: str) -> str:
-        """Insert the fault kinds, the program's name, and the token that the assets need too."""
-        # Show buttons only for the host-level faults that this cluster supports.
+    def _render_index(self) -> str:
+        """Return the page, with buttons only for the host faults that this cluster supports."""
         faults = dict(FAULTS)
         for name, kind in registry.KINDS.items():
             if kind.program == HOST:
                 is_supported = not kind.refusal(self._collector.inventory)
                 faults[name] = FAULTS[name] | {"hitsHost": is_supported}
 
-        page = page.replace("FAULTS", html.escape(json.dumps(faults)))
-        page = page.replace("TOKEN", quote(self._token, safe=""))
-        return page.replace("PROGRAM", ProgramName.name)
+        return page_templates.render(
+            "index.html",
+            program=ProgramName.name,
+            faults_json=json.dumps(faults),  # Jinja's tojson would sort the buttons by name
+            url_token=quote(self._token, safe=""),  # requests for the assets need the token too
+        )
 
     async def events(self, _: Request) -> Response:
         """Stream server-sent events: first the charts' points so far, and then each new status."""

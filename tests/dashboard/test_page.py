@@ -1,13 +1,13 @@
 """What the dashboard's page shows for a given status, in a real browser but without a cluster."""
 
-import html
 import json
 import shutil
 
 import pytest
 from selenium.webdriver.common.by import By
 
-from faultline.dashboard.web_app import FAULTS, PAGE
+from faultline.dashboard.page_templates import render
+from faultline.dashboard.web_app import ASSETS, FAULTS
 from tests.browser import browser, resize  # noqa: F401 - a fixture
 
 pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
@@ -42,9 +42,9 @@ class Page:
 
 @pytest.fixture
 def page(browser, tmp_path):  # noqa: F811
-    index = shutil.copytree(PAGE, tmp_path / "page") / "index.html"
-    text = index.read_text().replace("FAULTS", html.escape(json.dumps(FAULTS)))
-    index.write_text(text.replace("PROGRAM", "fab").replace("<head>", f"<head>{NO_SERVER}"))
+    index = shutil.copytree(ASSETS, tmp_path / "page") / "index.html"
+    text = render("index.html", program="fab", faults_json=json.dumps(FAULTS), url_token="")
+    index.write_text(text.replace("<head>", f"<head>{NO_SERVER}"))
     index.with_name("plotly.js").touch()
     resize(browser, 1366, 768)
     browser.get(index.as_uri())

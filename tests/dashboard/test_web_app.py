@@ -1,11 +1,23 @@
-"""Which requests the dashboard accepts, and which commands it runs."""
+"""Which requests the dashboard accepts, which commands it runs, and which pages it serves."""
 
 from __future__ import annotations
 
-import pytest
+import asyncio
+import html
+import json
+import re
+from types import SimpleNamespace
+from typing import cast
 
-from faultline.dashboard.web_app import reason_to_refuse, validate_command
+import pytest
+from starlette.requests import Request
+from starlette.responses import Response
+
+from faultline.cluster.faults.registry import KINDS
+from faultline.dashboard.collector import Collector
+from faultline.dashboard.web_app import Dashboard, reason_to_refuse, validate_command
 from faultline_common.reporting.exit_codes import UsageError
+from provision.named_inventory import open_inventory
 
 TOKEN = "a-token-of-some-length"
 PAGE = {"host": "127.0.0.1:8787"}
@@ -59,3 +71,34 @@ def test_a_command_line_is_accepted_only_if_it_is_a_single_allowed_command(
             validate_command(typed.split())
     else:
         assert sorted(validate_command(typed.split())) == sorted(expected)
+
+
+def get_page(path: str, token: str = TOKEN) -> Response:
+    """Ask the dashboard of a default cluster for a page, without starting a server."""
+    collector = SimpleNamespace(inventory=open_inventory(None, reaches_hosts=False))
+    dashboard = Dashboard(cast(Collector, collector), token, None, should_exit=lambda: True)
+    request = Request({"type": "http", "path": path, "headers": []})
+    return asyncio.run(dashboard.page(request))
+
+
+def test_the_page_passes_any_token_on_to_its_assets() -> None:
+    page = bytes(get_page("/", token='MY-PROGRAM "a/b" & c').body).decode()
+    assert 'src="page.js?token=MY-PROGRAM%20%22a%2Fb%22%20%26%20c"' in page
+
+
+def test_the_page_lists_the_faults_in_their_usual_order() -> None:
+    page = bytes(get_page("/").body).decode()
+    (attribute,) = re.findall(r'data-faults="([^"]*)"', page)
+    assert list(json.loads(html.unescape(attribute))) == list(KINDS)
+
+
+@pytest.mark.parametrize("path", ["/", "/index.html", "/page.js", "/style.css"])
+def test_the_page_and_its_assets_have_security_headers(path: str) -> None:
+    headers = get_page(path).headers
+    assert headers["content-security-policy"].startswith("default-src 'self'")
+    assert headers["referrer-policy"] == "no-referrer"
+
+
+@pytest.mark.parametrize("path", ["/redirect.html", "/web_app.py"])
+def test_other_files_are_not_served(path: str) -> None:
+    assert get_page(path).status_code == 404
