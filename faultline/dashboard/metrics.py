@@ -11,7 +11,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from faultline.cluster.jobs.progress.worker_statistics import Worker
-from faultline.cluster.observe.cluster_status import HostStatus, JobStatus, ReplicaStatus, Status
+from faultline.cluster.observe.cluster_status import HostStatus, ReplicaStatus, Status
+from faultline.cluster.observe.job_details import JobDetails
 from faultline.dashboard.dashboard_status import ChartPoint, DashboardStatus
 
 
@@ -195,7 +196,7 @@ def _worker_metrics(workers: list[Worker]) -> Iterator[Metric]:
         yield gauge
 
 
-def _job_gauge(job: JobStatus) -> Metric:
+def _job_gauge(job: JobDetails) -> Metric:
     gauge = GaugeMetricFamily(
         "faultline_job_splits",
         "Number of splits in the latest job, by state.",

@@ -6,7 +6,7 @@ import os
 from functools import partial
 from math import ceil
 
-from faultline.cluster.jobs.submit_job import SPLITS_PER_WORKER
+from faultline.cluster.jobs.build_spec import SPLITS_PER_WORKER
 from faultline.course.experiments.lab import WORKERS, LabCluster, equal_files
 from faultline.course.experiments.model import Arms, experiment
 from faultline.course.experiments.theory import LOWER, about, ratio
