@@ -72,7 +72,10 @@ class _JobReport(NamedTuple):
 
 
 class _CountsVersion(NamedTuple):
-    """A job's name and its replicas' digests. The counts cannot change unless these do."""
+    """A job's name and its replicas' digests. The counts cannot change unless these do.
+
+    Both are empty while the cluster has no job.
+    """
 
     job: str = ""
     digests: str = ""
@@ -129,7 +132,7 @@ class Collector:
             try:
                 word_has_changed = self._receive_snapshots(host, self.word)
                 if word_has_changed:
-                    continue
+                    continue  # reconnect at once, and ask for the new word
                 reason = "The monitoring process exited."
             except (ConnectorError, InventoryMismatch) as error:
                 reason = str(error)
@@ -272,6 +275,7 @@ class Collector:
 
         earlier_job = self._job_as_of(host, job["name"], moment)
         if earlier_job:
+            # A solution's host sends earlier splits of its own.
             earlier_dots = earlier_job.get("earlier_dots") or earlier_job.get("dots", {})
         else:
             earlier_dots = dict.fromkeys(job["dots"], "")  # the host had no splits yet
@@ -314,7 +318,8 @@ class Collector:
             self._top_words = top_words
 
     def _top_words_of(self, job: str) -> ReplicaTopWords | SolutionTopWords | None:
-        top_words = self._top_words
+        """Return the most recent top words, unless they belong to another job."""
+        top_words = self._top_words  # another thread may replace them
         return top_words if top_words and top_words["job"] == job else None
 
     def _counts_of(
@@ -336,6 +341,7 @@ class Collector:
 
 
 def _job_name(status: Status) -> str:
+    """Return the name of the latest job, or "" if there is none."""
     return status["job"]["name"] if status["job"] else ""
 
 

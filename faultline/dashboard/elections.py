@@ -44,7 +44,7 @@ class Elections:
         self._lock = threading.Lock()
         self._last_term_by_host: dict[str, int] = {}
         self._leader = ""
-        self._term = 0
+        self._term = 0  # Raft's terms start at 1
         self._seen_at = time.monotonic()
         self._elections: deque[Election] = deque(maxlen=KEPT_ELECTIONS)
 
@@ -60,7 +60,8 @@ class Elections:
             if term < self._term:  # a late snapshot
                 return
 
-            if self._term and term > self._term:
+            has_seen_a_leader = self._term > 0
+            if has_seen_a_leader and term > self._term:
                 skipped_terms = term - self._term - 1
                 election = Election(at=time.time(), term=term, leader=leader, unseen=skipped_terms)
                 self._elections.append(election)

@@ -93,6 +93,7 @@ def _ratios_by_round(values: Sequence[float], baseline_values: Sequence[float]) 
 
 
 def _ratio(numerator: float, denominator: float) -> float:
+    """Divide two measurements. Two zeros are equal, and anything else is infinitely above zero."""
     if denominator:
         return numerator / denominator
     return inf if numerator else 1.0
@@ -160,12 +161,15 @@ def verdicts_by_arm(result: ExperimentResult) -> dict[str, Verdicts]:
 
 def verdict_of_counts(result: ExperimentResult) -> Finding:
     """Return whether the counts were correct in every run."""
-    if any(not _is_inconclusive(problem) for problem in result.wrong):
+    inconclusive = [problem for problem in result.wrong if _is_inconclusive(problem)]
+    wrong_runs = len(result.wrong) - len(inconclusive)
+    if wrong_runs:
         return "no"
-    if result.wrong or not result.compared:
+    if inconclusive or not result.compared:
         return "not clear"
     return "yes"
 
 
 def _is_inconclusive(problem: str) -> bool:
+    """Return whether a problem has the form "LABEL: unknown: REASON"."""
     return f": {UNKNOWN}: " in problem

@@ -52,13 +52,14 @@ def conclusion(result: ExperimentResult) -> str:
             f"No answer: {_describe_load(result)}. Once the machine is idle, run the experiment"
             " again to repeat the affected runs. Until then, the measurements are not comparable."
         )
-    if not result.yes:
+    if not result.yes:  # stored by an older version
         return ""
     return _conclusion_about_ratios(result)
 
 
 def _solution_miscounted(result: ExperimentResult) -> bool:
-    return bool(result.code) and verdict_of_counts(result) == "no"
+    measured_a_solution = bool(result.code)
+    return measured_a_solution and verdict_of_counts(result) == "no"
 
 
 def _conclusion_about_counts(result: ExperimentResult) -> str:
@@ -181,7 +182,8 @@ def format_share(share: float) -> str:
 
     Rounding down could hide the fact that a load is just above BUSY_THRESHOLD.
     """
-    return f"{ceil(round(100 * share, 1))}%"
+    percent = round(100 * share, 1)  # or 0.07 would give 7.000000000000001, and then 8%
+    return f"{ceil(percent)}%"
 
 
 def format_number(value: float) -> str:

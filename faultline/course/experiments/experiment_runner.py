@@ -123,7 +123,7 @@ def _set_up_arms(
     """
     lab.scale = result.scale
     lab.conditions.clear()
-    lab.explain("")
+    lab.explain("")  # forget the previous experiment's theory
 
     arms: dict[str, Measure] = {}
     baselines = {}
@@ -187,7 +187,7 @@ class _Runner:
         for finished, run_id in enumerate(runs):
             arm = result.arm_name(run_id.label)
             message = f"{result.name}: {action} {run_id.round + 1} of {result.runs} ({arm})"
-            if finished:
+            if finished > 0:
                 seconds_each = (time.monotonic() - began) / finished
                 message += self._outlook(seconds_each * (len(runs) - finished))
             self.show(message)
@@ -310,7 +310,10 @@ def _is_worth_repeating(result: ExperimentResult) -> bool:
 
 
 def _becomes_quiet(meter: Meter, seconds: float) -> bool:
-    """Wait up to ``seconds`` for the background load to drop, and return whether it did."""
+    """Wait up to ``seconds`` for the background load to drop, and return whether it did.
+
+    The load is measured at least once.
+    """
     for _ in attempts(seconds, every=0):
         with meter.measuring():
             time.sleep(QUIET_SECONDS)
@@ -346,8 +349,11 @@ def is_reusable(result: ExperimentResult, experiment: Experiment, plan: Plan, me
     if not (result.is_complete and answers_question(result, experiment) and plan.accepts(result)):
         return False
 
-    should_repeat = _is_worth_repeating(result) and _becomes_quiet(meter, seconds=0)
-    return not should_repeat
+    if not _is_worth_repeating(result):
+        return True
+
+    is_quiet_now = _becomes_quiet(meter, seconds=0)
+    return not is_quiet_now
 
 
 def load_result(folder: Path, name: str) -> ExperimentResult | None:

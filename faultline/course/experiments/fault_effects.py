@@ -37,8 +37,8 @@ class Injection:
     targets: list[FaultTarget]
 
 
-def describe_effect(injection: Injection, run: Run, workers: int) -> str:
-    """Describe how a fault affected a run, or return "" if it came too late to have an effect."""
+def describe_effect(injection: Injection, run: Run, workers: int) -> str | None:
+    """Describe how a fault affected a run, or return None if it came too late to have an effect."""
     events = _read_events(run)
     command, _, _ = injection.command_line.partition(" ")
     kind = KINDS[command]
@@ -46,7 +46,7 @@ def describe_effect(injection: Injection, run: Run, workers: int) -> str:
     if kind.firings:  # the fault was only armed, so look for the crashes that it caused
         crashed = _count_crashed(injection.targets, events)
         if not crashed:
-            return ""
+            return None
         return f"{command}: {crashed} of {plural(len(injection.targets), 'worker')} crashed"
 
     # Workers share their queues, so they are all busy as long as there are more splits than
@@ -54,7 +54,7 @@ def describe_effect(injection: Injection, run: Run, workers: int) -> str:
     threshold = workers if kind.program == "worker" else 0
     remaining = min(_inputs_remaining(kind, target, events) for target in injection.targets)
     if remaining <= threshold:
-        return ""
+        return None
     return f"{command}: {remaining:,} of {_describe_inputs(run)} remaining"
 
 
@@ -74,6 +74,7 @@ def _inputs_remaining(kind: Kind, target: FaultTarget, events: list[Event]) -> i
 
     Return 0 if the run had already finished.
     """
+    # A fault without an ID, such as a kill, is found by how the IDs of its events begin.
     id_prefix = target.fault_id or kind.id(target.name, "")
     remaining = [
         event["left"]

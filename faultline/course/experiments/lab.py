@@ -254,7 +254,10 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
     def _provision(self, tables: dict[str, Table], hosts: int) -> None:
         """Write the inventory, provision the cluster, and wait for its workers to start."""
-        previous_inventory = self.inventory.read_text("utf-8") if self._needs_destroying else ""
+        previous_inventory = None
+        if self._needs_destroying:
+            previous_inventory = self.inventory.read_text("utf-8")
+
         write_inventory(self.inventory, self.name, tables, hosts)
         self._needs_destroying = True
         self._settings = None  # in case we are interrupted
@@ -373,7 +376,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
         run = self._recorded_run(job)
         for injection in injections:
-            effect = describe_effect(injection, run, self.workers) if run else ""
+            effect = describe_effect(injection, run, self.workers) if run else None
             if effect:
                 self.effects.append(effect)
             else:

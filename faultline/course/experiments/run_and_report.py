@@ -138,6 +138,7 @@ def report(plan: Plan, listener: Listener, lab: int | None = None) -> Result[Rep
     selected = [entry for entry in subject.experiments.values() if _is_in_lab(entry, lab_name)]
     skipped = {entry: why for entry, why in subject.skipped.items() if _is_in_lab(entry, lab_name)}
     if not selected:
+        # "It needs a solution of lab N" is the most useful reason, and it sorts first.
         reason = min(skipped.values())
         raise UsageError(f"No experiment of lab {lab} can measure your solution. {reason}")
 

@@ -135,10 +135,10 @@ def duplicate_commits(lab: LabCluster) -> Arms:
     }
 
 
-def _count_duplicates(lab: LabCluster, text: str, pause: str = "") -> float:
+def _count_duplicates(lab: LabCluster, text: str, pause: str | None = None) -> float:
     """Run a job, and return how many duplicate commits the replicas ignored.
 
-    ``pause`` is a fault that pauses a worker, which is resumed once the job has finished.
+    ``pause`` is an optional fault that pauses a worker until the job has finished.
     """
     lab.cluster(slow=True)
     name = lab.start(text)

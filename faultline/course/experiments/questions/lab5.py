@@ -236,7 +236,8 @@ def rollback(lab: LabCluster) -> Arms:
 def repair(lab: LabCluster) -> Arms:
     """Does read repair take longer if more data is missing?"""
     sizes = lab.pick(quick=(5, 50), full=(5, 50, 500))  # in megabytes, with the baseline first
-    texts = {size: lab.text(size, equal_files(4 * size)) for size in sizes}
+    files_per_megabyte = 4
+    texts = {size: lab.text(size, equal_files(files_per_megabyte * size)) for size in sizes}
 
     @cache
     def jobs_by_size() -> dict[int, str]:
@@ -356,8 +357,8 @@ def _diverged_states(lab: LabCluster, text: str) -> list[PNCounter]:
         lab.wrong.append("The result depends on the order of the merges.")
 
     final_state = export_state(lab, "h1", name)
-    is_included = merged <= final_state
-    if not is_included:
+    has_both_sides = merged <= final_state  # states are ordered by inclusion
+    if not has_both_sides:
         lab.wrong.append("The final state is missing counts from one side of the partition.")
 
     lab.end(name)
@@ -374,13 +375,12 @@ def sides(lab: LabCluster) -> Arms:
         "wherever it is processed, so nothing is added twice when the partition heals."
     )
 
-    def time_job(duration: str = "") -> float:
+    def time_job(isolated_hosts: Sequence[str], duration: str) -> float:
         lab.cluster(slow=True)
-        isolated_hosts = ["h3"] if duration else []
         return partitioned_job(lab, text, isolated_hosts, duration)
 
     return {
-        "no cut": time_job,
-        "one host cut off for 5 s": partial(time_job, "5s"),
-        "one cut off until the end": partial(time_job, "10m"),
+        "no cut": partial(time_job, [], "0s"),
+        "one host cut off for 5 s": partial(time_job, ["h3"], "5s"),
+        "one cut off until the end": partial(time_job, ["h3"], "10m"),
     }
