@@ -9,7 +9,7 @@ from inspect import Parameter
 from typing import Any, ClassVar, get_args, get_type_hints
 
 from faultline.cluster.commands import result_copies
-from faultline.cluster.commands.option_types import flag_for, is_set, normalize
+from faultline.cluster.commands.option_types import flag_for, is_set, kind_of, normalize
 from faultline_common.reporting.exit_codes import UNKNOWN, CommandError, UsageError, expected
 from faultline_common.reporting.output import json_pieces, with_program_name
 from faultline_common.reporting.printer import AnyResult, code_of
@@ -133,6 +133,12 @@ class Command:
 
         omitted = {*self.preset, *self.hidden}
         return {option.name: option for option in expanded if option.name not in omitted}
+
+    @property
+    def limit_selects_hosts(self) -> bool:
+        """True if the command has a --limit that takes hosts, rather than a number of rows."""
+        limit = self.parameters.get("limit")
+        return limit is not None and kind_of(limit).name == "HOSTS"
 
     def checked(self, options: Options) -> Options:
         """Normalize the options and drop unset ones. Raises UsageError for invalid options."""

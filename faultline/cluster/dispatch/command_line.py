@@ -120,7 +120,8 @@ def parse(words: Sequence[str], commands: Mapping[str, Command]) -> tuple[Comman
             raise unknown_word_error(name)
         parsed = _parse_single_command(commands[name], list(words))
     except ParseError as error:
-        raise UsageError(explain(error, list(words), commands)) from None
+        message = explain(error, list(words), task_names=commands.keys(), commands=commands)
+        raise UsageError(message) from None
 
     options = unescape_options(parsed.as_kwargs)
     return commands[name], _without_defaults(options)

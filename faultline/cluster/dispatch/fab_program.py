@@ -21,7 +21,6 @@ from invoke.parser.parser import Parser
 from invoke.tasks import Task
 
 from faultline.cluster.commands.command import Command, Options
-from faultline.cluster.commands.option_types import kind_of
 from faultline.cluster.dispatch.usage_hints import explain, unknown_word_error
 from faultline.cluster.dispatch.value_escapes import escape_values, unescape_options
 from faultline.imports import InstalledFirst
@@ -196,7 +195,7 @@ class FabProgram(Fab):  # type: ignore[misc]
         except ParseError as error:
             collection = getattr(self, "collection", None)  # unset until the fabfile has loaded
             task_names = collection.task_names if collection else ()
-            message = explain(error, self.argv[1:], task_names)
+            message = explain(error, self.argv[1:], task_names, self.commands)
             raise _report_usage_error(message, as_json="--json" in self.argv) from None
 
 
@@ -219,11 +218,7 @@ def _select_hosts(command: Command, task: ParserContext, hosts: str) -> None:
 
     Raises ParseError if the command has no such option, or if the option is already set.
     """
-    # In some commands, --limit is a number of rows instead.
-    limit = command.parameters.get("limit")
-    limits_hosts = limit is not None and kind_of(limit).name == "HOSTS"
-    option = "limit" if limits_hosts else "host"
-
+    option = "limit" if command.limit_selects_hosts else "host"
     if option not in command.parameters:
         raise ParseError(f"{task.name} does not support selecting hosts with -H.", task)
     if task.args[option].value is not None:

@@ -6,11 +6,12 @@ import difflib
 import os
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from invoke.exceptions import ParseError
 from invoke.parser.context import ParserContext
 
+from faultline.cluster.commands.command import Command
 from faultline_common.wording import sentence
 
 #: Invoke's errors have no fields for the word or option in question, only these messages.
@@ -58,8 +59,13 @@ def unknown_word_error(word: str, context: ParserContext | None = None) -> Parse
     return ParseError(f"No idea what {word!r} is!", context)
 
 
-def explain(error: ParseError, argv: list[str], task_names: Iterable[str]) -> str:
-    """Explain the error in a command line, and suggest what to do."""
+def explain(
+    error: ParseError, argv: list[str], task_names: Iterable[str], commands: Mapping[str, Command]
+) -> str:
+    """Explain the error in a command line, and suggest what to do.
+
+    ``task_names`` includes the user's own tasks, which have no entry in ``commands``.
+    """
     context = error.context or ParserContext()
 
     problem = str(error)
@@ -67,7 +73,7 @@ def explain(error: ParseError, argv: list[str], task_names: Iterable[str]) -> st
         problem = f"--{match[1]} needs a value."
     elif match := UNKNOWN_WORD_MESSAGE.search(problem):
         word = _option_taken_as_argument(context) or match[1]
-        problem = _UnknownWord(word, argv, context, task_names).explain()
+        problem = _UnknownWord(word, argv, context, task_names, commands).explain()
 
     if context.name:
         advice = f"Run `fab --help {context.name}` for usage."
@@ -92,13 +98,20 @@ class _UnknownWord:
     """A word that Invoke rejected, and the command line around it."""
 
     def __init__(
-        self, word: str, argv: list[str], context: ParserContext, task_names: Iterable[str]
+        self,
+        word: str,
+        argv: list[str],
+        context: ParserContext,
+        task_names: Iterable[str],
+        commands: Mapping[str, Command],
     ) -> None:
         self._word = word
         self._argv = argv
         self._task_names = list(task_names)
         #: The task that the word follows, or "" if there is none.
         self._task = context.name or ""
+        #: The task's declaration, or None unless it is a faultline command.
+        self._command = commands.get(self._task)
         self._long_flags = [flag for flag in context.flag_names() if len(flag) > len("-x")]
         self._is_option = word.startswith("-")
         self._is_number = word[:1].isdigit()
@@ -126,9 +139,20 @@ class _UnknownWord:
     def _explain_option(self) -> str:
         """Suggest this command's name for the option, or else options with a similar spelling."""
         flag, _, _value = self._word.partition("=")
-        synonyms = [name for name in SYNONYMS.get(flag, ()) if name in self._long_flags]
+        synonyms = [name for name in SYNONYMS.get(flag, ()) if self._has_synonym(name)]
         suggestions = synonyms[:1] or self._similar_names(self._long_flags)
         return f"No such option: {self._word}.{_did_you_mean(suggestions)}"
+
+    def _has_synonym(self, flag: str) -> bool:
+        """Return True if the task has this flag, with the meaning that `SYNONYMS` assumes."""
+        if flag not in self._long_flags:
+            return False
+
+        if self._command and flag == "--limit":
+            return self._command.limit_selects_hosts
+        if self._command and flag == "--name":
+            return not self._command.no_cluster  # without a cluster, there are no jobs to name
+        return True
 
     def _explain_plain_word(self) -> str:
         """Explain a word that may be part of a list, a misspelled command or an option's value."""
@@ -153,6 +177,8 @@ class _UnknownWord:
         candidates: list[str] = []
         if self._is_number:
             candidates += NUMERIC_OPTIONS
+            if self._command and self._command.limit_selects_hosts:
+                candidates.remove("--limit")
         elif self._task in MAIN_OPTIONS:
             candidates.append(MAIN_OPTIONS[self._task])
         candidates += TARGET_OPTIONS

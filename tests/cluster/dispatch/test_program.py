@@ -33,6 +33,13 @@ WRONG = {
     "destroy --hosts h2": r"option: --hosts.* --limit\?.*fab --help destroy",
     "partition --hosts h1": r"option: --hosts.* --isolate\?.*fab --help partition",
     "top --hosts h1": r"option: --hosts.* --host\?.*fab --help top",
+    # An option with the right name is not suggested if it means something else in this command.
+    "verify --host h1": r"option: --host\. Run .*fab --help verify",
+    "verify --hosts h1": r"option: --hosts\. Run .*fab --help verify",
+    "windows --host h1": r"option: --host\. Run .*fab --help windows",
+    "experiment --job books": r"option: --job\.(?!.*--name).*fab --help experiment",
+    "provision --check 3": r"'3'\. provision only accepts options.*fab --help provision",
+    "verify 3": r"'3'.* --limit 3\?.*fab --help verify",
     "pause --dry": r"option: --dry.* --dry-run\?.*fab --help pause",
     "--hosts h2 verify": "verify does not .* -H.*fab --help verify",
     "top --host h1 -H h2": "-H and --host cannot.*fab --help top",
