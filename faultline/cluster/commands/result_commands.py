@@ -26,7 +26,7 @@ from provision.named_inventory import named_host, named_hosts
 if TYPE_CHECKING:
     from faultline.cluster.counts.verify import Verification
     from faultline.cluster.counts.words import Counts
-    from faultline.cluster.jobs.run_stream import Windows
+    from faultline.cluster.jobs.stream_windows import Windows
     from faultline.cluster.observe.run_commands import Runs, Timeline
     from faultline.cluster.replicas.merge_counters import MergeResult
     from faultline.cluster.replicas.repair_report import Repair
@@ -129,7 +129,7 @@ class ResultCommands(Commands):
 
         Example: fab windows --job clicks
         """
-        from faultline.cluster.jobs.run_stream import windows
+        from faultline.cluster.jobs.stream_windows import windows
 
         word_limit = option_values.WORDS.optional("--limit", limit, default=5)
         if WINDOW_WORDS < word_limit < option_values.ALL_WORDS:

@@ -17,7 +17,6 @@ from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.rate_search import Trial
 from faultline.cluster.jobs.stream_options import TRIAL_SECONDS
 from faultline.cluster.jobs.stream_windows import Windows as Windows  # noqa: PLC0414 - released here
-from faultline.cluster.jobs.stream_windows import windows as windows  # noqa: PLC0414
 from faultline.cluster.jobs.submit_job import submit_stream
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.runs.run_folders import SHED
