@@ -80,8 +80,9 @@ class InjectedFault(dict[Key, Any]):
         Kills and power cuts need a duration (`for_`), because the processes would otherwise restart
         immediately. Raises `Error` if the duration is missing, unless only Redis was killed.
         """
-        killed_processes = {process["target"] for process in self.get("killed", ())}
-        if not self._parts and killed_processes - {"redis"}:
+        has_duration = bool(self._parts)
+        killed_more_than_redis = any(hit["target"] != "redis" for hit in self.get("killed", ()))
+        if killed_more_than_redis and not has_duration:
             raise Error(
                 "Killed processes restart immediately. Pass for_=SECONDS to keep them down during"
                 " the block."
@@ -141,6 +142,7 @@ class InjectedFault(dict[Key, Any]):
         vanished = answer.get("vanished", ())
         self._vanish_reasons = {_PartId.of(part): part["reason"] for part in vanished}
 
+        # If the caller ends the fault inside its block, the block must still exit without an error.
         healed = {_PartId.of(part) for part in answer["healed"]}
         self._ended_by_caller += [part for part in self._parts if _PartId.of(part) in healed]
         return [part for part in self._parts if _PartId.of(part) not in healed]

@@ -163,6 +163,8 @@ class JobCommands(Commands):
         word_limit = _word_limit(inventory, top)
         patterns = listed(input, separator=None)
         _warn_of_unused(self, inventory, top=top, no_wait=no_wait, repair=options.get("repair"))
+
+        # A Python caller's glob may have matched nothing, which must not start the sample job.
         if input == [] and not name:
             raise UsageError("`input` is an empty list. Specify the files to count.")
 
@@ -480,6 +482,7 @@ def _start_sample(
 
 
 def _check_replacement(name: Text, patterns: list[str], *, update: bool) -> None:
+    """Raise UsageError unless the other options allow --replace."""
     if update or not name or not patterns:
         raise UsageError("--replace requires --name and --input, and cannot be used with --update.")
 

@@ -132,7 +132,8 @@ class ResultCommands(Commands):
         from faultline.cluster.jobs.stream_windows import windows
 
         word_limit = option_values.WORDS.optional("--limit", limit, default=5)
-        if WINDOW_WORDS < word_limit < option_values.ALL_WORDS:
+        asks_for_all = word_limit >= option_values.ALL_WORDS
+        if word_limit > WINDOW_WORDS and not asks_for_all:
             self._warn_ignored(f"beyond the {WINDOW_WORDS} words that a window keeps", limit=limit)
 
         return windows(self._open(), job or "", word_limit)

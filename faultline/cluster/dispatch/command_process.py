@@ -132,7 +132,7 @@ def _await_end(connection: socket.socket) -> None:
     """
     with suppress(ConnectionError):
         while connection.recv(8):
-            pass
+            pass  # only the end of the stream matters
 
 
 def _launch_server() -> socket.socket:

@@ -192,6 +192,7 @@ class _UnknownWord:
         return f"Unexpected argument {self._word!r}. {hint}"
 
     def _previous_word(self) -> str:
+        """Return the word before this one on the command line, or "" if there is none."""
         if self._word not in self._argv[1:]:
             return ""
         return self._argv[self._argv.index(self._word) - 1]
