@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, TypedDict
 from faultline.cluster.jobs.progress.worker_statistics import Batch
 from faultline.cluster.observe.cluster_status import Status
 from faultline.cluster.observe.timeline.timeline_chart import colour
-from faultline.cluster.runs.per_second import merged, percentiles
+from faultline.cluster.runs.per_second import merge_histograms, percentiles
 from faultline.dashboard.elections import RaftSummary
 from wc.protocol.replies import Snapshot, TopWords
 
@@ -115,7 +115,7 @@ def chart_point(
     job = status["job"]
     replicas = status["replicas"]
     reachable = [name for name, replica in replicas.items() if replica["reachable"]]
-    p50, p99 = percentiles(merged(map(_latency_histogram, snapshots)), (50.0, 99.0))
+    p50, p99 = percentiles(merge_histograms(map(_latency_histogram, snapshots)), (50.0, 99.0))
     point = ChartPoint(
         at=time.time(),
         job=job["name"] if job else None,

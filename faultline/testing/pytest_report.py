@@ -15,7 +15,7 @@ from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.faults import past_faults
 from faultline.cluster.faults.past_faults import WHILE_FULL, Exit, Faults, exit_lines
 from faultline.cluster.runs.run_folders import Run, RunError
-from faultline.cluster.runs.violation_context import last_lines, moment
+from faultline.cluster.runs.violation_context import describe_violation, last_lines
 from faultline.history.recording import LOG, wall_clock
 from faultline.history.verdict import INVALID, Verdict
 from faultline.testing.fixture_environment import FixtureEnvironment, JudgedHistory, look_back
@@ -180,7 +180,7 @@ class PytestReport:
 
     def _log_sections(self, time_zero: float) -> Iterator[Section]:
         """Yield the log lines around each violation, or else the last lines, and then the runs."""
-        excerpts = [moment(run) for run in self._saved_runs()]
+        excerpts = [describe_violation(run) for run in self._saved_runs()]
         for excerpt in excerpts:
             if excerpt:
                 yield "the moment of failure", "\n".join(excerpt)

@@ -8,7 +8,7 @@ import pytest
 from faultline.all_commands import COMMANDS
 from faultline.cluster.jobs.progress.run_recording import csv_text
 from faultline.cluster.observe.timeline import timeline_html, timeline_png
-from faultline.cluster.runs.per_second import rows_since, seconds
+from faultline.cluster.runs.per_second import per_second_table, rows_since
 from faultline_common.files import json_lines
 from tests.cluster.runs import streams
 from tests.end_to_end.support import (
@@ -102,7 +102,7 @@ def test_a_timeline_is_drawn_from_samples_on_the_hosts_if_no_run_was_recorded(cl
     path = Path(answer["html"]).parent
     assert (path / "timeline.html").read_text() == "everything=True"
     assert answer["run"] == path.name
-    expected = seconds({host: rows_since(rows, created) for host, rows in samples.items()})
+    expected = per_second_table({host: rows_since(rows, created) for host, rows in samples.items()})
     assert (path / "samples.csv").read_text() == csv_text(expected)
     assert "redis-back" in (path / "events.jsonl").read_text()
 

@@ -13,7 +13,7 @@ import pytest
 
 from faultline.cluster.jobs import rate_search
 from faultline.cluster.runs.events import DIVERGED_SECONDS
-from faultline.cluster.runs.per_second import rows_since, seconds
+from faultline.cluster.runs.per_second import per_second_table, rows_since
 from faultline_common.files import json_lines
 from tests.end_to_end.support import (
     JOB_SECONDS,
@@ -54,7 +54,7 @@ def per_second(cluster, job):
     """Return the rows that samples.csv would have if the run were recorded now."""
     hosts = {host: samples(cluster, host, job) for host in host_names(cluster)}
     began = min((rows[0]["at"] for rows in hosts.values() if rows), default=0.0)
-    return seconds({host: rows_since(rows, began) for host, rows in hosts.items()})
+    return per_second_table({host: rows_since(rows, began) for host, rows in hosts.items()})
 
 
 def seconds_behind(cluster, job):

@@ -12,7 +12,7 @@ from zlib import crc32
 
 from faultline.cluster.jobs import input_notes, input_patterns, unlisted_hosts
 from faultline.cluster.jobs.file_rows import PATH, SIZE, FilesByHost, all_rows, paths_of
-from faultline.cluster.jobs.input_patterns import is_remote as is_remote  # noqa: PLC0414
+from faultline.cluster.jobs.input_patterns import is_remote
 from faultline.cluster.jobs.job_lookup import JobError
 from faultline.cluster.jobs.job_request import JobRequest
 from faultline.cluster.wc_client.job_hosts import JobHosts

@@ -83,7 +83,7 @@ def run_trial(cluster: JobHosts, request: JobRequest, rate: float) -> Trial:
     """
     spec = _start_stream(cluster, request, rate)
     progress = follow(cluster, spec, lambda _: None)
-    measurements = host_measurements.ask(cluster, spec.name, spec.created)
+    measurements = host_measurements.fetch_run_data(cluster, spec.name, spec.created)
     list_and_delete.delete(cluster, list_and_delete.list_jobs(cluster), [spec.name])
     _require_no_failed_splits(progress)
 

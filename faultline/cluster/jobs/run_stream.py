@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
-from typing import Any, TypedDict, cast
+from typing import TypedDict, cast
 
 from faultline.cluster.jobs import input_notes, job_lookup, rate_search
 from faultline.cluster.jobs.final_counts import wait_for_final_counts, why_incomplete
@@ -50,7 +50,7 @@ class StreamResult(stream_results.StreamFigures, input_notes.InputNotes, total=F
     #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
     #: `copied` a number of `splits` to `replica`, or `adopted` the splits of the host named in
     #: `replica`.
-    repairs: list[dict[str, Any]]
+    repairs: list[replica_drift.HostRepair]
     #: The directory in which the run was recorded, or None if it could not be recorded.
     run: str | None
     #: The rates that were tried, in order. Only present with `rate="max"`.
@@ -155,7 +155,7 @@ def _summarize_and_record(
     listener: Listener,
 ) -> StreamResult:
     """Show a finished stream's statistics, record the run, and return the stream's result."""
-    measurements = host_measurements.ask(cluster, spec.name, spec.created)
+    measurements = host_measurements.fetch_run_data(cluster, spec.name, spec.created)
     figures = stream_results.figures(spec, progress, measurements)
     workers = worker_statistics.of_run(measurements)
 
@@ -172,7 +172,7 @@ def _summarize_and_record(
         **figures,
         "workers": workers,
         "words": words,
-        "repairs": replica_drift.repairs(progress.outcomes),
+        "repairs": replica_drift.host_repairs(progress.outcomes),
         "run": run_folder,
     }
     return cast(StreamResult, answer)

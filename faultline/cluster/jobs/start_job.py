@@ -20,7 +20,12 @@ from faultline.cluster.jobs.job_request import JobRequest
 from faultline.cluster.jobs.option_conflicts import warn_of_ignored
 from faultline.cluster.jobs.progress import worker_statistics
 from faultline.cluster.jobs.progress.job_progress import Progress, follow, progress_bar
-from faultline.cluster.jobs.progress.job_results import Figures, dead_lines, figures, summary_lines
+from faultline.cluster.jobs.progress.job_results import (
+    JobStatistics,
+    dead_lines,
+    figures,
+    summary_lines,
+)
 from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.replace_job import replace_job
 from faultline.cluster.jobs.revise_job import RevisedJob
@@ -38,7 +43,7 @@ from wc.jobs.spec import JobSpec
 REPORTING_MODULES = ("faultline.cluster.jobs.progress.run_recording", "rich.table", "rich.console")
 
 
-class JobResult(Figures, input_notes.InputNotes, total=False):
+class JobResult(JobStatistics, input_notes.InputNotes, total=False):
     """The result of starting, following or updating a job, or of retracting files from it.
 
     Which keys are present depends on the call:
@@ -96,7 +101,7 @@ class JobResult(Figures, input_notes.InputNotes, total=False):
     #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
     #: `copied` a number of `splits` to `replica`, or `adopted` the splits of the host named in
     #: `replica`.
-    repairs: list[dict[str, Any]]
+    repairs: list[replica_drift.HostRepair]
     #: How the workers wrote their counts to Redis, as chosen with the `commit` option.
     commit: str
     #: The directory in which the run was recorded, or None if it could not be recorded.
@@ -302,12 +307,12 @@ def _summarize_and_record(
             "recount from scratch."
         )
 
-    measurements = host_measurements.ask(cluster, job.name, spec.created)
+    measurements = host_measurements.fetch_run_data(cluster, job.name, spec.created)
     workers = worker_statistics.of_run(measurements)
     for line in worker_statistics.lines(workers, listener.out) + summary_lines(spec, progress):
         listener.say(line)
 
-    repairs = replica_drift.repairs(progress.outcomes)
+    repairs = replica_drift.host_repairs(progress.outcomes)
     statistics = _statistics(spec, progress)
     answer = statistics | JobResult(workers=workers, repairs=repairs, commit=spec.commit)
 

@@ -19,7 +19,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
 from dataclasses import dataclass, field, replace
 
 from faultline.cluster.jobs import job_lookup
-from faultline.cluster.jobs.build_spec import SPLITS_PER_WORKER as SPLITS_PER_WORKER  # noqa: PLC0414
 from faultline.cluster.jobs.build_spec import build_spec
 from faultline.cluster.jobs.file_rows import FilesByHost, count_items
 from faultline.cluster.jobs.job_lookup import JobError, JobNames, require_valid_name

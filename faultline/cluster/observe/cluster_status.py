@@ -112,9 +112,6 @@ class ReplicaStatus(TypedDict):
     twice: int | None
 
 
-JobStatus = JobDetails  # the name that the dashboard uses
-
-
 class VanishedFault(TypedDict):
     """A fault that should still be active on a host, but has disappeared."""
 

@@ -314,7 +314,7 @@ def replica_table(status: Status) -> list[Text]:
     lines = _aligned_replica_lines(status)
     if job := status["job"]:
         rows = job["rows"]
-        if key := split_rows.key(rows["replicas"].values(), rows["per_box"], status["unit"]):
+        if key := split_rows.legend(rows["replicas"].values(), rows["per_box"], status["unit"]):
             lines.append(screen_line(key, "dim"))
     return lines + _server_lines(status)
 
@@ -361,7 +361,7 @@ def _replica_cells(status: Status, name: str) -> list[str]:
 def _boxes_and_error(replica: ReplicaStatus, row: split_rows.Row | None) -> str:
     parts = []
     if row is not None:
-        parts.append(split_rows.text(row))
+        parts.append(split_rows.draw_row(row))
     if problem := replica["refuses"] or replica["error"]:
         label = "error" if replica["reachable"] else "unreachable"
         parts.append(f"{label}: {problem}")

@@ -56,11 +56,11 @@ def table_lines(repair: RepairResult, job: str, *, check: bool) -> list[str]:
         for moment in visible_moments
         for replica in moment.replicas
     ]
-    pictures = [split_rows.heading(first_boxes), *map(split_rows.text, box_rows)]
+    pictures = [split_rows.heading(first_boxes), *map(split_rows.draw_row, box_rows)]
     rows = [[*cells, picture] for cells, picture in zip(figures, pictures, strict=True)]
 
     lines: list[str] = [Verbatim(line) for line in columns(rows, FIGURES_ALIGNMENT + "<")]
-    if legend := split_rows.key(box_rows, first_boxes["per_box"]):
+    if legend := split_rows.legend(box_rows, first_boxes["per_box"]):
         lines.append(legend)
     return lines + _new_split_lines(first_boxes, last_boxes)
 

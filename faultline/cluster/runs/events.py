@@ -7,7 +7,7 @@ from itertools import groupby, pairwise
 from typing import Any, NamedTuple, NotRequired, TypedDict
 
 from faultline.cluster.runs.per_second import Row
-from faultline.cluster.wc_client.replica_drift import repair_texts
+from faultline.cluster.wc_client.replica_drift import HostRepair, repair_texts
 from faultline_common.reporting.formats import format_checkpoint
 from faultline_common.wording import plural
 
@@ -115,7 +115,14 @@ def of_repair(host: str, repair: RecordedRepair) -> Event:
     A repair is shown under the host that was repaired. An adoption is shown under the host that
     took over the splits.
     """
-    (text,) = repair_texts([{"host": host, **repair._asdict()}])
+    record = HostRepair(
+        host=host,
+        process=repair.process,
+        action=repair.action,
+        replica=repair.replica,
+        splits=repair.splits,
+    )
+    (text,) = repair_texts([record])
     if repair.action == "adopted":
         return event(host, "adoption", text, repair.at)
 

@@ -88,7 +88,7 @@ class RunData:
         return sorted(during_run, key=lambda event: (event["at"], event["host"]))
 
 
-def ask(cluster: JobHosts, job: str, start: float) -> RunData:
+def fetch_run_data(cluster: JobHosts, job: str, start: float) -> RunData:
     """Fetch a run's data from all reachable hosts."""
     answers = cluster.on_all(lambda host: _ask_host(cluster, host, job, start))
 

@@ -152,7 +152,7 @@ def _median_speed(worker: str, rows: Sequence[Row]) -> float | None:
     return median(speeds) if speeds else None
 
 
-def seconds(rows: Mapping[str, Sequence[Row]]) -> list[TableRow]:
+def per_second_table(rows: Mapping[str, Sequence[Row]]) -> list[TableRow]:
     """Build the samples.csv table, with one row per second, from each host's `rows_since`.
 
     - "second": the end of the interval, relative to the start of the run. The last interval may be
@@ -241,7 +241,7 @@ def _stage_latency_columns(
         histograms = []
         for host in hosts.values():
             histograms += host.latencies(since, until, stage)
-        return merged(histograms)
+        return merge_histograms(histograms)
 
     columns = latency_columns(histogram_of("total"))
     for stage in PARTS:
@@ -279,7 +279,7 @@ def _worker_speed_columns(hosts: Mapping[str, _HostSeries], at: float) -> TableR
     return columns
 
 
-def merged(histograms: Iterable[Histogram]) -> Counter[str]:
+def merge_histograms(histograms: Iterable[Histogram]) -> Counter[str]:
     total: Counter[str] = Counter()
     for histogram in histograms:
         total.update(histogram)

@@ -23,7 +23,7 @@ from faultline.cluster.runs.host_logs import (
 from faultline.cluster.runs.log_lines import Line
 from faultline.cluster.runs.per_second import csv_text
 from faultline.cluster.runs.run_folders import EVENTS, HISTORY, SAMPLES, VERDICT, Run, RunFolders
-from faultline.cluster.runs.violation_context import BEFORE_SECONDS, moment
+from faultline.cluster.runs.violation_context import BEFORE_SECONDS, describe_violation
 from faultline.history.checker import judge
 from faultline.history.operation import Operation, read
 from faultline.history.verdict import INVALID, Verdict
@@ -106,7 +106,7 @@ def _report(verdict: Verdict, path: Path) -> Iterator[str]:
     yield str(verdict)
 
     run = Run.load(path)
-    violation_lines = moment(run) if run else []
+    violation_lines = describe_violation(run) if run else []
     if violation_lines:  # they end with the run's path
         yield from map(Verbatim, violation_lines)
     else:

@@ -142,7 +142,7 @@ def _start_of_quiet_period(
     return None
 
 
-def line(recovery: Mapping[str, Any]) -> str:
+def format_recovery(recovery: Mapping[str, Any]) -> str:
     """Return a one-line summary of one of the results of `recoveries`."""
     fault = recovery["text"]
     baseline_ms = recovery["before_ms"]

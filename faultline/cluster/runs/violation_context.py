@@ -67,7 +67,7 @@ class _Violation(NamedTuple):
         return max(operation.ended for operation in self.guilty)
 
 
-def moment(run: Run) -> list[str]:
+def describe_violation(run: Run) -> list[str]:
     """Describe what happened around a saved run's violation, or return [] if it has none.
 
     Every *.log file in the run's directory is merged in. Raises RunError if one cannot be read.
@@ -108,7 +108,7 @@ def last_lines(logs: Iterable[Path], zero: float, faults: Sequence[ListRow] = ()
     return lines + _format_omissions({"log line": excerpt.omitted})
 
 
-def losses(run: Run) -> list[ListRow]:
+def data_loss_rows(run: Run) -> list[ListRow]:
     """Return a row for each host on which a power cut discarded data."""
     rows = []
     for fault in run.facts.get("given", {}).get("faults", ()):
@@ -190,7 +190,9 @@ def _key_rows(run: Run, violation: _Violation, faults: Sequence[During]) -> list
     for operation in violation.guilty:
         rows += _operation_rows(operation, run.start)
 
-    recent_losses = [row for row in losses(run) if violation.start <= row.at <= violation.end]
+    recent_losses = [
+        row for row in data_loss_rows(run) if violation.start <= row.at <= violation.end
+    ]
     return rows + recent_losses[:MAX_FAULTS]
 
 

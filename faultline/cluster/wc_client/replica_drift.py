@@ -8,7 +8,6 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, TypedDict
 
-from faultline.cluster.wc_client.job_hosts import Answer
 from faultline_common.reporting.formats import format_age, format_list
 from faultline_common.wording import plural
 from wc.crdt import bitmap
@@ -208,12 +207,7 @@ def host_repairs(reports: Mapping[str, JobFacts | Outcome]) -> list[HostRepair]:
     ]
 
 
-def repairs(reports: Mapping[str, JobFacts | Outcome]) -> list[Answer]:
-    """Like `host_repairs`, for results that declare the records as plain dictionaries."""
-    return [dict(repair) for repair in host_repairs(reports)]
-
-
-def repair_texts(records: Iterable[HostRepair | Answer]) -> list[str]:
+def repair_texts(records: Iterable[HostRepair]) -> list[str]:
     """Summarize the splits that were taken over from other hosts or copied to replicas.
 
     There is one line for each combination of process and action.

@@ -190,7 +190,7 @@ def _group_label(origin: str, width: int) -> str:
     return f"~{origin[-kept:]}"
 
 
-def text(row: Row) -> str:
+def draw_row(row: Row) -> str:
     """Draw a row with block characters, or in plain ASCII if the output is not a terminal."""
     groups = []
     for origin, width in _group_widths(row).items():
@@ -208,7 +208,7 @@ def _group_widths(row: Row) -> dict[str, int]:
     return {origin: max(count, MIN_GROUP_WIDTH) for origin, count in box_counts.items()}
 
 
-def key(rows: Iterable[Row], per_box: int, unit: str = "split") -> str:
+def legend(rows: Iterable[Row], per_box: int, unit: str = "split") -> str:
     """Explain the characters that appear in ``rows``. Returns "" if the rows are empty."""
     used_symbols: set[Symbol] = set()
     for row in rows:

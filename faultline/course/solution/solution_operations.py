@@ -204,7 +204,7 @@ class Solution(Generic[A]):
             latency = (f"{name} {in_ms(answer['latency'][f'{name}_ms'])}" for name in PERCENTILES)
             lines += [
                 f"latency {', '.join(latency)}",
-                *map(stream_recovery.line, answer["recoveries"]),
+                *map(stream_recovery.format_recovery, answer["recoveries"]),
             ]
             lines.append("Run `fab timeline` to plot the latency and the faults.")
         if not is_exact:

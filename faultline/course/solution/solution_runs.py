@@ -11,7 +11,13 @@ from typing import Any, TypedDict
 
 from faultline.cluster.faults.past_faults import history
 from faultline.cluster.runs import events, stream_recovery
-from faultline.cluster.runs.per_second import Row, csv_text, latency_columns, merged, seconds
+from faultline.cluster.runs.per_second import (
+    Row,
+    csv_text,
+    latency_columns,
+    merge_histograms,
+    per_second_table,
+)
 from faultline.cluster.runs.run_folders import VERDICT, RunFolders
 from faultline.course.solution.drivers import Drivers
 from faultline.course.solution.host.records import Plan
@@ -60,7 +66,7 @@ def record(drivers: Drivers, plan: Plan, *, is_complete: bool) -> RecordedJob:
         sent, counted = bisect_right(due, at), bisect_right(done, at)
         rows.append({"at": at, "due": sent, "injected": sent, "committed": counted})
         rows[-1]["latency"] = {"total": latencies[second]}
-    table = seconds({inventory.hosts[0].name: rows})
+    table = per_second_table({inventory.hosts[0].name: rows})
     faults = drivers.each(lambda h: history(drivers.connector(h), inventory.folder(h), start))
     happened = [
         events.of_fault(fault, end, len(due) - bisect_right(done, fault["began"]))
@@ -74,7 +80,7 @@ def record(drivers: Drivers, plan: Plan, *, is_complete: bool) -> RecordedJob:
         "files": len(done),
         "seconds": end - start,
         "rate": len(done) / (end - start),
-        "latency": latency_columns(merged(latencies.values())),
+        "latency": latency_columns(merge_histograms(latencies.values())),
         "recoveries": stream_recovery.recoveries(table, happened, start)
         if plan.kind != "job"
         else [],

@@ -11,7 +11,7 @@ from typing import TypedDict, cast
 from faultline.cluster.faults.kind import HOST
 from faultline.cluster.faults.registry import KINDS
 from faultline.cluster.runs.run_folders import HISTORY, Run, RunError, RunFolders, find_run
-from faultline.cluster.runs.violation_context import moment
+from faultline.cluster.runs.violation_context import describe_violation
 from faultline.history import operation as history
 from faultline.history.availability import AVAILABILITY, with_availability
 from faultline.history.checker import judge
@@ -135,7 +135,7 @@ def _shrink_and_report(
         listener.say("\n".join(lines(judgement)))
         if run.shrunk:
             listener.say(run_messages.smallest_scenario(run.shrunk))
-        for line in moment(jobs.runs.find(judgement["run"])):
+        for line in describe_violation(jobs.runs.find(judgement["run"])):
             listener.say(Verbatim(line))
     return judgement
 
@@ -196,7 +196,7 @@ def check(open_inventory: Callable[[], Inventory], name: TextOption) -> Result[R
     if run.facts["kind"] == "history":
         return _check_clients(run, recorded)
     judgement = judged(run.name, recorded)
-    report = ["\n".join(lines(judgement)), *map(Verbatim, moment(run))]
+    report = ["\n".join(lines(judgement)), *map(Verbatim, describe_violation(run))]
     return Verdict(judgement["verdict"], judgement["reason"]).result(judgement, report)
 
 
@@ -207,7 +207,7 @@ def _check_clients(run: Run, recorded: str) -> Result[RecheckResult]:
     verdict = with_availability(verdict, operations, availability)
     report = [f"{run.name}: {verdict}"]
     if verdict.verdict == INVALID:
-        report += map(Verbatim, moment(run))
+        report += map(Verbatim, describe_violation(run))
     return verdict.result(cast(RecheckResult, {"run": run.name, **verdict.as_json()}), report)
 
 

@@ -298,7 +298,9 @@ class Work:
         """
         with JobHosts(self._inventory) as cluster:
             now = time.time()
-            events = host_measurements.ask(cluster, job, now - self._history.now()).events(now)
+            events = host_measurements.fetch_run_data(
+                cluster, job, now - self._history.now()
+            ).events(now)
         cuts = [event for event in events if event["kind"] == "partition"]
         return {
             "splits": end["splits"],

@@ -116,13 +116,13 @@ class Clients(History):
 
 @dataclass(frozen=True)
 class ClientPlan:
-    """The arguments of `Cluster.clients`, validated. ``places`` maps clients to hosts.
+    """The arguments of `Cluster.clients`, validated.
 
     Faults cannot target the processes if they are ``observers``.
     """
 
     function: Callable[..., object]
-    places: Mapping[str, str]
+    hosts_by_client: Mapping[str, str]
     no_answer: NoAnswer
     rate: float
     timeout: float
@@ -134,7 +134,7 @@ class ClientPlan:
 def clients(cluster: CoreCluster, inventory: Inventory, plan: ClientPlan) -> Iterator[Clients]:
     """Run clients during a `with` block, and save the run, even if the block fails."""
     __tracebackhide__ = True
-    history = Clients(ForkingCluster(inventory.path), plan.places, plan.no_answer)
+    history = Clients(ForkingCluster(inventory.path), plan.hosts_by_client, plan.no_answer)
     test = current_test()
     logs_since = test.reset if test else wall_clock()
 
@@ -150,7 +150,7 @@ def clients(cluster: CoreCluster, inventory: Inventory, plan: ClientPlan) -> Ite
             if history.run and Environment.current:
                 Environment.current.runs.append(history.run)
 
-    _require_operations(history, plan.places)
+    _require_operations(history, plan.hosts_by_client)
 
 
 def _require_operations(history: History, client_names: Collection[str]) -> None:
@@ -181,7 +181,7 @@ def run_clients(
     running: list[Client] = []
     try:
         with ExitStack() as cleanup:
-            targetable = {} if plan.observers else plan.places
+            targetable = {} if plan.observers else plan.hosts_by_client
             faults = cleanup.enter_context(closing(ClientFaults(cluster, inventory, targetable)))
             stages = cleanup.enter_context(closing(StageCoordinator(running, faults, plan.timeout)))
             channel = cleanup.enter_context(
@@ -189,7 +189,7 @@ def run_clients(
             )
             shared = _shared_settings(work, plan.rate, history, modules, channel, stages)
 
-            for name, host in plan.places.items():
+            for name, host in plan.hosts_by_client.items():
                 target = faults.targets.get(name) or Target(inventory, inventory.host(host), name)
                 client = Client(name, target, shared, history, logs)
                 running.append(client)

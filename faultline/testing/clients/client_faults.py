@@ -21,7 +21,7 @@ MAX_PAUSE_SECONDS = 24 * 60 * 60
 class ClientFaults:
     """Gives each client in a block a process name that faults can target, such as "client-1".
 
-    ``places`` maps clients to hosts. Call `close` to release the names.
+    Call `close` to release the names.
     """
 
     #: The data directory and process name of every client, including those of other blocks.
@@ -29,10 +29,12 @@ class ClientFaults:
     _names_lock: ClassVar[threading.Lock] = threading.Lock()
 
     def __init__(
-        self, cluster: CoreCluster, inventory: Inventory, places: Mapping[str, str]
+        self, cluster: CoreCluster, inventory: Inventory, hosts_by_client: Mapping[str, str]
     ) -> None:
         self._cluster = cluster
-        self.targets = {name: self._reserve(inventory, host) for name, host in places.items()}
+        self.targets = {
+            name: self._reserve(inventory, host) for name, host in hosts_by_client.items()
+        }
         #: The longest pause that a client has requested, in seconds.
         self.longest_pause = 0.0
         self._requested_pause_ids: set[str] = set()

@@ -113,7 +113,7 @@ def test_the_splits_of_a_lost_host_are_adopted_only_after_read_repair(
         for node in stepped.nodes[:2]
     }
     assert "h1 driver adopted splits from h3" in replica_drift.repair_texts(
-        replica_drift.repairs(outcomes)
+        replica_drift.host_repairs(outcomes)
     )
     assert stepped.counts_of("job", ["h1", "h2"]) == [expected] * 2
 

@@ -18,7 +18,7 @@ from faultline.cluster.observe.timeline import (
 )
 from faultline.cluster.observe.timeline.timeline_chart import Timeline
 from faultline.cluster.runs import events
-from faultline.cluster.runs.per_second import rows_since, seconds
+from faultline.cluster.runs.per_second import per_second_table, rows_since
 from faultline.cluster.runs.run_folders import Run
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.cluster.observe.test_timeline_close_up import saved, stale_read
@@ -38,7 +38,7 @@ def stream(tmp_path_factory: pytest.TempPathFactory) -> Timeline:
     happened += [event for host, found in rows.items() for event in events.of_rows(host, found)]
     happened.sort(key=lambda event: event["at"])
     (path / "events.jsonl").write_text("".join(f"{json.dumps(one)}\n" for one in happened))
-    (path / "samples.csv").write_text(csv_text(seconds(rows)))
+    (path / "samples.csv").write_text(csv_text(per_second_table(rows)))
     facts = {"name": "tweets", "kind": "stream", "cluster": "lab", "inputs": 15177}
     times = {"start": streams.START, "end": end, "hosts": dict.fromkeys(rows, "")}
     return timeline_chart.read_timeline(Run(path, facts | times))

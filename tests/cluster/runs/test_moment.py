@@ -10,7 +10,7 @@ import pytest
 from faultline.cluster.runs.log_lines import split_time
 from faultline.cluster.runs.record_history import keep_history
 from faultline.cluster.runs.run_folders import Run
-from faultline.cluster.runs.violation_context import last_lines, moment
+from faultline.cluster.runs.violation_context import describe_violation, last_lines
 from faultline.history.checker import judge
 from faultline.history.operation import OK, Operation
 from provision.agent.programs.capture import stamped
@@ -53,7 +53,9 @@ def listed(tmp_path: Path):
 
     def save(history, logs, faults=()) -> list[str]:
         verdict = judge(history, faults=faults)
-        return moment(Run.load(keep_history(load(str(path)), "test", history, verdict, logs)))
+        return describe_violation(
+            Run.load(keep_history(load(str(path)), "test", history, verdict, logs))
+        )
 
     return save
 

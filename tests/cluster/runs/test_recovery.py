@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from faultline.cluster.runs.events import Event, event
-from faultline.cluster.runs.stream_recovery import line, recoveries
+from faultline.cluster.runs.stream_recovery import format_recovery, recoveries
 
 
 def table(*p99: float | None, oldest: dict[int, float] | None = None) -> list[dict[str, Any]]:
@@ -30,7 +30,7 @@ def test_the_recovery_time_includes_the_wait_for_a_takeover_after_a_worker_is_ki
     (found,) = recoveries(rows, [killed], 100.0)
     assert (found["before_ms"], found["peak_ms"]) == (10, 3000)
     assert round(found["seconds"], 1) == 2.8  # from the kill to the last slow row, at 6 s
-    assert line(found) == (
+    assert format_recovery(found) == (
         "h2 worker-1 killed: latency rose from 10 ms to 3,000 ms, recovered after 2.8 s"
     )
 
@@ -39,20 +39,20 @@ def test_the_recovery_time_is_zero_if_a_fault_barely_affects_latency() -> None:
     rows = table(10, 12, 14, 17, 10, 10)
     (found,) = recoveries(rows, [fault("h1", "kill-worker", "worker-1 killed", 3.0)], 0.0)
     assert found["seconds"] == 0.0
-    assert line(found) == "h1 worker-1 killed: latency stayed normal (peak 17 ms)"
+    assert format_recovery(found) == "h1 worker-1 killed: latency stayed normal (peak 17 ms)"
 
 
 def test_a_fault_is_not_blamed_for_a_much_later_latency_spike() -> None:
     rows = table(14, 14, 14, 14, 14, 14, 309, 14, 14, 14)
     (found,) = recoveries(rows, [fault("h1", "kill-worker", "worker-1 killed", 3.0)], 0.0)
-    assert line(found) == "h1 worker-1 killed: latency stayed normal (peak 14 ms)"
+    assert format_recovery(found) == "h1 worker-1 killed: latency stayed normal (peak 14 ms)"
 
 
 def test_an_immediate_recovery_is_reported_without_an_exact_time() -> None:
     """Latency is recorded once per second, so the report only says "within a second"."""
     rows = table(10, 10, 500, 500, 10, 10, 10)
     (found,) = recoveries(rows, [fault("h1", "slow-worker", "worker-0 limited", 2.0, 4.0)], 0.0)
-    assert line(found).endswith("from 10 ms to 500 ms, recovered within a second")
+    assert format_recovery(found).endswith("from 10 ms to 500 ms, recovered within a second")
 
 
 def test_recovery_is_measured_from_the_end_of_a_fault_until_the_next_fault_starts() -> None:
@@ -68,7 +68,7 @@ def test_recovery_is_measured_from_the_end_of_a_fault_until_the_next_fault_start
     assert cut["text"] == "h1 no packets from h3, h3 no packets from h1"
     assert (cut["at"], cut["until"], cut["peak_ms"], cut["seconds"]) == (2.0, 6.0, 800, 1.0)
     assert slow["seconds"] is None
-    assert line(slow).endswith("no recovery observed")
+    assert format_recovery(slow).endswith("no recovery observed")
 
 
 def test_a_fault_is_ignored_if_it_precedes_the_first_measurement() -> None:

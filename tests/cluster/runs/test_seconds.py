@@ -8,7 +8,13 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.runs.per_second import inputs_left, merged, percentile, rows_since, seconds
+from faultline.cluster.runs.per_second import (
+    inputs_left,
+    merge_histograms,
+    per_second_table,
+    percentile,
+    rows_since,
+)
 from tests.cluster.runs.streams import RANGE, bucket
 
 
@@ -18,7 +24,7 @@ def row(at: float, committed: int, **more: Any) -> dict[str, Any]:
 
 
 def column(name: str, *hosts: list[dict[str, Any]], start: float = 1000.0) -> list[float | None]:
-    table = seconds({f"h{n}": rows_since(rows, start) for n, rows in enumerate(hosts, 1)})
+    table = per_second_table({f"h{n}": rows_since(rows, start) for n, rows in enumerate(hosts, 1)})
     return [line[name] for line in table]
 
 
@@ -57,7 +63,7 @@ def test_missing_measurements_are_tolerated() -> None:
     assert column("redis_h1", rows, []) == [5, None, 3]
     assert column("p99_ms", rows) == [None] * 3
     assert column("workers", [{"at": 1001.0}]) == [0]
-    assert seconds({"h1": rows_since([], 1000.0)}) == []
+    assert per_second_table({"h1": rows_since([], 1000.0)}) == []
 
 
 def test_the_worker_count_does_not_drop_before_a_worker_dies() -> None:
@@ -106,7 +112,7 @@ def test_percentiles_of_merged_histograms_match_hdrhistogram() -> None:
         parts.append(Counter(map(bucket, values)))
         for value in values:
             RANGE.record_value(value)
-    whole = merged(parts)
+    whole = merge_histograms(parts)
     assert sum(whole.values()) == RANGE.get_total_count()
     for share in (1, 50, 90, 99, 99.9, 100):
         expected = RANGE.get_lowest_equivalent_value(RANGE.get_value_at_percentile(share))

@@ -25,15 +25,15 @@ def replica(applied, retracted=()):
 
 
 def texts(rows):
-    return {name: split_rows.text(row) for name, row in rows["replicas"].items()}
+    return {name: split_rows.draw_row(row) for name, row in rows["replicas"].items()}
 
 
 def test_holes_retractions_and_uncounted_splits_all_look_different():
     replicas = {"a": replica([1, 2, 3, 5], retracted=[2]), "b": replica([1, 2, 4])}
     rows = SplitRows().of("job", {"h1": 6}, replicas)
     assert texts(rows) == {"a": "#x#_#.", "b": "#!_#_."}
-    assert split_rows.text(rows["union"]) == "#x###."
-    assert split_rows.key(rows["replicas"].values(), 1).count("  ") == 5
+    assert split_rows.draw_row(rows["union"]) == "#x###."
+    assert split_rows.legend(rows["replicas"].values(), 1).count("  ") == 5
 
 
 @pytest.mark.parametrize(("encoding", "text"), [("utf-8", "▇▁"), ("latin-1", "#_")])

@@ -308,7 +308,7 @@ class _Runner:
 
     def _summarize_and_record(self, spec: JobSpec, progress: Progress) -> None:
         """Show the statistics of a finished phase, and record it as a run."""
-        measurements = host_measurements.ask(self.cluster, spec.name, spec.created)
+        measurements = host_measurements.fetch_run_data(self.cluster, spec.name, spec.created)
         workers = worker_statistics.of_run(measurements)
         worker_table = worker_statistics.lines(workers, self.listener.out)
         for line in worker_table + summary_lines(spec, progress):

@@ -123,7 +123,7 @@ def verify(cluster: JobHosts, spec: JobSpec, report: Callable[[str], None]) -> A
     """Verify a map-reduce job by rerunning it in a single process and comparing the output.
 
     The result has the keys "verdict", "output", "parts", "differences" and "reason", as described
-    in counts/verify.py. ``report`` is called with progress messages.
+    in counts/verify_report.py. ``report`` is called with progress messages.
     """
     tasks = spec.tasks
     assert tasks  # noqa: S101 - narrows the type

@@ -20,7 +20,7 @@ PUBLISHING_SECONDS = 1.0
 SHOWN_DEAD = 5
 
 
-class Figures(TypedDict, total=False):
+class JobStatistics(TypedDict, total=False):
     """A job's statistics, summed over all hosts."""
 
     #: The number of seconds until the last replica had published the results. With `engine`, the
@@ -64,7 +64,7 @@ class _Timing(NamedTuple):
     ended: float
 
 
-def figures(spec: JobSpec, progress: Progress) -> Figures:
+def figures(spec: JobSpec, progress: Progress) -> JobStatistics:
     """Compute a job's statistics from the outcomes of the hosts that have finished it."""
     outcomes = progress.outcomes
     timings = [_timing(spec, completion) for completion in _first_completions(outcomes)]
@@ -72,7 +72,7 @@ def figures(spec: JobSpec, progress: Progress) -> Figures:
     began = min((timing.began for timing in timings), default=ended)
     revision = max((outcome["revision"] for outcome in outcomes.values()), default=0)
 
-    totals: Figures = {
+    totals: JobStatistics = {
         "seconds": ended - began,
         "counted": min((timing.counted - timing.began for timing in timings), default=0.0),
         "revised": bool(revision),
@@ -144,7 +144,7 @@ def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
     return lines + dead_lines(progress)
 
 
-def _headline_and_timing(spec: JobSpec, progress: Progress, totals: Figures) -> list[str]:
+def _headline_and_timing(spec: JobSpec, progress: Progress, totals: JobStatistics) -> list[str]:
     """Say how a job ended, how large it was, and how long it took."""
     is_complete = not progress.dead and not progress.uncounted("shed")
     state = final_state(is_complete, progress.uncounted("unsent"))
@@ -170,7 +170,7 @@ def _time_and_rate(size: int, seconds: float) -> str:
     return f"{format_duration(seconds)} ({format_size(rate)}/s)"
 
 
-def _result_notes(progress: Progress, totals: Figures) -> list[str]:
+def _result_notes(progress: Progress, totals: JobStatistics) -> list[str]:
     """Point out a result that is not saved yet, was republished, or is only partly published."""
     notes = []
     outcomes = progress.outcomes.values()

@@ -26,7 +26,13 @@ from typing import Any
 from faultline.cluster.jobs.progress import job_progress, job_results
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.runs.host_measurements import RunData
-from faultline.cluster.runs.per_second import PARTS, Row, csv_text, merged, seconds
+from faultline.cluster.runs.per_second import (
+    PARTS,
+    Row,
+    csv_text,
+    merge_histograms,
+    per_second_table,
+)
 from faultline.cluster.runs.run_folders import SHED, VERDICT, Run, RunError, RunFolders
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline_common.files.redaction import without_secrets
@@ -100,7 +106,7 @@ def _record(
     if recorded and _should_keep(recorded, figures, is_revision=start is not None):
         return recorded.path
 
-    data = recorded_data or host_measurements.ask(cluster, spec.name, began)
+    data = recorded_data or host_measurements.fetch_run_data(cluster, spec.name, began)
     end = max(data.end, began + float(figures.get("seconds", 0)))
 
     is_size_known = _is_size_known_despite_absences(spec, figures)
@@ -185,7 +191,7 @@ def _data_files(cluster: JobHosts, spec: JobSpec, data: RunData, end: float) -> 
     """Return the contents of the files that accompany run.json, by name."""
     files = {
         "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in data.events(end)),
-        "samples.csv": csv_text(seconds(data.rows)),
+        "samples.csv": csv_text(per_second_table(data.rows)),
         "latency.json": json.dumps(latencies(data.rows)),
     }
     if spec.stream and spec.stream.policy == "shed":
@@ -210,7 +216,7 @@ def latencies(rows: Mapping[str, Sequence[Row]]) -> dict[str, Counter[str]]:
     """Merge the hosts' measurements into one latency histogram per stage, and one for the total."""
     measurements = [row.get("latency", {}) for host_rows in rows.values() for row in host_rows]
     return {
-        stage: merged(by_stage.get(stage, {}) for by_stage in measurements)
+        stage: merge_histograms(by_stage.get(stage, {}) for by_stage in measurements)
         for stage in ("total", *PARTS)
     }
 

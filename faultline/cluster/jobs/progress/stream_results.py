@@ -36,9 +36,9 @@ from faultline.cluster.runs.per_second import (
     PERCENTILES,
     Histogram,
     Row,
-    merged,
+    merge_histograms,
+    per_second_table,
     percentile,
-    seconds,
 )
 from faultline.cluster.wc_client.job_hosts import Answer, JobHosts
 from faultline_common.reporting.formats import format_duration, format_list, format_size, printable
@@ -225,7 +225,9 @@ def _repair_reminder(progress: Progress) -> str:
 
 def _latency_percentiles(samples: Iterable[Sample]) -> dict[str, float | None]:
     histograms = [sample.get("latency", {}).get("total", {}) for sample in samples]
-    combined = merged(cast(list[Histogram], histograms))  # JSON has turned the keys into strings
+    combined = merge_histograms(
+        cast(list[Histogram], histograms)
+    )  # JSON has turned the keys into strings
     return {name: percentile(combined, percent) for name, percent in PERCENTILES.items()}
 
 
@@ -382,7 +384,7 @@ def figures(spec: JobSpec, progress: Progress, recorded: RunData) -> StreamFigur
         "latency": _latency_figures(rows),
         "stats": {key: progress.stats[key] for key in STREAM_STATS},
         "losses": total_losses(progress.outcomes.values()),
-        "recoveries": stream_recovery.recoveries(seconds(rows), events, recorded.start),
+        "recoveries": stream_recovery.recoveries(per_second_table(rows), events, recorded.start),
         "missing": dict(recorded.missing),
     }
 
@@ -451,7 +453,7 @@ def lines(name: str, result: StreamFigures, progress: Progress) -> list[str]:
 
     summary += incident_lines(progress, result["stats"], result["losses"])
     summary += dead_lines(progress)
-    summary += [stream_recovery.line(recovery) for recovery in result["recoveries"]]
+    summary += [stream_recovery.format_recovery(recovery) for recovery in result["recoveries"]]
     return summary
 
 

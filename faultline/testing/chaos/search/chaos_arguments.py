@@ -175,7 +175,7 @@ def availability_arguments(availability: object, clients: ClientPlan) -> Options
         if not isinstance(arguments.get("clients"), str | None):
             arguments["clients"] = sorted(arguments["clients"])  # a list can be saved as JSON
         # Checking an empty history reveals bad arguments before any run has started.
-        judge_availability([], Circumstances(clients=list(clients.places)), **arguments)
+        judge_availability([], Circumstances(clients=list(clients.hosts_by_client)), **arguments)
     except (TypeError, ValueError) as error:
         raise UsageError(f"Cannot use availability={availability!r}. {error}") from None
     return arguments

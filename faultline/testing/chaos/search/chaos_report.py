@@ -13,7 +13,7 @@ from types import ModuleType
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.runs.run_folders import Run, RunFolders
-from faultline.cluster.runs.violation_context import last_lines, losses, moment
+from faultline.cluster.runs.violation_context import data_loss_rows, describe_violation, last_lines
 from faultline.history.verdict import INVALID, Verdict
 from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.run_series import SavedRun
@@ -51,7 +51,7 @@ def explain_failure(
     saved = RunFolders(run.path.parent).find(run.path.name)
     lines = [str(run.smallest.verdict), ""]
     lines += [*textwrap.wrap(_story(run), WIDTH), ""]
-    lines += moment(saved) or _end_of_logs(saved)
+    lines += describe_violation(saved) or _end_of_logs(saved)
     original = run.path.absolute() / ORIGINAL
     if original.exists():
         lines.append(f"The run before shrinking is in {original}")
@@ -88,7 +88,7 @@ def _reliability(replays: Sequence[str]) -> str:
 
 
 def _end_of_logs(run: Run) -> list[str]:
-    lines = last_lines(run.path.glob("*.log"), run.facts["start"], losses(run))
+    lines = last_lines(run.path.glob("*.log"), run.facts["start"], data_loss_rows(run))
     return [
         "The end of the logs:",
         *lines,

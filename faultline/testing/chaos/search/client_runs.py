@@ -133,7 +133,7 @@ class ClientLoad:
         self._plan = workload.clients
         self._scenario = scenario
         self._show = show
-        self._clients = Clients(self._cluster, self._plan.places, self._plan.no_answer)
+        self._clients = Clients(self._cluster, self._plan.hosts_by_client, self._plan.no_answer)
         self._client_block = ExitStack()
         self._processes: Sequence[Client] = ()
         self._leaders: Leaders | None = None
@@ -163,10 +163,10 @@ class ClientLoad:
     def _set_up(self, setup: Setup) -> None:
         """Run the user's setup as a client on the first host. Raises Error if it hangs."""
         __tracebackhide__ = True
-        first_host = next(iter(self._plan.places.values()))
+        first_host = next(iter(self._plan.hosts_by_client.values()))
         function = partial(_call_setup, setup)
-        plan = replace(self._plan, function=function, places={"setup": first_host})
-        history = Clients(self._cluster, plan.places, plan.no_answer)
+        plan = replace(self._plan, function=function, hosts_by_client={"setup": first_host})
+        history = Clients(self._cluster, plan.hosts_by_client, plan.no_answer)
         with run_clients(
             self._cluster, self._inventory, plan, history, self._log_folder
         ) as started:
@@ -243,7 +243,7 @@ class ClientLoad:
         had_a_chance_to_recover = not (self._error or aftermath.heal_error)
         circumstances = replace(
             circumstances,
-            clients=sorted(self._plan.places),
+            clients=sorted(self._plan.hosts_by_client),
             gaps=[*self._gaps, *circumstances.gaps],
             allow=self._plan.allow,
             patience=self._workload.timeout / 2 if had_a_chance_to_recover else 0,

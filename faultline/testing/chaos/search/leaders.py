@@ -163,11 +163,11 @@ def watching(
         plan = replace(
             clients,
             function=partial(_report_leaders, find, Path(answers.name)),
-            places={f"{host} (finding the leader)": host for host in hosts},
+            hosts_by_client={f"{host} (finding the leader)": host for host in hosts},
             rate=1 / POLL_SECONDS,
             observers=True,
         )
-        history = Clients(cluster, plan.places, plan.no_answer)
+        history = Clients(cluster, plan.hosts_by_client, plan.no_answer)
         with run_clients(cluster, inventory, plan, history, Path(folder)) as processes:
 
             def check() -> None:
