@@ -8,7 +8,7 @@ from faultline import results
 from faultline.all_commands import GROUPS
 from faultline.cluster.commands.command import Command
 from faultline.cluster.commands.option_types import flag, kind_of
-from faultline.cluster.dispatch.command_line import INVENTORY, JSON
+from faultline.cluster.dispatch.command_line import INVENTORY_HELP, JSON_HELP
 from faultline.cluster.dispatch.core_cluster import commands_of
 from faultline_common.reporting.formats import format_list
 
@@ -25,8 +25,8 @@ def list_commands() -> Iterator[str]:
 
 
 def describe_common_options() -> Iterator[str]:
-    inventory = markup.definition("`--inventory PATH`", INVENTORY)
-    json = markup.definition("`--json`", JSON)
+    inventory = markup.definition("`--inventory PATH`", INVENTORY_HELP)
+    json = markup.definition("`--json`", JSON_HELP)
     yield markup.join_items([inventory, json])
 
 

@@ -274,7 +274,7 @@ def validate_command(words: list[str]) -> list[str]:
         raise UsageError(f"The dashboard can only run these commands: {names}.")
 
     command, raw_options = parse(words, CoreCluster.commands())
-    options = command.checked(raw_options)  # rejects --inventory and --json
+    options = command.validate_options(raw_options)  # rejects --inventory and --json
 
     arguments = [command.name]
     for name, value in options.items():

@@ -140,7 +140,7 @@ class Command:
         limit = self.parameters.get("limit")
         return limit is not None and kind_of(limit).name == "HOSTS"
 
-    def checked(self, options: Options) -> Options:
+    def validate_options(self, options: Options) -> Options:
         """Normalize the options and drop unset ones. Raises UsageError for invalid options."""
         if unknown_names := options.keys() - self.parameters.keys():
             choices = ", ".join(self.parameters)
@@ -164,7 +164,7 @@ class Command:
             return False
 
     def run(self, inventory: str | None, options: Options, listener: Listener) -> AnyResult:
-        """Run the command in this process. Validate the options with `checked()` first."""
+        """Run the command in this process. Validate the options with `validate_options()` first."""
         context = Commands(inventory, listener)
         run_body = partial(self.body, context, **options, **self.preset)
 

@@ -26,11 +26,11 @@ from faultline_common.reporting.printer import AnyResult, Printer
 from faultline_common.reporting.result import Listener
 
 #: The help for --inventory and --json, which commands do not have to declare.
-INVENTORY = (
+INVENTORY_HELP = (
     "Inventory file. Defaults to $FAULTLINE_INVENTORY, then ./inventory.toml, then the inventory"
     " bundled with faultline."
 )
-JSON = "Print the result as JSON. Messages go to stderr."
+JSON_HELP = "Print the result as JSON. Messages go to stderr."
 
 
 class CommandTask(Task[Callable[..., None]]):
@@ -70,8 +70,8 @@ def _help_by_option(command: Command) -> dict[str, str]:
     """Return the help for each of a command's options, including --inventory and --json."""
     texts = {name: help_of(option) for name, option in command.parameters.items()}
     if not command.no_cluster:
-        texts["inventory"] = INVENTORY
-    texts["json"] = JSON
+        texts["inventory"] = INVENTORY_HELP
+    texts["json"] = JSON_HELP
     return {name: with_program_name(text) for name, text in texts.items()}
 
 
@@ -101,7 +101,7 @@ def _run_and_print(command: Command, parsed_options: Options) -> None:
         inventory = expanduser(inventory)
 
     def operation(listener: Listener) -> AnyResult:
-        return command.run(inventory, command.checked(options), listener)
+        return command.run(inventory, command.validate_options(options), listener)
 
     if exit_code := printer.run(operation):
         raise Exit(code=exit_code)

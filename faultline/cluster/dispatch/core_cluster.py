@@ -75,7 +75,7 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         inventory = os.path.expanduser(inventory_option) if inventory_option else self._path
 
         try:
-            reply = self._execute(command, inventory, command.checked(options), timeout)
+            reply = self._execute(command, inventory, command.validate_options(options), timeout)
         except CommandError as error:
             reply = Reply.of_error(error)
             codes = ()  # always raise, because the command was killed or never started

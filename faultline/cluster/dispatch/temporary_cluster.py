@@ -39,7 +39,7 @@ def write_inventory(path: Path, name: str, tables: Mapping[str, object], hosts: 
     path.write_text(toml.dumps(document), "utf-8")
 
 
-def enter_place_of_hosts() -> None:
+def enter_host_namespaces() -> None:
     """Enter the private namespaces used for rootless clusters, if they are needed and available.
 
     Raises UsageError if this machine does not support local hosts.
@@ -69,7 +69,7 @@ def temporary_cluster(name: str, **tables: Mapping[str, object]) -> Iterator[Tem
 
     Raises UsageError if the name is invalid or taken, or Error if provisioning fails.
     """
-    enter_place_of_hosts()
+    enter_host_namespaces()
     handle_hangup()  # the hosts would survive a logout
 
     folder = Path(tempfile.mkdtemp(prefix="faultline-", dir="/var/tmp"))

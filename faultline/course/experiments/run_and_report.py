@@ -12,7 +12,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any, TypedDict
 
-from faultline.cluster.dispatch.temporary_cluster import enter_place_of_hosts
+from faultline.cluster.dispatch.temporary_cluster import enter_host_namespaces
 from faultline.course.experiments import report_pages
 from faultline.course.experiments.background_load import open_proc
 from faultline.course.experiments.conclusions import answer
@@ -239,7 +239,7 @@ def _prepare_process() -> None:
     """Prepare this process for running a temporary cluster, and for measuring other programs."""
     if is_linux():
         open_proc()  # before the namespaces hide it
-    enter_place_of_hosts()
+    enter_host_namespaces()
     handle_hangup()  # the hosts would survive a logout
 
 

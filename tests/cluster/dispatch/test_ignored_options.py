@@ -129,7 +129,7 @@ def test_a_harmless_option_causes_a_warning_if_it_is_ignored(
     monkeypatch.setattr(f"faultline.{operation}", lambda *_, **__: Result({}))
     monkeypatch.delenv(result_copies.VARIABLE)  # the stub's result does not match any type
     command, options = parse(line.split(), COMMANDS)
-    command.run(None, command.checked(options), listener := Listener())
+    command.run(None, command.validate_options(options), listener := Listener())
     assert [warning.split()[1] for warning in listener.warnings] == ignored.split()
 
 

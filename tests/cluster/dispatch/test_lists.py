@@ -28,7 +28,7 @@ from tests.netns import unique_name
 def test_option_values_are_converted_to_strings_numbers_and_lists(
     command: str, option: str, value: Any, plain: Any
 ) -> None:
-    assert COMMANDS[command].checked({option: value}) == {option: plain}
+    assert COMMANDS[command].validate_options({option: value}) == {option: plain}
 
 
 @pytest.mark.parametrize(

@@ -59,7 +59,7 @@ class SearchOptions:
         pairs = None
         if not isinstance(options.get("schedule"), str | os.PathLike | None):
             pairs = options.pop("schedule")
-        options = command.checked(options)
+        options = command.validate_options(options)
         _reject_conflicts(options, is_listed=pairs is not None)
 
         chaos = _parse_with_any_seed(options)

@@ -97,7 +97,7 @@ def test_a_host_is_isolated_if_it_is_alone_in_its_group(inventory: Inventory) ->
     "link", ["h1:h2", "h2,h1", "h1|h2", ("h1", "h2"), [("h1", "h2")], ["h1:h2", "h2:h1"]]
 )
 def test_between_cuts_one_link_in_both_directions(inventory: Inventory, link: Any) -> None:
-    options = faultline.Cluster.commands()["partition"].checked({"between": link})
+    options = faultline.Cluster.commands()["partition"].validate_options({"between": link})
     found, *_ = parse_partition(inventory, PartitionOptions(**options))
     assert found.cuts == {("h1", "h2"), ("h2", "h1")}
 
