@@ -58,6 +58,7 @@ def check_limits(injection: TimedInjection, deadline: Deadline) -> None:
     suggested_limits = []
     for target, measurement in injection.for_each(measure_and_check, injection.active).items():
         limit = measurement["limit"]
+        # An unlimited target only gets here if the deadline had passed. See `measure_and_check`.
         if limit is None or _why_not_limited(target, measurement):
             injection.say(
                 f"{target.label}: effect unknown (the limit expired during the measurement)"

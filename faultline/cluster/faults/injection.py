@@ -128,7 +128,9 @@ class Injection(FaultReport[S]):
         def send_to(target: Target) -> object:
             return self.hosts.call(target.host, requests[target])
 
-        self.sent_fault_ids += [request.id for request in requests.values() if request.seconds]
+        # A one-shot fault has no duration, so it leaves nothing to heal after Ctrl-C.
+        timed_requests = [request for request in requests.values() if request.seconds]
+        self.sent_fault_ids += [request.id for request in timed_requests]
         return self.for_each(send_to, requests)
 
     def for_each(self, work: Callable[[Target], T], targets: Collection[Target]) -> dict[Target, T]:

@@ -205,7 +205,8 @@ def _kept_disk_full(fault: PastFault, at: float) -> bool:
         return False
 
     start: float = fault["began"] - FULL_DISK_MARGIN_SECONDS
-    end: float = (fault["ended"] or math.inf) + FULL_DISK_MARGIN_SECONDS
+    healed_at: float = fault["ended"] or math.inf  # an active fault has no end time
+    end = healed_at + FULL_DISK_MARGIN_SECONDS
     return start <= at <= end
 
 

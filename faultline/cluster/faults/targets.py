@@ -134,7 +134,7 @@ def _candidates(call: FaultCall, program: str, *, with_extra: bool) -> list[Targ
     # These refer to the word count's processes, even if a user's program has the same name.
     needs_word_count = program in ("redis", "worker") or call.worker is not None
     if needs_word_count and not inventory.has_word_count:
-        require_counting(inventory)
+        require_counting(inventory)  # raises a UsageError that says why there is no word count
 
     if program == HOST:
         hosts = named_hosts(inventory, "--host", call.host)

@@ -73,6 +73,7 @@ class JobHosts(Hosts):
         if isinstance(request, Request):
             return super().call(host, request, **options)
 
+        # An older host may not understand the request, so fall back to the forms that it may know.
         for version in old_hosts.versions_of(request):
             result = self._run(host, version)
             if result.exit_code != UNKNOWN_COMMAND:

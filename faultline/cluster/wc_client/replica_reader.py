@@ -90,7 +90,7 @@ class ReplicaReader(JobHosts):
         """Return the first host if it is healthy, and otherwise the best of all the hosts."""
         first, *others = self.inventory.redis_hosts
         states = self._read_states([first])
-        if states and _reaches_majority(states[first.name]):
+        if first.name in states and _reaches_majority(states[first.name]):
             return first
 
         states |= self._read_states(others)

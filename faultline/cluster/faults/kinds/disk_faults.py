@@ -154,7 +154,7 @@ class _PowerCutInjection(TimedInjection):
         for target, losses in losses_by_target.items():
             self._report_losses(target.host.name, losses)
 
-        if self.stays_off:
+        if self.stays_off:  # a host whose cut failed must not be left frozen until the deadline
             failed_targets = [target for target in self.active if target not in losses_by_target]
             self._restore_power(failed_targets)
         else:

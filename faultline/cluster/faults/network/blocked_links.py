@@ -20,7 +20,9 @@ def warn_about_closed_ports(spec: PartitionSpec, report: FaultReport[PartitionRe
     """Name the ports that are already blocked, so that this is not mistaken for our effect."""
     matrix = reachability.measure(report.hosts, CONNECT_TIMEOUT, spec.ports)
     for host_name, row in matrix.rows.items():
-        unreachable = [destination for destination, reason in row.items() if reason]
+        unreachable = [
+            destination for destination, outcome in row.items() if outcome != reachability.REACHABLE
+        ]
         if unreachable:
             report.warn(
                 f"{host_name}: Cannot reach {', '.join(unreachable)} even without this partition,"

@@ -56,6 +56,7 @@ class PartitionOptions(NamedTuple):
             "--ring": self.ring,
             "--random": self.random,
         }
+        # An empty value counts as used, so that it can be reported as an error.
         return {option: value for option, value in values.items() if value not in (None, False)}
 
 
@@ -108,9 +109,8 @@ def _require_support(inventory: Inventory, options: PartitionOptions) -> None:
     """Raise UsageError if the cluster cannot apply this type of partition."""
     has_packet_options = options.reset or options.degrades or options.port is not None
     only_links = bool(options.links)
-    if reason := stalls.refusal(
-        inventory, packet_options=has_packet_options, only_links=only_links
-    ):
+    reason = stalls.refusal(inventory, packet_options=has_packet_options, only_links=only_links)
+    if reason:
         raise UsageError(reason)
 
     # --links works even if the cluster has only one host.
@@ -139,8 +139,8 @@ def _validate_topology_options(options: PartitionOptions) -> None:
 def _parse_named_hosts(inventory: Inventory, options: PartitionOptions) -> ParsedPartition:
     """Parse a partition whose option lists hosts, pairs of hosts or groups of hosts."""
     host_names = [host.name for host in inventory.hosts]
-    default = ("--isolate", host_names[-1])
-    option, value = next(iter(options.topologies.items()), default)
+    topologies = options.topologies or {"--isolate": host_names[-1]}
+    [(option, value)] = topologies.items()  # using more than one has already been rejected
 
     separator = "|" if options.groups else ","
     items = listed(value, separator)

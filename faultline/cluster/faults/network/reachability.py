@@ -164,6 +164,8 @@ def of_probe(
 
 def _outcome(error_name: str, *, expects_redis: bool) -> str:
     """Return REACHABLE, or explain the error with which a connection attempt ended."""
+    if not error_name:
+        return REACHABLE
     if error_name == "ECONNREFUSED":  # the host answered, but nothing listens on the port
         return REDIS_DOWN if expects_redis else REACHABLE
     if error_name == "ETIMEDOUT":
