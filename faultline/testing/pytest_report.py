@@ -84,7 +84,7 @@ class PytestReport:
         # Users match the first three words in warning filters, so they must not change.
         return {
             "A program ended unexpectedly:": exit_lines(events["exits"], format_time),
-            "A fault ended early:": past_faults.lines(vanished_faults, format_time),
+            "A fault ended early:": past_faults.fault_lines(vanished_faults, format_time),
         }
 
     def sections(self) -> Iterator[Section]:
@@ -152,7 +152,7 @@ class PytestReport:
         faults = [fault for fault in events["faults"] if _lasted_until(fault["ended"], last_reset)]
 
         format_time = _relative_to(time_zero)
-        lines = past_faults.lines(faults, format_time)
+        lines = past_faults.fault_lines(faults, format_time)
         lines += exit_lines(events["exits"], format_time)
         lines += exit_lines(events["exits_while_full"], format_time, WHILE_FULL)
         lines += [f"could not query {host}: {error}" for host, error in events["errors"].items()]

@@ -205,7 +205,7 @@ class FaultCommands(Commands):
 
         Example: fab resume --host h2
         """
-        from faultline.cluster.faults.injection import end
+        from faultline.cluster.faults.end_early import end
         from faultline.cluster.faults.kinds.pause import PAUSE
 
         return end(FaultCall(self._open(), self._listener, **options), PAUSE)
@@ -238,7 +238,7 @@ class FaultCommands(Commands):
 
         Example: fab restore --process node
         """
-        from faultline.cluster.faults.injection import end
+        from faultline.cluster.faults.end_early import end
         from faultline.cluster.faults.kinds.slow import SLOW
 
         return end(FaultCall(self._open(), self._listener, **options), SLOW)
@@ -262,7 +262,7 @@ class FaultCommands(Commands):
 
         Example: fab start --host h2
         """
-        from faultline.cluster.faults.injection import end
+        from faultline.cluster.faults.end_early import end
         from faultline.cluster.faults.kinds.kill import lasting_kill
         from faultline.cluster.faults.kinds.stop import STOP
 
@@ -379,7 +379,7 @@ class FaultCommands(Commands):
 
         Example: fab power-on --host h2
         """
-        from faultline.cluster.faults.injection import end
+        from faultline.cluster.faults.end_early import end
         from faultline.cluster.faults.kinds.disk_faults import POWER_CUT
 
         return end(FaultCall(self._open(), self._listener, host), POWER_CUT)

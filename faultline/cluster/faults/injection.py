@@ -6,7 +6,6 @@ import secrets
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, TypeVar
 
-from faultline.cluster.faults.end_early import end
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline.cluster.faults.fault_report import FaultReport
 from faultline.cluster.faults.fault_results import KillResult, Lasting, Seeded, StartedFault
@@ -17,19 +16,6 @@ from faultline_common.reporting.result import Result
 from provision.agent.faults.engine import StartFault
 from provision.connect.hosts import Hosts, split_results
 from provision.inventory.schema import Host
-
-__all__ = [
-    "FaultReport",
-    "Injection",
-    "TimedInjection",
-    "end",
-    "heal_hint",
-    "inject_once",
-    "inject_timed",
-    "job_may_be_running",
-    "new_tag",
-    "result_entry",
-]
 
 S = TypeVar("S", bound=Seeded)
 T = TypeVar("T")

@@ -115,7 +115,7 @@ def _merge_records(records: Iterable[_HostRecords], errors: dict[str, str]) -> F
 def _describe(answer: Faults, seconds: float) -> list[str]:
     """Return the lines that `fab faults` prints."""
     if answer["faults"]:
-        output = lines(answer["faults"], _time_of_day)
+        output = fault_lines(answer["faults"], _time_of_day)
     elif answer["errors"]:
         output = [f"No faults in the last {seconds:g} s on the reachable hosts."]
     else:
@@ -231,7 +231,7 @@ def exit_lines(
     ]
 
 
-def lines(faults: Iterable[PastFault], clock: Clock) -> list[str]:
+def fault_lines(faults: Iterable[PastFault], clock: Clock) -> list[str]:
     """Format one line per fault."""
     return [_fault_line(fault, clock) for fault in faults]
 

@@ -303,7 +303,7 @@ def _decode_snapshot(inventory: Inventory, host: Host, raw: RawSnapshot) -> Snap
         **raw,
         "processes": [cast(ProcessFacts, asdict(process)) for process in processes],
         "faults": [cast(FaultFacts, {**fault, "host": host.name}) for fault in raw["faults"]],
-        "reaches": reachability.of_probe(inventory, raw["reaches"], faults=raw["faults"]),
+        "reaches": reachability.row_from_probe(inventory, raw["reaches"], faults=raw["faults"]),
         "state": old_hosts.upgrade("state", dict(raw["state"])),
     }
 

@@ -3,8 +3,8 @@
 import time
 from collections.abc import Iterator
 
+from faultline.cluster.faults.fault_report import FaultReport
 from faultline.cluster.faults.fault_results import HealResult
-from faultline.cluster.faults.injection import FaultReport
 from faultline.cluster.jobs.progress.job_state import (
     JobState,
     ask,

@@ -79,7 +79,7 @@ def measure_row(
     # Only the host's active faults can tell a closed port from `partition --reset`.
     was_refused = "ECONNREFUSED" in answers.values()
     faults = hosts.call(host, ListFaults()) if was_refused else []
-    return of_probe(hosts.inventory, answers, ports, faults)
+    return row_from_probe(hosts.inventory, answers, ports, faults)
 
 
 def await_connectivity(
@@ -133,7 +133,7 @@ def column_name(inventory: Inventory, host_name: str, port: int) -> str:
     return host_name if port == inventory.redis.port else f"{host_name}:{port}"
 
 
-def of_probe(
+def row_from_probe(
     inventory: Inventory,
     answers: dict[str, str],
     ports: Sequence[int] = (),

@@ -157,4 +157,4 @@ def test_a_host_without_redis_counts_as_reachable_if_its_program_responds(
     )
     targets = reachability.probe(inventory, inventory.hosts[0], 1).targets
     answers = {one: "" if one.endswith(":7000") else "ETIMEDOUT" for one in targets}
-    assert reachability.of_probe(inventory, answers) == {"h1": ""}
+    assert reachability.row_from_probe(inventory, answers) == {"h1": ""}
