@@ -60,14 +60,15 @@ def stream_options(
 
     Raises UsageError if an option is missing, is invalid or conflicts with another option.
     """
-    folder = ""
     if watch:
         has_pace = rate is not None or ramp is not None or batch is not None
         _require_compatible_with_watch(policy, has_schedule=has_pace or loop or poisson)
         folder = _parse_folder(watch)
-        rate = PLACEHOLDER_RATE
+        pace = _parse_rate(PLACEHOLDER_RATE, ramp=None)
+    else:
+        folder = ""
+        pace = _parse_rate(rate, ramp)
 
-    schedule = _parse_rate(rate, ramp)
     if seed is not None and not poisson:
         raise UsageError("--seed requires --poisson, because only Poisson schedules are random.")
 
@@ -76,10 +77,10 @@ def stream_options(
     if rate == "max":
         has_custom_duration = duration is not None and seconds != TRIAL_SECONDS
         _require_compatible_with_max_rate(policy, has_custom_duration)
-    _require_few_enough_inputs(schedule, seconds)
+    _require_few_enough_inputs(pace, seconds)
 
     schedule = replace(
-        schedule,
+        pace,
         seconds=seconds,
         batch=BATCH.optional("--batch", batch, 1),
         poisson=poisson,

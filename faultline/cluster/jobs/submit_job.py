@@ -166,20 +166,24 @@ def _activate_other_origins(cluster: JobHosts, submission: Submission) -> None:
     Raises HostError if the job still cannot be activated on every host.
     """
     other_hosts = cluster.origins(submission.spec)[1:]
-    for attempt in range(1, ACTIVATION_ATTEMPTS + 1):
-        results = cluster.call_each(other_hosts, activation(submission.spec))
-        _, errors = split_results(results)
-        if not errors:
-            return
-        if attempt == ACTIVATION_ATTEMPTS:
-            break
 
+    def try_to_activate() -> dict[str, Exception]:
+        _, errors = split_results(cluster.call_each(other_hosts, activation(submission.spec)))
+        return errors
+
+    errors = try_to_activate()
+    attempts = 1
+    while errors and attempts < ACTIVATION_ATTEMPTS:
         prepared, _ = split_results(prepare(cluster, submission, origins=list(errors)))
         if not prepared:  # No host took the job, so another attempt would fail too.
             break
 
-    first_error = next(iter(errors.values()))
-    raise first_error
+        errors = try_to_activate()
+        attempts += 1
+
+    if errors:
+        first_error = next(iter(errors.values()))
+        raise first_error
 
 
 def _prepare_all(
@@ -279,8 +283,9 @@ class Submission:
 
     def to_json(self, origin: str) -> str:
         """Return the JSON document that prepares the job on one host."""
+        # With shared files, a host may have to adopt splits from a host it has never reached, so it
+        # also gets the other hosts' lists of files.
         peers = {}
-        # With shared files, a host may have to adopt splits from a host it has never reached.
         if self.spec.shared:
             for peer, share in self._encoded_shares.items():
                 if peer != origin:

@@ -120,39 +120,62 @@ def _paths_to_compare(listings: FilesByHost, *, shared: bool) -> dict[str, list[
     """Choose the files whose contents to compare, for each host that has any on its disk."""
     paths_by_host = {}
     for host, rows in listings.items():
-        paths = [path.removeprefix(FILE) for path in _local_sizes(rows) if not is_link(path)]
+        paths = _paths_on_disk(rows)
+        if not paths:
+            continue
+
         if shared:  # Take an evenly spaced sample.
             step = 1 + len(paths) // SAMPLE_FILES
-            paths = paths[::step]
-        if paths:
+            paths_by_host[host] = paths[::step]
+        else:
             paths_by_host[host] = paths
     return paths_by_host
+
+
+def _paths_on_disk(rows: list[Row]) -> list[str]:
+    """Return the paths of the listed files that are on the host's own file system."""
+    local_paths = _local_sizes(rows).keys()
+    # An HTTP URL on localhost counts as local, but cannot be opened as a file.
+    return [path.removeprefix(FILE) for path in local_paths if not is_link(path)]
 
 
 def _compare_contents(
     cluster: JobHosts, source: Host, copies: dict[str, list[str]], *, shared: bool
 ) -> _Mismatch | None:
     """Return the first of the ``copies`` whose digest differs from the original's, if any."""
-    all_paths = {path for paths in copies.values() for path in paths}
-    paths_by_host = copies | {source.name: sorted(all_paths)}
+    original_paths = {path for paths in copies.values() for path in paths}
+    paths_by_host = copies | {source.name: sorted(original_paths)}
+    digests_by_host = _read_digests(cluster, paths_by_host, shared=shared)
+    if source.name not in digests_by_host:  # There is nothing to compare the copies with.
+        return None
+
+    originals = digests_by_host.pop(source.name)
+    for host, digests in digests_by_host.items():
+        for path, digest in digests.items():
+            if digest != originals[path]:
+                return _Mismatch(host, path, has_namesake=True)
+    return None
+
+
+def _read_digests(
+    cluster: JobHosts, paths_by_host: Mapping[str, list[str]], *, shared: bool
+) -> dict[str, dict[str, str]]:
+    """Return the digests of each host's files, as `{host: {path: digest}}`.
+
+    If the files are ``shared``, a host that fails is left out, because a job must be able to start
+    while a host is down. Otherwise, its error is raised.
+    """
     byte_limit = SAMPLE_BYTES if shared else WHOLE_FILE
 
-    def read_digests(host: Host) -> dict[str, str]:
+    def read_on_host(host: Host) -> dict[str, str]:
         return _digests(cluster, host, paths_by_host[host.name], byte_limit)
 
     hosts = [cluster.inventory.host(name) for name in paths_by_host]
-    results = cluster.on_all(read_digests, hosts)
-    if shared:  # The job must be able to start while a host is down.
+    results = cluster.on_all(read_on_host, hosts)
+    if shared:
         digests_by_host, _ = split_results(results)
-    else:
-        digests_by_host = results_or_raise(results)
-
-    originals = digests_by_host.pop(source.name, {})
-    for host, digests in digests_by_host.items():
-        for path, digest in digests.items():
-            if path in originals and digest != originals[path]:
-                return _Mismatch(host, path, has_namesake=True)
-    return None
+        return digests_by_host
+    return results_or_raise(results)
 
 
 def _digests(cluster: JobHosts, host: Host, paths: list[str], byte_limit: int) -> dict[str, str]:
@@ -206,14 +229,18 @@ def _advice(inventory: Inventory, source: Host, *, shared: bool) -> str:
 
 
 def require_single_folder(cluster: JobHosts, watcher: Host, folder: str) -> None:
-    """Raise JobError if another host has its own directory named ``folder``, or may have one."""
+    """Raise JobError if another host has a separate directory named ``folder``.
+
+    If a host cannot be checked, its error is raised, because it may have such a directory.
+    """
     if not to_check(cluster.inventory, [watcher], folder):
         return
 
     results = cluster.on_all(lambda host: _folder_identity(cluster, host, folder))
     identities = results_or_raise(results)
-    watched = identities[watcher.name]
-    unwatched = [host for host, identity in identities.items() if identity and identity != watched]
+    hosts_with_folder = [host for host, identity in identities.items() if identity]
+    watched_identity = identities[watcher.name]
+    unwatched = [host for host in hosts_with_folder if identities[host] != watched_identity]
     if unwatched:
         raise JobError(
             f"Only {watcher.name} would watch {printable(folder)}, so files that arrive on"

@@ -185,6 +185,8 @@ def gather(cluster: JobHosts, job: str = "") -> Status:
     """Fetch the cluster's status, including the given job or the latest job."""
     inventory = cluster.inventory
     answers = cluster.on_all(lambda host: take_snapshot(cluster.connector(host), inventory, job))
+
+    # These are the same objects as in `answers`, so `compose` sees every update to them.
     snapshots, _ = split_results(answers)
     _retry_silent_links(cluster, snapshots)
     status = compose(inventory, answers)
@@ -198,19 +200,22 @@ def gather(cluster: JobHosts, job: str = "") -> Status:
 
 
 def _retry_silent_links(cluster: JobHosts, snapshots: Mapping[str, Snapshot]) -> None:
-    """Update the snapshots with a patient probe of the links that may only be slow or lossy."""
+    """Probe again, with a longer timeout, from each host that got no answer for no known reason.
+
+    Such a link may only be slow or lossy. The new results are stored in the ``snapshots``.
+    """
     inventory = cluster.inventory
     faults = {name: _active_faults(snapshot) for name, snapshot in snapshots.items()}
-    sources = []
+    hosts_to_retry = []
     for name, snapshot in snapshots.items():
         host = inventory.host(name)
         if reachability.has_unexplained_silence(inventory, host, snapshot["reaches"], faults):
-            sources.append(host)
+            hosts_to_retry.append(host)
 
-    replies = cluster.on_all(lambda host: reachability.measure_row(cluster, host), sources)
-    rows, _ = split_results(replies)
-    for name, row in rows.items():
-        snapshots[name]["reaches"] = row
+    results = cluster.on_all(lambda host: reachability.measure_row(cluster, host), hosts_to_retry)
+    reaches_by_host, _ = split_results(results)
+    for name, reaches in reaches_by_host.items():
+        snapshots[name]["reaches"] = reaches
 
 
 def _reread_replicas(
@@ -334,11 +339,13 @@ def compose(
     readers = _replica_readers(inventory, host_states, late)
     replica_states = {replica: host_states[reader] for replica, reader in readers.items()}
 
-    # Other hosts may have an outdated view of a shared replica, so only its reader names the job.
+    # Only the host that reads a shared replica is sure to know which job is the latest.
     trusted_states = replica_states if inventory.has_shared_replica else host_states
     job_name = latest(trusted_states.values())
-    state = job_state(job_name, replica_states)
-    job = job_details(state, split_rows or SplitRows(), links) if state else None
+
+    job = None
+    if progress := job_state(job_name, replica_states):
+        job = job_details(progress, split_rows or SplitRows(), links)
     replicas = _replica_statuses(replica_states, readers, job_name, job)
 
     return {

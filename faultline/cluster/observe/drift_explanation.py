@@ -38,19 +38,23 @@ def explain(status: Status) -> str:
             return "The replicas could not be read."
         return "The replicas did not report their splits. Run `fab doctor` to see why."
 
-    return " ".join([_main_finding(status, job, totals), *_caveats(status, job, totals)])
+    finding = _main_finding(status, job, totals)
+    caveats = _caveats(status, job, readable=totals.keys())
+    return " ".join([finding, *caveats])
 
 
 def _main_finding(status: Status, job: JobDetails, totals: Totals) -> str:
     """Report wrong counts if there are any, then missing splits, and otherwise that all is well."""
-    if status["solution"] and (miscounts := _miscounts(status, job)):
+    miscounts = _miscounts(status, job) if status["solution"] else []
+    if miscounts:
         return " ".join([*miscounts, "Run `fab verify` for details."])
 
-    if behind := {name: splits for name, splits in totals.items() if job["missing"][name]}:
+    behind = {name: splits for name, splits in totals.items() if job["missing"][name]}
+    if behind:
         return _why_behind(status, job, behind)
 
     agreement = _describe_agreement(status, job, totals)
-    if _is_partitioned(totals, status["reachability"]):
+    if _is_partitioned(totals.keys(), status["reachability"]):
         return f"{agreement}, although the network is partitioned."
     return f"{agreement}."
 
@@ -80,19 +84,25 @@ def _is_partitioned(hosts: Collection[str], links: Links) -> bool:
 
 
 def _miscounts(status: Status, job: JobDetails) -> list[str]:
-    """Say what a solution has got wrong, without giving away how to fix it."""
-    sentences = _double_counts(status)
+    """Return sentences that say what a solution has got wrong, but not how to fix it."""
+    specific_errors = _double_counts(status)
 
-    # If there are counts that no file explains, a file may have been split into other words.
-    if job["lost"] and not job["miscounted"]:
+    # On a replica with wrong counts, a file that seems lost may have been split into other words.
+    is_loss_certain = job["lost"] and not job["miscounted"]
+    if is_loss_certain:
         lost_files = plural(job["lost"], "acknowledged file")
-        sentences.append(f"No replica has the counts of {lost_files}.")
+        specific_errors.append(f"No replica has the counts of {lost_files}.")
 
-    has_wrong_counts = job["miscounted"] or job["state"] == "incomplete"
-    if has_wrong_counts and not sentences:
-        replicas = format_list(job["miscounted"] or status["replicas"])
-        sentences.append(f"The counts on {replicas} differ from a serial count of the same files.")
-    return sentences
+    if specific_errors:
+        return specific_errors
+
+    if job["miscounted"]:
+        replicas = format_list(job["miscounted"])
+    elif job["state"] == "incomplete":
+        replicas = format_list(status["replicas"])
+    else:
+        return []
+    return [f"The counts on {replicas} differ from a serial count of the same files."]
 
 
 def _double_counts(status: Status) -> list[str]:
@@ -110,25 +120,35 @@ def _double_counts(status: Status) -> list[str]:
 
 def _why_behind(status: Status, job: JobDetails, behind: Totals) -> str:
     """Say which replicas are missing splits, why, and what the user can do about it."""
-    replicas_by_cause: dict[_Cause | None, dict[str, Counter[str]]] = defaultdict(dict)
-    for name in sorted(behind, key=lambda name: job["missing"][name], reverse=True):
-        cause = _find_cause(status, job, name)
-        replicas_by_cause[cause][name] = behind[name]
+    furthest_behind_first = sorted(behind, key=lambda name: job["missing"][name], reverse=True)
+    causes = {name: _find_cause(status, job, name) for name in furthest_behind_first}
+    finding = _describe_by_cause(job, behind, causes, status["unit"])
 
-    finding = "; ".join(
-        _describe_missing(replicas, status["unit"]) + _cause_clause(job, cause, replicas)
-        for cause, replicas in replicas_by_cause.items()
-    )
-
-    is_blocked = any(cause is not None for cause in replicas_by_cause)
-    if is_blocked and job["repair"] == "manual":
-        return f"{finding}. Once that is fixed, run `fab read-repair`."
+    is_blocked = any(cause is not None for cause in causes.values())
     if is_blocked:
+        if job["repair"] == "manual":
+            return f"{finding}. Once that is fixed, run `fab read-repair`."
         return f"{finding}."
 
+    advice = _repair_advice(status, job)
     if _is_fully_connected(status["reachability"]):
-        finding = f"The network is connected, but {finding}"
-    return f"{finding}. {_repair_advice(status, job)}"
+        return f"The network is connected, but {finding}. {advice}"
+    return f"{finding}. {advice}"
+
+
+def _describe_by_cause(
+    job: JobDetails, behind: Totals, causes: Mapping[str, _Cause | None], unit: str
+) -> str:
+    """Say what each replica is missing and why, with one clause for replicas that share a cause."""
+    replicas_by_cause = defaultdict(list)
+    for name, cause in causes.items():
+        replicas_by_cause[cause].append(name)
+
+    clauses = []
+    for cause, names in replicas_by_cause.items():
+        totals = {name: behind[name] for name in names}
+        clauses.append(_describe_missing(totals, unit) + _cause_clause(job, cause, names))
+    return "; ".join(clauses)
 
 
 def _is_fully_connected(links: Links) -> bool:
@@ -153,21 +173,23 @@ def _find_cause(status: Status, job: JobDetails, replica: str) -> _Cause | None:
     if status["replicas"][replica]["refuses"]:
         return _Cause("it rejects writes", "they reject writes")
 
-    # The missing splits were seen on the replicas that we read, so do not blame the others.
+    # The missing splits were seen on the replicas that we read, so do not blame an unread one.
     links = status["reachability"]
-    unread_replicas = status["replicas"].keys() - job["missing"].keys()
-    senders = [host for host in hosts_cut_off_from(replica, links) if host not in unread_replicas]
-    if not senders:
+    read_replicas = job["missing"].keys()
+    unread_replicas = status["replicas"].keys() - read_replicas
+    blocked_senders = [
+        host for host in hosts_cut_off_from(replica, links) if host not in unread_replicas
+    ]
+    if not blocked_senders:
         return None
 
-    hosts = format_list(senders)
-    is_blocked_both_ways = all(replica in hosts_cut_off_from(host, links) for host in senders)
-    is_cut_off_from_own_workers = replica in senders
-    if is_blocked_both_ways and not is_cut_off_from_own_workers:
-        return _Cause(f"it cannot reach {hosts}", f"they cannot reach {hosts}")
-
-    workers = f"the workers on {hosts}"
-    return _Cause(f"{workers} cannot reach it", f"{workers} cannot reach them")
+    hosts = format_list(blocked_senders)
+    is_one_way = any(replica not in hosts_cut_off_from(host, links) for host in blocked_senders)
+    is_cut_off_from_own_workers = replica in blocked_senders
+    if is_one_way or is_cut_off_from_own_workers:
+        workers = f"the workers on {hosts}"
+        return _Cause(f"{workers} cannot reach it", f"{workers} cannot reach them")
+    return _Cause(f"it cannot reach {hosts}", f"they cannot reach {hosts}")
 
 
 def _cause_clause(job: JobDetails, cause: _Cause | None, replicas: Collection[str]) -> str:
@@ -217,9 +239,9 @@ def _describe_agreement(status: Status, job: JobDetails, totals: Totals) -> str:
     if union["retracted"]:
         amount += f" (not counting {union['retracted']:,} retracted)"
 
-    if len(status["replicas"]) == 1:  # it may be served by any of several hosts
+    if len(status["replicas"]) == 1:  # Name no host, because any of several may serve it.
         return f"The only replica holds {amount}"
-    if len(totals) == 1:
+    if len(totals) == 1:  # The other replicas could not be read.
         return f"{format_list(totals)} holds {amount}"
     if job["disputed"]:
         return "The replicas hold the same splits, but disagree about their counts"

@@ -68,11 +68,11 @@ def of_program(
     inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
 ) -> Result[Log]:
     """Return the last ``count`` lines of a program's log on each host, merged by time."""
-
-    def read_log(host: Host) -> list[Line]:
-        return HostLog(cluster.connector(host), inventory, program).last(count)
-
     with Hosts(inventory, may_differ=True) as cluster:
+
+        def read_log(host: Host) -> list[Line]:
+            return HostLog(cluster.connector(host), inventory, program).last(count)
+
         lines_by_host, errors = split_results(cluster.each(read_log, hosts))
 
     _warn_of_mismatch(cluster, listener)
@@ -123,36 +123,44 @@ def follow(
     inventory: Inventory, hosts: Sequence[Host], program: str, count: int, listener: Listener
 ) -> Result[Log]:
     """Show the end of a program's log on each host, then follow it until Ctrl-C is pressed."""
-
-    def open_log(host: Host) -> HostLog:
-        return HostLog(cluster.connector(host), inventory, program)
-
     unreachable: dict[str, str] = {}
     with (
         Hosts(inventory, may_differ=True) as cluster,
         ExitStack() as cleanup,
         suppress(KeyboardInterrupt),
     ):
-        for host in hosts:  # so that no thread starts a command after Ctrl-C
+        # End the connections on the way out, so that no thread starts a command after Ctrl-C.
+        for host in hosts:
             cleanup.callback(cluster.connector(host).end)
+
+        def open_log(host: Host) -> HostLog:
+            return HostLog(cluster.connector(host), inventory, program)
 
         logs, errors = split_results(cluster.each(open_log, hosts))
         _warn_of_mismatch(cluster, listener)
         unreachable |= _report_unreadable(errors, hosts, listener)
 
         followers = _Followers(logs, count)
-        if len(logs) > 1:
+        if len(logs) > 1:  # Let every host's first lines arrive, so that they are sorted together.
             time.sleep(FIRST_SECONDS)
 
         while len(unreachable) < len(hosts):
             time.sleep(BATCH_SECONDS)
-            # Take the errors first, so that a lost host's last lines are shown before its error.
-            errors = followers.take_errors()
-            new_lines = _merge_by_time(followers.take_lines())
-            listener.show(Result(Log(lines=[]), _format_lines(new_lines, hosts, program)))
-            unreachable |= _report_unreadable(errors, hosts, listener)
+            unreachable |= _show_batch(followers, hosts, program, listener)
 
     return Result(Log(lines=[]), failed=" ".join(unreachable.values()))
+
+
+def _show_batch(
+    followers: _Followers, hosts: Sequence[Host], program: str, listener: Listener
+) -> dict[str, str]:
+    """Show the lines that have arrived, and return the warning for each host that was just lost."""
+    # Take the errors first, so that a lost host's last lines are shown before its error.
+    errors = followers.take_errors()
+    new_lines = _merge_by_time(followers.take_lines())
+
+    listener.show(Result(Log(lines=[]), _format_lines(new_lines, hosts, program)))
+    return _report_unreadable(errors, hosts, listener)
 
 
 def _warn_of_mismatch(cluster: Hosts, listener: Listener) -> None:
@@ -175,12 +183,13 @@ def _report_unreadable(
 ) -> dict[str, str]:
     """Warn about each host whose log could not be read, and return the warnings by host.
 
-    Raises the error instead if there is only one host, or if no host has such a log.
+    Raises the first host's error instead if it is the only host, or if no host has such a log.
     """
     have_all_failed = len(errors) == len(hosts)
-    is_unknown_program = all(isinstance(error, UsageError) for error in errors.values())
-    if have_all_failed and (len(hosts) == 1 or is_unknown_program):
-        raise errors[hosts[0].name]
+    if have_all_failed:
+        is_unknown_program = all(isinstance(error, UsageError) for error in errors.values())
+        if len(hosts) == 1 or is_unknown_program:
+            raise errors[hosts[0].name]
 
     warnings = {}
     for host, error in errors.items():
@@ -236,8 +245,10 @@ def of_tasks(
         listener.say(reason)
 
     lines = [line for host_lines in lines_by_host.values() for line in host_lines]
-    text: Sequence[str] = [Verbatim(line) for line in lines]
-    if not lines and not unreachable:
+    text: Sequence[str]
+    if lines or unreachable:
+        text = [Verbatim(line) for line in lines]
+    else:
         text = [f"The tasks in job {name} have not printed anything."]
 
     failed = " ".join(sentence(reason) for reason in unreachable.values())
@@ -248,6 +259,7 @@ def _task_output(cluster: JobHosts, host: Host, job: str, count: int) -> list[st
     """Return the last ``count`` lines of each task's log on one host, under a heading per task."""
     inventory = cluster.inventory
     folder = quote(f"{inventory.folder(host)}/jobs/{job}")
+    # If no log matches, the shell loops over the pattern itself, so test that each file exists.
     tail_each_log = f"for log in task-*.log; do [ ! -e $log ] || tail -v -n {count} $log; done"
     command = f"cd {folder} 2>/dev/null && {tail_each_log}"
     output = cluster.connector(host).run(command, user=inventory.worker_user, check=False).stdout

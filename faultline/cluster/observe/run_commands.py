@@ -212,25 +212,25 @@ def _no_timeline_message(chaos_run: Run, folders: RunFolders) -> str:
 
 
 def _latest_run_of_job(inventory: Inventory, job: str) -> Run:
-    """Return a job's latest run, recording it now if necessary.
-
-    If the job has been deleted or the cluster is down, the latest finished run is returned.
-    """
+    """Return a job's latest run. A new run is recorded unless the job has a finished one."""
     from faultline.cluster.jobs.progress.run_recording import record_now  # noqa: PLC0415 - seldom needed
 
     folders = RunFolders(inventory.runs.folder)
     latest_run = folders.latest_of(inventory.cluster.name, partial(is_named, name=job))
-    finished_run = latest_run if latest_run and latest_run.facts["ended"] else None
 
-    with JobHosts(inventory, may_only_run=finished_run is not None) as cluster:
+    if latest_run is None or not latest_run.facts["ended"]:
+        with JobHosts(inventory) as cluster:
+            path = record_now(cluster, require(cluster, job))
+        return folders.find(path.name)
+
+    # The run is finished, but it may belong to an earlier job that had the same name.
+    with JobHosts(inventory, may_only_run=True) as cluster:
         try:
             spec = require(cluster, job)
-        except CommandError:
-            if finished_run:
-                return finished_run
-            raise
+        except CommandError:  # The job has been deleted, or the cluster is down.
+            return latest_run
 
-        if finished_run and finished_run.is_of(spec.created):
-            return finished_run
+        if latest_run.is_of(spec.created):
+            return latest_run
         path = record_now(cluster, spec)
     return folders.find(path.name)

@@ -65,7 +65,9 @@ def _link_table(status: Status) -> list[Text]:
         return []
 
     links = status["reachability"]
-    destinations = list(dict.fromkeys(name for reached in links.values() for name in reached))
+    probed_hosts = [name for reached in links.values() for name in reached]
+    destinations = list(dict.fromkeys(probed_hosts))  # without duplicates
+
     rows = []
     for source, reached in links.items():
         cells = ["yes" if reached.get(destination) else "no" for destination in destinations]
@@ -127,7 +129,7 @@ def background_repair_line(totals_by_host: Mapping[str, RepairStats]) -> str:
     """Describe how much data each host's background repair process has copied so far."""
     parts = []
     for host, totals in totals_by_host.items():
-        if not totals["missing"]:
+        if not totals["missing"]:  # This host has never found anything to copy.
             continue
 
         part = f"{host} copied {format_size(totals['bytes'])}"
@@ -147,18 +149,21 @@ def checkpoint_line(host: str, history: Sequence[CheckpointFacts]) -> str:
     failures = [checkpoint for checkpoint in history if checkpoint["error"]]
 
     if successes:
-        latest = successes[-1]
-        age = format_age(latest["seconds_ago"])
-        line = f"{host}: checkpoint {age} ago, {format_checkpoint(latest)}"
+        last_success = successes[-1]
+        success_age = format_age(last_success["seconds_ago"])
+        summary = f"{host}: checkpoint {success_age} ago, {format_checkpoint(last_success)}"
     else:
-        line = f"{host}: no checkpoint"
+        summary = f"{host}: no checkpoint"
 
-    if failures:
-        latest = failures[-1]
-        age = format_age(latest["seconds_ago"])
-        line += f"; {len(failures)} of {len(history)} failed,"
-        line += f" most recently {age} ago: {latest['error']}"
-    return line
+    if not failures:
+        return summary
+
+    last_failure = failures[-1]
+    failure_age = format_age(last_failure["seconds_ago"])
+    return (
+        f"{summary}; {len(failures)} of {len(history)} failed,"
+        f" most recently {failure_age} ago: {last_failure['error']}"
+    )
 
 
 def error_lines(status: Status) -> list[str]:

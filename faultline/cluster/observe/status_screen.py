@@ -80,17 +80,24 @@ def _section_heights(sections: Mapping[str, list[Text]], room: int) -> dict[str,
     """Decide how many lines each section gets, by shortening the tallest until all of them fit."""
     heights = {name: len(lines) for name, lines in sections.items()}
     while sum(heights.values()) > room:
-        # The replicas matter most, so shorten the other sections first.
-        others = [name for name in heights if name != "replicas"]
-        candidates = [name for name in others if heights[name] > SHORT_SECTION_LINES]
-        if not candidates:
-            candidates = [name for name in heights if heights[name] > MIN_SECTION_LINES]
+        candidates = _sections_to_shorten(heights)
         if not candidates:
             break
 
         tallest = max(candidates, key=lambda name: heights[name])
         heights[tallest] -= 1
     return heights
+
+
+def _sections_to_shorten(heights: Mapping[str, int]) -> list[str]:
+    """Return the sections that may lose a line next.
+
+    The replicas matter most, so they are spared for as long as any other section is long.
+    """
+    long_sections = [name for name in heights if heights[name] > SHORT_SECTION_LINES]
+    if long_others := [name for name in long_sections if name != "replicas"]:
+        return long_others
+    return [name for name in heights if heights[name] > MIN_SECTION_LINES]
 
 
 def summary(status: Status) -> list[Text]:
@@ -176,13 +183,17 @@ def _incident_lines(job: JobDetails) -> list[Text]:
 def _unexplained_steps(status: Status, job: JobDetails) -> list[str]:
     """Return the job's pending steps, except for those that the rest of the screen explains."""
     steps = job["waits_for"]
+
+    # A read repair is always the first step, and the explanation says which splits need it.
     if job["needs_repair"] and any(job["missing"].values()):
-        steps = steps[1:]  # the explanation says which splits need a read repair
+        steps = steps[1:]
 
+    # The headline says when a stream with a time limit ends.
     if STREAM_END in steps and job["stream"] and job["stream"]["seconds"]:
-        steps = [step for step in steps if step != STREAM_END]  # the headline says when it ends
+        steps = [step for step in steps if step != STREAM_END]
 
-    for link in blocked_links(status):  # these are listed with the faults
+    # The section on faults lists the blocked links, which explain the wait for their destinations.
+    for link in blocked_links(status):
         steps = [step for step in steps if not is_wait_for_replica(step, link.destination)]
     return steps
 
@@ -223,9 +234,13 @@ def _replica_health(status: Status, job: JobDetails) -> Text:
     if job["lost"] or job["miscounted"]:
         return Text("wrong counts", "red")
 
-    if status["in_step"]:
-        return Text("replicas in sync" if status["converged"] else "replicas keeping up", "green")
-    if status["converged"]:
+    is_keeping_up = status["in_step"]  # only true while the job is still counting
+    have_same_counts = status["converged"]
+    if is_keeping_up and have_same_counts:
+        return Text("replicas in sync", "green")
+    if is_keeping_up:
+        return Text("replicas keeping up", "green")
+    if have_same_counts:
         return Text("replicas converged", "green")
     return Text(_why_not_converged(status), "yellow")
 
@@ -283,7 +298,8 @@ def _fault_line(entries: Sequence[FaultFacts]) -> Text:
     else:
         remaining = f"{fault['seconds_left']:.0f} s left"
 
-    if fault["target"] == fault["id"]:  # it is not aimed at a particular process
+    # A fault that is not aimed at a particular process has its own ID as its target.
+    if fault["target"] == fault["id"]:
         subject = fault["id"]
         effects = [f"{entry['host']}: {entry['text']}" for entry in entries]
     else:
@@ -314,8 +330,9 @@ def replica_table(status: Status) -> list[Text]:
     lines = _aligned_replica_lines(status)
     if job := status["job"]:
         rows = job["rows"]
-        if key := split_rows.legend(rows["replicas"].values(), rows["per_box"], status["unit"]):
-            lines.append(screen_line(key, "dim"))
+        legend = split_rows.legend(rows["replicas"].values(), rows["per_box"], status["unit"])
+        if legend:
+            lines.append(screen_line(legend, "dim"))
     return lines + _server_lines(status)
 
 
@@ -339,20 +356,24 @@ def _aligned_replica_lines(status: Status) -> list[Text]:
 
 
 def _replica_cells(status: Status, name: str) -> list[str]:
-    """Return a replica's name, its numbers of splits, its digest, and its boxes or its error."""
+    """Return the cells of one replica's line in the table."""
     replica = status["replicas"][name]
-    row = status["job"]["rows"]["replicas"].get(name) if status["job"] else None
+    job = status["job"]
+    row = job["rows"]["replicas"].get(name) if job else None
     is_unreadable = replica["error"] and not replica["digest"]
 
-    digest = replica["short_digest"]
     if row is not None:
-        counts = [f"{split_rows.count_present(row):,}", f"{replica['missing']:,}"]
+        splits = f"{split_rows.count_present(row):,}"
+        missing = f"{replica['missing']:,}"
+        digest = replica["short_digest"]
     elif not replica["reachable"] or is_unreadable:
-        counts = ["?", "?"]
-        digest = "?"
-    else:
-        counts = [f"{replica['applied']:,}", "-"]
+        splits = missing = digest = "?"
+    else:  # The replica responded, but did not say which splits it has.
+        splits = f"{replica['applied']:,}"
+        missing = "-"
+        digest = replica["short_digest"]
 
+    counts = [splits, missing]
     if status["solution"]:
         counts.append("-" if replica["twice"] is None else f"{replica['twice']:,}")
     return [name, *counts, digest, _boxes_and_error(replica, row)]
@@ -425,18 +446,19 @@ def _worker_table(status: Status, *, is_short: bool) -> list[Text]:
     healthy = [worker for worker in status["workers"] if not worker["faults"]]
 
     # The short form has one line per worker, so it cuts off long faults instead of wrapping them.
-    wrap_for = None if is_short else sys.stdout
-    table = worker_statistics.lines(faulty + healthy, out=wrap_for)
+    stream_to_fit = None if is_short else sys.stdout
+    table = worker_statistics.lines(faulty + healthy, out=stream_to_fit)
     if not table:
         return []
 
     heading, *rows = table
-    faulty_names = tuple(f"{worker['host']} {worker['name']} " for worker in faulty)
+    faulty_prefixes = tuple(f"{worker['host']} {worker['name']} " for worker in faulty)
     lines = [screen_line(heading, "bold")]
     for row in rows:
-        is_wrapped_fault = row.startswith(" ")
-        is_highlighted = is_wrapped_fault or row.startswith(faulty_names)
-        lines.append(screen_line(row, "yellow" if is_highlighted else ""))
+        is_faulty_worker = row.startswith(faulty_prefixes)
+        is_rest_of_wrapped_fault = row.startswith(" ")
+        style = "yellow" if is_faulty_worker or is_rest_of_wrapped_fault else ""
+        lines.append(screen_line(row, style))
     return lines
 
 
@@ -466,19 +488,24 @@ def _slow_counter_warning(hosts: Mapping[str, HostStatus]) -> list[Text]:
 
 
 def _process_summary(status: Status) -> list[Text]:
-    """List the hosts whose processes need attention, or say on one line that all are running."""
-    only_runs_programs = not status["replicas"]
+    """List the hosts whose processes need attention, or say on one line that all are running.
+
+    A cluster without replicas only runs the user's programs, so all of its hosts are listed.
+    """
     lines = []
     for name, host in status["hosts"].items():
         if is_down(host):
             lines.append(screen_line(f"{name}: {host['error'] or NO_SUPERVISORD}", "red"))
-        elif only_runs_programs:
+        elif not status["replicas"]:
             lines.append(_program_list(name, host))
         elif problems := _process_problems(host):
-            running = sum(process["state"] == "RUNNING" for process in host["processes"])
+            running_count = sum(process["state"] == "RUNNING" for process in host["processes"])
             notes = ", ".join(problems + _restart_notes(host))
-            lines.append(screen_line(f"{name}: {running} running, {notes}"))
-    return lines or [_all_running_line(status["hosts"])]
+            lines.append(screen_line(f"{name}: {running_count} running, {notes}"))
+
+    if not lines:
+        return [_all_running_line(status["hosts"])]
+    return lines
 
 
 def _program_list(name: str, host: HostStatus) -> Text:

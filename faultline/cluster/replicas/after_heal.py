@@ -27,8 +27,9 @@ PROBE_SECONDS = 3.0
 def report_drift(inventory: Inventory, report: FaultReport[HealResult]) -> None:
     """Report how many of the latest job's splits each replica is missing."""
     is_fully_connected = report.answer.get("reachable")
-    has_several_replicas = len(inventory.replicas) > 1
-    if not is_fully_connected or not has_several_replicas or report.mismatch:
+    if not is_fully_connected or report.mismatch:
+        return
+    if len(inventory.replicas) < 2:  # There is nothing to compare.
         return
 
     with JobHosts(inventory) as cluster:
@@ -43,7 +44,8 @@ def report_drift(inventory: Inventory, report: FaultReport[HealResult]) -> None:
 
 def _drift_messages(inventory: Inventory, job: JobState) -> Iterator[str]:
     """Say which replicas are missing splits, and what the user can do about it."""
-    unchecked_hosts = [host.name for host in inventory.replicas if host.name not in job.missing]
+    checked_hosts = job.missing.keys()
+    unchecked_hosts = [host.name for host in inventory.replicas if host.name not in checked_hosts]
 
     if missing_splits := missing_text(job.missing):
         yield f"The replicas of {job.name} still differ:\n  {missing_splits}"
@@ -65,20 +67,27 @@ def _drift_messages(inventory: Inventory, job: JobState) -> Iterator[str]:
 
 
 def settled_job(cluster: JobHosts, *, has_healed: bool) -> JobState | None:
-    """Return the latest job's state, once no worker skips a replica because of a healed partition.
+    """Return the latest job's state after a heal, or None if there is no job.
 
-    With manual repair, such a worker would make the replicas differ again after a read repair.
+    If a fault ``has_healed``, the workers are told, so that they stop skipping the replicas that
+    were cut off. With manual repair, a worker that still skips a replica would make the replicas
+    differ again after a read repair.
     """
-    may_skip_replicas = has_healed and not _announce_heal(cluster)
+    are_workers_informed = True
+    if has_healed:
+        are_workers_informed = _announce_heal(cluster)
+
     host_states = ask_once(cluster, "", cluster.inventory.replicas)  # "" means the latest job
     job = job_state(latest(host_states.values()), host_states)
     if job is None:
         return None
 
-    if may_skip_replicas and job.manual_repair and not job.ended:
-        time.sleep(PROBE_SECONDS)
+    is_vulnerable_to_skipping = job.manual_repair and not job.ended
+    if is_vulnerable_to_skipping and not are_workers_informed:
+        time.sleep(PROBE_SECONDS)  # Wait for the workers to notice the heal by themselves.
         return job_state(job.name, ask(cluster, job.name))
-    if any(job.missing.values()):
+
+    if any(job.missing.values()):  # These splits may only have been in flight.
         return job_state(job.name, recheck(cluster, host_states))
     return job
 

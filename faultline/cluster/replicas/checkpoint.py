@@ -51,7 +51,8 @@ class Checkpoints(TypedDict):
 
 def checkpoint(inventory: Inventory, hosts: Sequence[Host]) -> Result[Checkpoints]:
     """Save a checkpoint on each of the hosts. The command fails if any of them cannot."""
-    if inventory.redis.durability not in MEANING:
+    has_checkpoints = inventory.redis.durability in MEANING  # false only for Raft, which has a log
+    if not has_checkpoints:
         raise UsageError(
             f'A cluster with replication = "{inventory.redis.replication}" needs no checkpoints.'
             " Every write is logged on a majority of the nodes before it is acknowledged."

@@ -4,7 +4,8 @@ The merge itself runs on the hosts. This module uploads and downloads the state 
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TypedDict, cast
 
@@ -80,9 +81,10 @@ def merge(
     """Copy the splits of one job, or of all jobs, from the source replicas to the targets."""
     with JobHosts(inventory) as cluster:
         repair = repair_replicas(cluster, job, sources, targets, check=False)
-        # If no job has exactly this name, it may be stored under another.
-        if not repair["jobs"] and (stored_name := _stored_name(cluster, job)) != job:
-            repair = repair_replicas(cluster, stored_name, sources, targets, check=False)
+        if not repair["jobs"]:  # The job may be stored under another name, such as `books.2`.
+            stored_name = _stored_name(cluster, job)
+            if stored_name != job:
+                repair = repair_replicas(cluster, stored_name, sources, targets, check=False)
 
     if job and not repair["jobs"]:
         raise UsageError(
@@ -183,10 +185,10 @@ def merge_file(
         raise UsageError(f"--import must be an existing file, got {str(path)!r}.")
 
     with _explaining_file_errors(path), JobHosts(inventory) as cluster:
-        job = _stored_name(cluster, job)
+        stored_name = _stored_name(cluster, job)
         content = path.read_bytes()
         hosts = [cluster.inventory.host(target) for target in targets]
-        results = cluster.on_all(lambda host: _import_state(cluster, content, job, host), hosts)
+        results = cluster.on_all(partial(_import_state, cluster, content, stored_name), hosts)
 
     imported = {}
     errors = {}
@@ -196,33 +198,47 @@ def merge_file(
             listener.warn(f"{name}: {result.reason}")
         else:
             imported[name] = result
+    return _import_result(path, imported, errors)
 
+
+def _import_result(
+    path: Path, imported: dict[str, TargetResult], errors: Mapping[str, str]
+) -> Result[MergeResult]:
+    """Combine the targets' results. An import only succeeds if all of them end up identical."""
     agreed = not errors and _are_complete_and_identical(imported)
     failed_targets = {name: TargetResult(error=reason) for name, reason in errors.items()}
     answer = MergeResult(file=str(path), agreed=agreed, targets=imported | failed_targets)
+
     lines = _import_lines(path, imported)
-    return Result(answer, lines, failed="" if agreed else "\n".join(lines), unknown=reasons(errors))
+    failure = "" if agreed else "\n".join(lines)
+    return Result(answer, lines, failed=failure, unknown=reasons(errors))
 
 
 def _import_state(cluster: JobHosts, content: bytes, job: str, target: Host) -> TargetResult:
     """Merge the content of a state file into one replica."""
 
-    def merge_from(host: Host) -> TargetResult:
+    def import_on(host: Host) -> TargetResult:
+        """Upload the file to ``host``, and have that host merge it into the target."""
         with host_file(cluster, host, "state") as state_file:
             state_file.put(content)
             request = ImportState(job=job, file=state_file.path, target=[target.name])
             reply = cluster.call(host, request)
         return cast(TargetResult, {"jobs": reply["jobs"], **reply["targets"][target.name]})
 
-    result = merge_from(target)
+    result = import_on(target)
 
-    # The archives on the other hosts may hold the deltas that are needed to merge the rest.
-    for host in cluster.inventory.replicas:
-        if result["left"] and host != target:
-            with suppress(HostError):
-                already_copied = result["copied"]
-                result = merge_from(host)
-                result["copied"] += already_copied
+    # If any splits are left, the other hosts' archives may hold the deltas needed to merge them.
+    other_hosts = [host for host in cluster.inventory.replicas if host != target]
+    for host in other_hosts:
+        if not result["left"]:
+            break
+
+        try:
+            next_result = import_on(host)
+        except HostError:
+            continue
+        next_result["copied"] += result["copied"]
+        result = next_result
     return result
 
 

@@ -102,23 +102,23 @@ def panels(timeline: Timeline, *, everything: bool = False) -> list[Panel]:
     Lines without data are left out, and so are secondary panels in which nothing changes.
     """
     columns = timeline.columns
-
-    def has_data(line: Series) -> bool:
-        return any(columns.get(line.column, ()))
-
-    def varies(line: Series) -> bool:
-        return len(set(columns[line.column])) > 1
-
-    main_panels = []
-    secondary_panels = []
+    panels_with_data = []
     for panel in _possible_panels(columns):
-        lines = tuple(filter(has_data, panel.lines))
-        if lines and panel.is_main:
-            main_panels.append(replace(panel, lines=lines))
-        elif any(varies(line) for line in lines):
-            secondary_panels.append(replace(panel, lines=lines))
+        lines_with_data = [line for line in panel.lines if any(columns.get(line.column, ()))]
+        if lines_with_data:
+            panels_with_data.append(replace(panel, lines=tuple(lines_with_data)))
 
-    return main_panels + secondary_panels if everything else main_panels
+    main_panels = [panel for panel in panels_with_data if panel.is_main]
+    if not everything:
+        return main_panels
+
+    secondary_panels = [panel for panel in panels_with_data if not panel.is_main]
+    return main_panels + [panel for panel in secondary_panels if _varies(panel, columns)]
+
+
+def _varies(panel: Panel, columns: Columns) -> bool:
+    """Return True if any of a panel's lines has more than one value."""
+    return any(len(set(columns[line.column])) > 1 for line in panel.lines)
 
 
 def _possible_panels(columns: Columns) -> list[Panel]:

@@ -135,24 +135,32 @@ def _row_height(close_up: CloseUp) -> int:
 
 
 def draw_svg(close_up: CloseUp) -> SvgDrawing:
-    """Draw a close-up as SVG, with a tooltip for each operation."""
-    figure_size = size(close_up)
-    figure = Figure(figsize=figure_size, dpi=PIXELS_PER_INCH)
+    """Draw a close-up as SVG, cut after each bar's start tag so that a tooltip can be added."""
+    markup = _svg_markup(close_up)
+
+    bars = close_up.bars
+    pieces = []
+    previous_cut = 0
+    for start_tag in _BAR_START_TAG.finditer(markup):
+        bar = bars[int(start_tag["index"])]
+        cut = start_tag.end()
+        pieces.append(SvgBar(markup[previous_cut:cut], _tooltip(bar.operation)))
+        previous_cut = cut
+
+    width_pixels = PIXELS_PER_INCH * size(close_up).width
+    return SvgDrawing(width_pixels, pieces, remaining_markup=markup[previous_cut:])
+
+
+def _svg_markup(close_up: CloseUp) -> str:
+    """Draw a close-up as an SVG document, and return everything after its opening `<svg`."""
+    figure = Figure(figsize=size(close_up), dpi=PIXELS_PER_INCH)
     draw(figure.add_axes((0, 0, 1, 1)), close_up)
 
     file = io.StringIO()
     with mpl.rc_context({"svg.fonttype": "none"}):  # keep text as text, rather than outlines
         figure.savefig(file, format="svg", metadata={"Creator": None, "Date": None})
     _, _, markup = file.getvalue().partition("<svg")
-
-    bars = close_up.bars
-    svg_bars = []
-    position = 0
-    for start_tag in _BAR_START_TAG.finditer(markup):
-        operation = bars[int(start_tag["index"])].operation
-        svg_bars.append(SvgBar(markup[position : start_tag.end()], _tooltip(operation)))
-        position = start_tag.end()
-    return SvgDrawing(PIXELS_PER_INCH * figure_size.width, svg_bars, markup[position:])
+    return markup
 
 
 def _tooltip(operation: Operation) -> str:
@@ -201,10 +209,17 @@ def _draw_span(axes: Axes, close_up: CloseUp, span: Span, top: float, axis_y: fl
         axes.fill_between([left, right], lanes_top, axis_y, color=shade, linewidth=0, zorder=0)
         axes.vlines([left, right], top, axis_y, color=colour, linewidth=0.8, zorder=0.5)
 
-    # Move the text to the left of its bar if it would run past the end of the lanes.
+    _label_span(axes, close_up, span, left, top)
+
+
+def _label_span(axes: Axes, close_up: CloseUp, span: Span, left: float, top: float) -> None:
+    """Write a span's description on its bar, and the name of its row in the margin."""
     text = _span_label(span)
+
+    # The text starts where the bar does, unless it would then run past the end of the lanes.
     rightmost_start = close_up.width - CHARACTER_WIDTH * len(text) - 2 * SPAN_TEXT_PADDING
-    text_x = SPAN_TEXT_PADDING + max(0, min(left, rightmost_start))
+    start = min(left, rightmost_start)
+    text_x = SPAN_TEXT_PADDING + max(0, start)
     text_y = top + math.ceil(SPAN_BAR_HEIGHT / 2)
     axes.text(text_x, text_y, text, **LABEL_FONT)
 

@@ -178,19 +178,20 @@ def read_close_up(run: Run, witness: Sequence[Operation], events: Sequence[Event
 
     index = _index_history(run)
     neighbours = _neighbours(index, guilty)
-    shown_clients = {client: index[client] for client in _clients_to_show(guilty, neighbours)}
-    candidates = [entry for entry in neighbours if entry.process in shown_clients]
+    shown_clients = _clients_to_show(guilty, neighbours)
+    shown_index = {client: index.get(client, []) for client in shown_clients}
+    candidates = [entry for entry in neighbours if entry.process in shown_index]
 
     spans = _relevant_spans(run, events, guilty)
     layout = _fill_layout(
         required_bars=[_guilty_bar(operation, guilty) for operation in guilty],
         optional_bars=[_read_bar(run, entry) for entry in candidates[:MAX_CANDIDATES]],
-        index=shown_clients,
+        index=shown_index,
         spans=sorted(spans[:MAX_FAULTS], key=by_begin),
     )
 
     hidden = {
-        "client": len(index) - len(shown_clients),
+        "client": len(index.keys() - shown_clients),
         "fault": len(spans[MAX_FAULTS:]),
         "guilty operation": len(witness) - len(guilty),
     }
@@ -198,10 +199,7 @@ def read_close_up(run: Run, witness: Sequence[Operation], events: Sequence[Event
 
 
 def _index_history(run: Run) -> _Index:
-    """List each client's operations by start time. This is much quicker than parsing them all.
-
-    Looking up a client that is not in the history adds it, with no operations.
-    """
+    """List each client's operations by start time. This is much quicker than parsing them all."""
     path = run.path / HISTORY
     run_start = run.start
     index: dict[str, list[_IndexEntry]] = defaultdict(list)
@@ -217,7 +215,7 @@ def _index_history(run: Run) -> _Index:
 
     for entries in index.values():
         entries.sort(key=by_begin)
-    return index
+    return dict(index)
 
 
 def _skim_line(line: bytes, path: Path) -> _IndexEntry | Operation | None:
@@ -230,21 +228,33 @@ def _skim_line(line: bytes, path: Path) -> _IndexEntry | Operation | None:
 
 
 def _neighbours(index: _Index, guilty: Sequence[Operation]) -> list[_IndexEntry]:
-    """Return the operations around the guilty ones, starting with each client's closest."""
+    """Return the other operations around the guilty ones, in the order in which to add them.
+
+    Every client's closest operation comes first, then every client's second closest, and so on.
+    """
     neighbours: list[_Neighbour] = []
     for entries in index.values():
         for operation in guilty:
             neighbours += _neighbours_of(operation, entries)
     neighbours.sort(key=lambda neighbour: (neighbour.rank, neighbour.distance))
 
-    # An operation can be close to several guilty ones, or be guilty itself.
-    entries_by_offset = {neighbour.entry.offset: neighbour.entry for neighbour in neighbours}
-    guilty_keys = {(operation.process, operation.began, operation.ended) for operation in guilty}
-    return [
-        entry
-        for entry in entries_by_offset.values()
-        if (entry.process, entry.began, entry.ended) not in guilty_keys
-    ]
+    nearby = _without_repeats(neighbour.entry for neighbour in neighbours)
+    guilty_identities = {_identity(operation) for operation in guilty}
+    return [entry for entry in nearby if _identity(entry) not in guilty_identities]
+
+
+def _without_repeats(entries: Iterable[_IndexEntry]) -> Iterator[_IndexEntry]:
+    """Yield each entry only the first time, since it can be close to several guilty operations."""
+    seen_offsets = set()
+    for entry in entries:
+        if entry.offset not in seen_offsets:
+            seen_offsets.add(entry.offset)
+            yield entry
+
+
+def _identity(operation: Operation | _IndexEntry) -> tuple[str, float, float]:
+    """Return the fields that an operation has in common with its entry in the index."""
+    return operation.process, operation.began, operation.ended
 
 
 def _neighbours_of(operation: Operation, entries: Sequence[_IndexEntry]) -> Iterator[_Neighbour]:
@@ -318,9 +328,9 @@ def _wrap_to_two_lines(text: str, line_length: int) -> list[str]:
 
 
 def _relevant_spans(run: Run, events: Sequence[Event], guilty: Sequence[Operation]) -> list[Span]:
-    """Return the faults and losses during the violation, or else the last fault before it.
+    """Return the faults and losses during the violation, closest to a guilty operation first.
 
-    The ones that were active closest to a guilty operation come first.
+    If no fault was active during the violation, the closest earlier fault is added at the end.
     """
 
     def distance_to_violation(span: Span) -> float:
@@ -332,31 +342,42 @@ def _relevant_spans(run: Run, events: Sequence[Event], guilty: Sequence[Operatio
     spans.sort(key=distance_to_violation)
 
     during = [span for span in spans if span.ended >= violation_start]
-    if any(not span.is_loss for span in during):
+    was_fault_active = any(not span.is_loss for span in during)
+    if was_fault_active:
         return during
 
     earlier_faults = [span for span in spans if span.ended < violation_start and not span.is_loss]
     return during + earlier_faults[:1]
 
 
-def _all_spans(run: Run, events: Sequence[Event]) -> Iterator[Span]:
-    """Yield a span for each of a run's faults and periods of lost writes.
+def _all_spans(run: Run, events: Sequence[Event]) -> list[Span]:
+    """Return a span for each of a run's faults and periods of lost writes.
 
     The faults come from the verdict's evidence if it has any, because that describes a partition
     once, whereas the events have an entry for each host.
     """
     evidence = run.saved_verdict.get("evidence")
-    if evidence:
-        kinds_by_start = {event["at"]: event["kind"] for event in events if is_fault(event)}
-        for fault in evidence["faults"]:
-            kind = kinds_by_start.get(fault["began"], "")
-            ended = fault["ended"] or run.end
-            yield Span(kind, fault["text"], fault["began"] - run.start, ended - run.start)
+    if not evidence:
+        faults_and_losses = [
+            event for event in events if event["kind"] == "lost" or is_fault(event)
+        ]
+        return [_span_of_event(run, event) for event in faults_and_losses]
 
-    for event in events:
-        if event["kind"] == "lost" or (is_fault(event) and not evidence):
-            text = f"{event['host']}: {event['text']}"
-            yield Span(event["kind"], text, event["at"] - run.start, end_of(event) - run.start)
+    # Only the events say what kind of fault it was, so match the two by their start times.
+    kinds_by_start = {event["at"]: event["kind"] for event in events if is_fault(event)}
+    faults = []
+    for fault in evidence["faults"]:
+        kind = kinds_by_start.get(fault["began"], "")
+        ended = fault["ended"] or run.end
+        faults.append(Span(kind, fault["text"], fault["began"] - run.start, ended - run.start))
+
+    losses = [_span_of_event(run, event) for event in events if event["kind"] == "lost"]
+    return faults + losses
+
+
+def _span_of_event(run: Run, event: Event) -> Span:
+    text = f"{event['host']}: {event['text']}"
+    return Span(event["kind"], text, event["at"] - run.start, end_of(event) - run.start)
 
 
 def _fill_layout(
@@ -395,12 +416,14 @@ def _arrange(bars: Sequence[Bar], index: _Index, spans: Sequence[Span]) -> Layou
 
 def _stack_into_rows(bars: Sequence[Bar]) -> Lane:
     """Put each bar into the first row in which it does not overlap another."""
-    rows: list[list[Bar]] = [[]]
+    if not bars:
+        return [[]]  # A lane always has a top row.
+
+    rows: list[list[Bar]] = []
     for bar in sorted(bars, key=lambda bar: bar.operation.began):
-        for row in rows:
-            if not row or row[-1].operation.ended < bar.operation.began:
-                row.append(bar)
-                break
+        free_rows = [row for row in rows if row[-1].operation.ended < bar.operation.began]
+        if free_rows:
+            free_rows[0].append(bar)
         else:
             rows.append([bar])
     return rows
@@ -409,7 +432,7 @@ def _stack_into_rows(bars: Sequence[Bar]) -> Lane:
 def _omitted_from_lane(
     client: str, entries: Sequence[_IndexEntry], lane: Lane, first: Point, last: Point
 ) -> Iterator[Omitted]:
-    """Count the operations that started in each gap of a lane's top row, and are not shown.
+    """Yield each gap in a lane's top row in which operations started that are not shown.
 
     ``entries`` are all of the client's operations. The time axis runs from ``first`` to ``last``.
     """
@@ -419,12 +442,17 @@ def _omitted_from_lane(
     lower_start_times = [bar.operation.began for row in lower_rows for bar in row]
 
     for left, right in zip(gap_starts, gap_ends, strict=True):
-        first_in_gap = bisect_right(entries, left.time, key=by_begin)
-        first_after_gap = bisect_left(entries, right.time, key=by_begin)
+        started_in_gap = _count_started_between(entries, left.time, right.time)
         shown_below = sum(left.time < began < right.time for began in lower_start_times)
-        number = first_after_gap - first_in_gap - shown_below
-        if number > 0:
-            yield Omitted(client, number, left, right)
+        if started_in_gap > shown_below:
+            yield Omitted(client, started_in_gap - shown_below, left, right)
+
+
+def _count_started_between(entries: Sequence[_IndexEntry], start: float, end: float) -> int:
+    """Count the entries that began strictly between two times. They must be sorted by start."""
+    first_inside = bisect_right(entries, start, key=by_begin)
+    first_after = bisect_left(entries, end, key=by_begin)
+    return max(0, first_after - first_inside)
 
 
 def _jumps(points: Sequence[Point]) -> list[tuple[Point, Point]]:

@@ -79,20 +79,28 @@ def lay_out_events(timeline: Timeline, character_width: float) -> Lanes:
         next_lane += 1  # the first lane is for instantaneous events
 
         events = [event for event in lasting_events if event["host"] == host]
-        backpressure = [event for event in events if event["kind"] == "backpressure"]
-        other_events = [event for event in events if event["kind"] != "backpressure"]
+        host_bars = _bars_of_host(events, next_lane, character_seconds, timeline.length)
+        bars += host_bars
 
-        packed_bars = list(_pack_bars(other_events, next_lane, character_seconds, timeline.length))
-        bars += packed_bars
-        next_lane += len({bar.lane for bar in packed_bars})
-
-        if backpressure:
-            bars += [
-                _backpressure_bar(event, next_lane, character_seconds) for event in backpressure
-            ]
-            next_lane += 1
+        used_lanes = {bar.lane for bar in host_bars}
+        next_lane += len(used_lanes)
 
     return Lanes(first_by_host, bars, count=next_lane)
+
+
+def _bars_of_host(
+    events: Sequence[Event], first_lane: int, character_seconds: float, axis_seconds: float
+) -> list[EventBar]:
+    """Return the bars for one host's events. Backpressure has a lane to itself, below the rest."""
+    backpressure = [event for event in events if event["kind"] == "backpressure"]
+    other_events = [event for event in events if event["kind"] != "backpressure"]
+
+    bars = list(_pack_bars(other_events, first_lane, character_seconds, axis_seconds))
+    used_lanes = {bar.lane for bar in bars}
+    backpressure_lane = first_lane + len(used_lanes)
+    for event in backpressure:
+        bars.append(_backpressure_bar(event, backpressure_lane, character_seconds))
+    return bars
 
 
 def _pack_bars(
@@ -113,16 +121,22 @@ def _pack_bars(
 
 
 def _place_text(event: Event, text_seconds: float, axis_seconds: float) -> _Placement:
-    """Put an event's text inside its bar if it fits, or else after it, or else before it."""
+    """Put an event's text inside its bar if it fits there, and otherwise after the bar.
+
+    Text that would run past the end of the time axis goes before the bar instead.
+    """
     start = event["at"]
     end = end_of(event)
     fits_inside = start + text_seconds <= end
     text_at = start if fits_inside else end
     text_end = text_at + text_seconds
 
-    if text_end <= axis_seconds:
-        return _Placement(text_at, is_text_before=False, left=start, right=max(end, text_end))
-    return _Placement(start, is_text_before=True, left=start - text_seconds, right=max(start, end))
+    if text_end > axis_seconds:
+        text_start = start - text_seconds
+        return _Placement(
+            text_at=start, is_text_before=True, left=text_start, right=max(start, end)
+        )
+    return _Placement(text_at=text_at, is_text_before=False, left=start, right=max(end, text_end))
 
 
 def _backpressure_bar(event: Event, lane: int, character_seconds: float) -> EventBar:

@@ -75,14 +75,16 @@ def read_timeline(run: Run) -> Timeline:
     columns = _read_columns(run)
     events = [json.loads(line) for line in (run.path / EVENTS).read_text().splitlines()]
 
+    witness = read_witness(run)
     close_up = None
-    if witness := read_witness(run):
-        if (run.path / HISTORY).exists():  # a large history may have been deleted to save space
-            close_up = read_close_up(run, witness, events)
-        # The verdict may be newer than the events, as it is after `judge_availability`.
-        events = [event for event in events if event["kind"] != "witness"]
-        events += witness_events(witness)
-        events.sort(key=lambda event: event["at"])
+    # A large history may have been deleted to save space.
+    if witness and (run.path / HISTORY).exists():
+        close_up = read_close_up(run, witness, events)
+
+    if witness:
+        # Replace the recorded witness, because `judge_availability` can change the verdict later.
+        other_events = [event for event in events if event["kind"] != "witness"]
+        events = sorted([*other_events, *witness_events(witness)], key=lambda event: event["at"])
 
     finding = "" if run.verdict == "valid" else run.reason
     return Timeline(
@@ -253,13 +255,18 @@ def bands(timeline: Timeline) -> list[Band]:
 
 
 def _merged_bands(events: Iterable[Event], colour: str) -> list[Band]:
-    """Return the periods that are covered by some events, which must be in chronological order."""
+    """Return a band for each group of overlapping events. They must be in chronological order."""
     merged: list[Band] = []
     for event in events:
-        if event["until"] is None:
+        start = event["at"]
+        end = event["until"]
+        if end is None:  # an instantaneous event
             continue
-        if merged and event["at"] <= merged[-1].until:
-            merged[-1] = merged[-1]._replace(until=max(merged[-1].until, event["until"]))
+
+        overlaps_previous = merged and start <= merged[-1].until
+        if overlaps_previous:
+            previous = merged.pop()
+            merged.append(Band(colour, previous.at, max(previous.until, end)))
         else:
-            merged.append(Band(colour, event["at"], event["until"]))
+            merged.append(Band(colour, start, end))
     return merged

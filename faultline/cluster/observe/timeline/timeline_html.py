@@ -221,8 +221,11 @@ def _bar_trace(bar: EventBar, axis_seconds: float) -> Scatter:
     """Return a thick, labeled line for an event with a duration."""
     kind = bar.event["kind"]
     times = _hover_times(bar, axis_seconds)
+
+    # plotly takes a label for every point, but only one end of the bar has any text.
     labels = [""] * len(times)
-    if bar.text_at == bar.at:
+    is_text_at_start = bar.text_at == bar.at
+    if is_text_at_start:
         labels[0] = _plotly_text(bar.text)
     else:
         labels[-1] = _plotly_text(bar.text)
