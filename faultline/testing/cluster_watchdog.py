@@ -63,15 +63,18 @@ def _start_watchdog(locks: Sequence[Lock]) -> subprocess.Popen[bytes]:
 
 
 def take_over(arguments: Sequence[str]) -> None:
-    """Clean up after a killed pytest process. Each argument is a lock, as DESCRIPTOR:PATH."""
+    """Destroy the cluster of a killed pytest process, and release its locks.
+
+    Each argument is a lock, as DESCRIPTOR:PATH. The file of the first lock describes the cluster.
+    """
     locks = []
     for argument in arguments:
         descriptor, path = argument.split(":", 1)
         locks.append(Lock(Path(path), int(descriptor)))
 
     name_lock = locks[0]
-    for _ in range(ATTEMPTS):
-        _destroy_described_cluster(name_lock)  # does nothing once it has succeeded
+    for _ in range(ATTEMPTS):  # a success empties the file, so the remaining attempts do nothing
+        _destroy_described_cluster(name_lock)
 
     for lock in locks:
         lock.close()

@@ -184,13 +184,15 @@ def _wrap_lookup(function: Callable[..., T]) -> Callable[..., T]:
 
 
 def _wrap_method(method: Callable[..., T]) -> Callable[..., T]:
-    """Wrap a socket method whose last argument may be a (host, port) pair."""
+    """Make a socket method translate the host in its last argument, if that is (host, port)."""
 
     @wraps(method)
     def call(*arguments: Any) -> T:
         match arguments:
-            case (sender, *others, (host, int(port))) if sender.family == socket.AF_INET:
-                return method(sender, *others, (_translate(host), port))
-        return method(*arguments)
+            case (connection, *others, (host, int(port))) if connection.family == socket.AF_INET:
+                address = (_translate(host), port)
+                return method(connection, *others, address)
+            case _:
+                return method(*arguments)
 
     return call

@@ -108,21 +108,24 @@ class PytestReport:
             yield "the cluster is not responding", str(error)
 
     def _time_zero(self) -> float:
-        """Return the Unix time that the report counts from.
+        """Return the Unix time that the report counts from."""
+        failed_checks = [check for check in self._failed_checks if check.history.operations]
+        if failed_checks:
+            return failed_checks[-1].start
 
-        This is the start of the last history that failed, or else of the latest history. In a test
-        without any history, it is the start of the test.
-        """
-        for check in reversed(self._failed_checks):
-            if check.history.operations:
-                return check.start
+        if history_starts := self._history_starts():
+            return max(history_starts)
 
+        return self._test_began
+
+    def _history_starts(self) -> list[float]:
+        """Return the Unix start times of the saved runs, and of the history last checked."""
         starts = [float(run.facts["start"]) for run in self._saved_runs()]
         last_history = self.environment.judged
         if last_history.operations:
             first_began = min(operation.began for operation in last_history.operations)
             starts.append(last_history.epoch + first_began)
-        return max(starts, default=self._test_began)
+        return starts
 
     def _saved_runs(self) -> list[Run]:
         runs = [Run.load(path) for path in self.environment.runs]
@@ -179,14 +182,17 @@ class PytestReport:
         )
 
     def _log_sections(self, time_zero: float) -> Iterator[Section]:
-        """Yield the log lines around each violation, or else the last lines, and then the runs."""
-        excerpts = [describe_violation(run) for run in self._saved_runs()]
-        for excerpt in excerpts:
-            if excerpt:
-                yield "the moment of failure", "\n".join(excerpt)
+        """Yield excerpts from the logs, followed by the path of each saved run.
 
-        if not any(excerpts) and (lines := self._last_log_lines(time_zero)):
-            yield "the end of the logs", "\n".join(lines)
+        The excerpts show the moment of each violation. Without one, they show the end of the logs.
+        """
+        descriptions = [describe_violation(run) for run in self._saved_runs()]
+        violations = [lines for lines in descriptions if lines]
+        if violations:
+            for lines in violations:
+                yield "the moment of failure", "\n".join(lines)
+        elif final_lines := self._last_log_lines(time_zero):
+            yield "the end of the logs", "\n".join(final_lines)
 
         for run in self.environment.runs:
             yield "history, logs and timeline", str(run)

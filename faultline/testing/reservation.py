@@ -132,8 +132,7 @@ class Reservation:
         name = self._name
         lock = try_lock(lock_path(f"{name}.lock"))
         while not lock:
-            # Six characters, a hyphen and five hex digits make the longest name that is allowed.
-            name = f"{self._name[:6]}-{secrets.randbits(20):05x}"
+            name = _random_copy_name(self._name)
             lock = try_lock(lock_path(f"{name}{COPY_SUFFIX}"))
 
         self._cleanup.enter_context(closing(lock))
@@ -163,6 +162,12 @@ class Reservation:
             f"{explanation} Gave up after {WAIT_SECONDS} s. Try again when it has finished. With"
             " pytest-xdist, pass `--dist loadgroup` to run these tests in one process."
         )
+
+
+def _random_copy_name(cluster_name: str) -> str:
+    """Return a name for a copy of a cluster, such as "wordco-3f9a1"."""
+    # Six characters, a hyphen and five hex digits make the longest name that is allowed.
+    return f"{cluster_name[:6]}-{secrets.randbits(20):05x}"
 
 
 def obstacle_to_copying(inventory: Inventory) -> str:

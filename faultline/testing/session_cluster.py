@@ -75,25 +75,29 @@ class Clusters:
         self._cleanup = ExitStack()
         self._path: Path | None = None
         #: The cluster for that inventory, or the error that prevented it from being provisioned.
-        self._session: SessionCluster | BaseException | None = None
+        self._outcome: SessionCluster | BaseException | None = None
 
     def of(self, path: Path | None) -> SessionCluster:
         """Return the cluster for an inventory (by default, `fab`'s), provisioning it if necessary.
 
         If provisioning fails, every test that uses this inventory fails.
         """
-        if self._session is None or path != self._path:
+        if self._outcome is None or path != self._path:
             self.close()
             self._path = path
-            try:
-                with _failing_without_traceback():
-                    self._session = self._cleanup.enter_context(self._provisioned())
-            except pytest.fail.Exception as error:
-                self._session = error
+            self._outcome = self._try_to_provision()
 
-        if isinstance(self._session, BaseException):
-            raise self._session
-        return self._session
+        if isinstance(self._outcome, BaseException):
+            raise self._outcome
+        return self._outcome
+
+    def _try_to_provision(self) -> SessionCluster | BaseException:
+        """Return the provisioned cluster, or the test failure that explains why there is none."""
+        try:
+            with _failing_without_traceback():
+                return self._cleanup.enter_context(self._provisioned())
+        except pytest.fail.Exception as failure:
+            return failure
 
     @contextmanager
     def _provisioned(self) -> Iterator[SessionCluster]:
@@ -116,7 +120,7 @@ class Clusters:
             yield session
 
     def close(self) -> None:
-        self._session = None
+        self._outcome = None
         self._cleanup.close()
 
 

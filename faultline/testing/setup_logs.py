@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch.core_cluster import CoreCluster
 from faultline.cluster.runs.run_folders import RunError, RunFolders, folder_name
+from provision.agent.programs.supervisord import short_name
 from provision.host.layout import program_names
 from provision.inventory.schema import Host, Inventory
 from provision.ownership import OtherProject
@@ -39,8 +40,9 @@ def saving_logs_on_error(
     try:
         yield
     except Error as error:
-        if error.answer.get("error", {}).get("kind") == OtherProject.kind:
-            raise  # the logs would be that project's
+        error_kind = error.answer.get("error", {}).get("kind")
+        if error_kind == OtherProject.kind:
+            raise  # another project is using the hosts, so the logs would not be this project's
 
         logs = [log for host in inventory.hosts for log in _read_logs(cluster, inventory, host)]
         if not logs:
@@ -52,16 +54,24 @@ def saving_logs_on_error(
 
 
 def _read_logs(cluster: CoreCluster, inventory: Inventory, host: Host) -> Iterator[_Log]:
-    """Yield the logs on a host that can be read."""
-    for name in (SUPERVISORD, *program_names(inventory, host)):
-        program = name.rpartition(":")[2]  # without its supervisord group
-        try:
-            answer = cluster.logs(host=host.name, process=program, lines=SAVED_LINES)
-        except Error:
-            if name == SUPERVISORD:  # the host is unreachable or never started
-                return
-        else:
-            yield _Log(host.name, program, answer["lines"])
+    """Yield the logs of supervisord and the programs on a host, skipping any unreadable ones."""
+    supervisord_log = _read_log(cluster, host, SUPERVISORD)
+    if supervisord_log is None:
+        return  # the host is unreachable or never started
+    yield supervisord_log
+
+    for name in program_names(inventory, host):
+        if log := _read_log(cluster, host, short_name(name)):
+            yield log
+
+
+def _read_log(cluster: CoreCluster, host: Host, program: str) -> _Log | None:
+    """Return a program's log, or None if it cannot be read."""
+    try:
+        answer = cluster.logs(host=host.name, process=program, lines=SAVED_LINES)
+    except Error:
+        return None
+    return _Log(host.name, program, answer["lines"])
 
 
 def _excerpts(logs: list[_Log], line_count: int) -> list[str]:

@@ -137,7 +137,8 @@ def play(
     load = workload.prepare(scenario, show)
     nemesis = Nemesis(cluster, workload.inventory, load.history, show)
 
-    aftermath = Aftermath()  # in case the load fails before the first step
+    # `running` may suppress the load's failure. If that comes early, this empty result is judged.
+    aftermath = Aftermath()
     with load.running():
         try:
             _work_under_faults(load, nemesis, scenario)
@@ -154,7 +155,9 @@ def play(
             time.sleep(max(AFTER_SECONDS, _probation_left(steps, healed_at, probation)))
         aftermath = Aftermath(steps, heal_error, readiness)
         load.finish(aftermath)
-    return load.judge(aftermath, find_exits(cluster, hosts, load.since))
+
+    exits = find_exits(cluster, hosts, load.since)
+    return load.judge(aftermath, exits)
 
 
 def _work_under_faults(load: Load[Played], nemesis: Nemesis, scenario: Scenario) -> None:

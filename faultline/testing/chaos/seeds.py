@@ -26,7 +26,7 @@ class _Opening(NamedTuple):
 
     start: int
     seeds: Sequence[int]
-    missing: set[str]
+    missing_kinds: set[str]
 
 
 def choose_seeds(
@@ -36,19 +36,21 @@ def choose_seeds(
 
     ``direction`` is 1 for positive seeds, and -1 for negative ones, which count downwards.
     """
-    # If a single run always had the most varied scenario, the others would never be played.
+    # A single run takes any seed. Otherwise, it would only ever play the most varied scenarios.
     tries = TRIES if runs > 1 else 1
+    window_size = min(runs, WINDOW)
+
     openings = []
     for _ in range(tries):
         start = direction * rng.randint(1, LARGEST_SEED)
-        window = range(start, start + direction * min(runs, WINDOW), direction)
+        window = range(start, start + direction * window_size, direction)
         opening = _opening(window, kinds, kinds_of_seed)
         openings.append(opening)
-        if not opening.missing:
+        if not opening.missing_kinds:
             break
 
-    # Play the best opening first, and then the rest of its range in order.
-    best = min(openings, key=lambda opening: len(opening.missing))
+    # Play the seeds that miss the fewest kinds first, and then the rest of their range in order.
+    best = min(openings, key=lambda opening: len(opening.missing_kinds))
     yield from best.seeds
     yield from (seed for seed in itertools.count(best.start, direction) if seed not in best.seeds)
 

@@ -79,7 +79,7 @@ class Work:
         self._pattern = files.pattern(scenario.workload)
         self._rng = Random(scenario.dump())  # noqa: S311 - a replay makes the same choices
         self._outdated: set[str] = set()  # the jobs whose files changed after their last update
-        self._not_begun: dict[str, str] = {}  # the error for each job whose command failed
+        self._start_errors: dict[str, str] = {}  # the error for each job whose command failed
         self._head_start = 0  # the splits of a slow job that were counted before the scenario
         self.jobs: list[str] = []
         self.latest: tuple[str, ...] = ()
@@ -132,7 +132,7 @@ class Work:
             except Error as error:
                 outcome.result = UNKNOWN
                 outcome.value = str(error)
-                self._not_begun[name] = str(error)
+                self._start_errors[name] = str(error)
         self.latest = self.parts(name)
         self.jobs.append(name)
         return name
@@ -188,8 +188,10 @@ class Work:
         time.sleep(min(seconds, rng.uniform(2, 4)))
 
         # Never modify the first job, so that its reads can be compared with its final counts.
-        if len(self.jobs) > 1 and not self._files.inputs:
-            self._revise(self.jobs[rng.randint(1, len(self.jobs) - 1)])
+        has_generated_files = not self._files.inputs
+        if has_generated_files and len(self.jobs) > 1:
+            index = rng.randint(1, len(self.jobs) - 1)
+            self._revise(self.jobs[index])
 
     def _revise(self, job: str) -> None:
         """Retract or change one of a job's files."""
@@ -228,16 +230,22 @@ class Work:
     def drop_refused(self) -> None:
         """Record and forget the jobs that a fault kept from starting, since they have no results.
 
-        A command that failed may still have started its job, so this asks the healed cluster.
+        A start command can fail after it has created its job, so only the jobs that the healed
+        cluster does not list count as refused.
         """
-        if not self._not_begun:
+        if not self._start_errors:
             return
         if self._workload == "map-reduce":
-            return  # its command can also fail halfway through the job
-        with suppress(Error):  # an unreachable host may have the job
-            existing = {job["name"] for job in self._cluster.jobs()["jobs"]}
-            for job in sorted(self._not_begun.keys() - existing):
-                with self._history.operation("work", "refused", job, self._not_begun[job]):
+            return  # this command also runs the job, so its error does not imply a refusal
+
+        try:
+            existing_jobs = {job["name"] for job in self._cluster.jobs()["jobs"]}
+        except Error:
+            return  # an unreachable host may have the jobs, so keep them all
+
+        for job, error in sorted(self._start_errors.items()):
+            if job not in existing_jobs:
+                with self._history.operation("work", "refused", job, error):
                     self.jobs.remove(job)
 
     def prove(self, job: str) -> None:
@@ -252,19 +260,27 @@ class Work:
             self._require_convergence(job)
 
     def _await_end(self, job: str) -> None:
-        """Wait for a job to finish, and record whether it did."""
+        """Wait for a job to finish, and record whether it did.
+
+        If its start command failed, an unfinished job is recorded as unknown rather than failed.
+        """
+        start_error = self._start_errors.get(job)
         with self._history.operation("work", "end", job) as end:
-            if self._workload != "map-reduce":  # the map-reduce command has already waited
-                try:
-                    end.value = self._finish(job)
-                    return
-                except Error as error:
+            if self._workload == "map-reduce":  # the start command has already waited for the job
+                if start_error is not None:
+                    end.result = UNKNOWN
+                    end.value = start_error
+                return
+
+            try:
+                end.value = self._finish(job)
+            except Error as error:
+                if start_error is None:
                     end.result = FAIL
                     end.value = str(error)
-
-            if job in self._not_begun:  # a job that never started cannot be expected to finish
-                end.result = UNKNOWN
-                end.value = self._not_begun[job]
+                else:
+                    end.result = UNKNOWN
+                    end.value = start_error
 
     def _require_convergence(self, job: str) -> None:
         """Record a failure if the replicas all respond, but still differ after a read repair."""
@@ -298,17 +314,19 @@ class Work:
         """
         with JobHosts(self._inventory) as cluster:
             now = time.time()
-            events = host_measurements.fetch_run_data(
-                cluster, job, now - self._history.now()
-            ).events(now)
+            run_start = now - self._history.now()
+            events = host_measurements.fetch_run_data(cluster, job, run_start).events(now)
+
         cuts = [event for event in events if event["kind"] == "partition"]
+        fewest_splits_left = min((cut["left"] for cut in cuts), default=0)
+        longest_cut = max((end_of(cut) - cut["at"] for cut in cuts), default=0)
         return {
             "splits": end["splits"],
             "before": self._head_start,
-            "after": min((event["left"] for event in cuts), default=0),
-            "cut_seconds": round(max((end_of(cut) - cut["at"] for cut in cuts), default=0), 1),
+            "after": fewest_splits_left,
+            "cut_seconds": round(longest_cut, 1),
             "takeovers": end["stats"].get("takeovers", 0),
-            "adoptions": [row["action"] for row in end["repairs"]].count("adopted"),
+            "adoptions": sum(1 for repair in end["repairs"] if repair["action"] == "adopted"),
         }
 
 

@@ -27,11 +27,19 @@ def record_ineffective_faults(
             times = {"step": outcome.began, "ended": fault["ended"] - unix_start}
             _record(history, "vanished", fault_ended_early(fault), times)
         if outcome.effect is Effect.NO_TRAFFIC:
-            # A link may be quiet by chance, but an unused port is as good as no fault.
-            is_mistake = has_traffic and "--port" in outcome.step.run
-            text = f"no traffic reached `{outcome.step.run}`"
-            times = {"step": outcome.began, "ended": outcome.began}
-            _record(history, "vanished" if is_mistake else "note", text, times)
+            _record_idle_partition(history, outcome, has_traffic=has_traffic)
+
+
+def _record_idle_partition(history: History, outcome: StepOutcome, *, has_traffic: bool) -> None:
+    """Record a partition that no packet ran into.
+
+    A link may be quiet by chance, which only deserves a note. But cutting a port that the workload
+    does not use is as good as no fault, so it is recorded like a fault that vanished at once.
+    """
+    cuts_unused_port = has_traffic and "--port" in outcome.step.run
+    kind = "vanished" if cuts_unused_port else "note"
+    times = {"step": outcome.began, "ended": outcome.began}
+    _record(history, kind, f"no traffic reached `{outcome.step.run}`", times)
 
 
 def record_readiness(history: History, hosts: Iterable[str], readiness: Readiness) -> None:

@@ -138,8 +138,10 @@ def _require_healthy(cluster: CoreCluster) -> None:
     for name, replica in status["replicas"].items():
         if replica["error"]:
             problems.append(f"{name}: {replica['error']}")
+
     if problems:
-        raise CommandError(" ".join(map(sentence, dict.fromkeys(problems))))
+        distinct_problems = dict.fromkeys(problems)  # unlike a set, this keeps their order
+        raise CommandError(" ".join(sentence(problem) for problem in distinct_problems))
 
 
 class JobLoad:

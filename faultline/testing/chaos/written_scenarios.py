@@ -88,6 +88,7 @@ def rehearse(inventory_path: str, steps: Sequence[Step], name: str) -> None:
 
 
 def _dry_run(inventory_path: str, step: Step) -> None:
+    """Check a step without running it. Raises Error or UsageError if it is invalid."""
     cluster = CoreCluster(inventory_path)
     healed_kind = ended_by(step.words)
     # A fault's own command has a --dry-run, even when it is used to end the fault.
@@ -97,7 +98,15 @@ def _dry_run(inventory_path: str, step: Step) -> None:
 
     # Commands that only heal faults have no --dry-run, so check their options and targets here.
     _, options = parse(step.words, cluster.commands())
-    if healed_kind.program != LINKS:
-        inventory = open_inventory(inventory_path, reaches_hosts=False)
-        host, process, worker = map(options.get, ("host", "process", "worker"))
-        end(FaultCall(inventory, Listener(), host, process, worker, dry_run=True), healed_kind)
+    if healed_kind.program == LINKS:
+        return  # the targets are only checked for faults on hosts and programs
+
+    call = FaultCall(
+        open_inventory(inventory_path, reaches_hosts=False),
+        Listener(),
+        host=options.get("host"),
+        process=options.get("process"),
+        worker=options.get("worker"),
+        dry_run=True,
+    )
+    end(call, healed_kind)

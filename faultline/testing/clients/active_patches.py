@@ -38,23 +38,27 @@ def _is_process_state(target: object) -> bool:
 
 
 def _find_patches() -> Iterator[_Patch]:
-    """Yield every patch that is currently applied.
-
-    A `mock.patch` only has a `target`, and a `mock.patch.dict` an `_original`, once it has started.
-    """
+    """Yield every patch that is currently applied, by searching the heap for the patchers."""
     monkeypatch_class = _class_if_imported("pytest", "MonkeyPatch")
     mock_patch_class = _class_if_imported("unittest.mock", "_patch")
     mock_patch_dict_class = _class_if_imported("unittest.mock", "_patch_dict")
 
-    for patcher in gc.get_objects():
-        if type(patcher) is monkeypatch_class:
-            for target, key, *_ in patcher._setattr + patcher._setitem:
+    for candidate in gc.get_objects():
+        if type(candidate) is monkeypatch_class:
+            undo_records = candidate._setattr + candidate._setitem
+            for target, key, *_ in undo_records:
                 yield _Patch(target, key)
-        elif type(patcher) is mock_patch_class and hasattr(patcher, "target"):
-            yield _Patch(patcher.target, patcher.attribute)
-        elif type(patcher) is mock_patch_dict_class and patcher._original is not None:
-            for key in _keys_changed_by(patcher):
-                yield _Patch(patcher.in_dict, key)
+
+        elif type(candidate) is mock_patch_class:
+            has_started = hasattr(candidate, "target")
+            if has_started:
+                yield _Patch(candidate.target, candidate.attribute)
+
+        elif type(candidate) is mock_patch_dict_class:
+            has_started = candidate._original is not None
+            if has_started:
+                for key in _keys_changed_by(candidate):
+                    yield _Patch(candidate.in_dict, key)
 
 
 def _class_if_imported(module: str, name: str) -> object:

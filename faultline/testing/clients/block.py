@@ -14,7 +14,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -31,7 +31,7 @@ from faultline.history.recording import LOG, Environment, History, NoAnswer, wal
 from faultline.history.recovery import Recovery
 from faultline.history.verdict import INVALID, Verdict, with_allow_hint
 from faultline.testing.clients.active_patches import patched_keys
-from faultline.testing.clients.channel import serving
+from faultline.testing.clients.channel import Functions, serving
 from faultline.testing.clients.client_faults import ClientFaults
 from faultline.testing.clients.client_handle import Client, ClientError
 from faultline.testing.clients.client_process import SharedSettings, Stage
@@ -80,7 +80,10 @@ class Clients(History):
         return replace(circumstances, gaps=gaps, hosts=self._servers, stopped=self._stopped)
 
     def _await_recovery(self, running: Sequence[Client], seconds: float) -> None:
-        """Keep the clients running for up to ``seconds``, until everything has worked again."""
+        """Keep the clients running until each one has succeeded again after the faults, or exited.
+
+        This waits for up to ``seconds``, or only for ACTIVE_SECONDS if a fault is still active.
+        """
         self._stopped = self.now()
         circumstances = self._circumstances(read(self.lines()))
         if not circumstances.faults:
@@ -94,8 +97,11 @@ class Clients(History):
             not_recovered = {shortfall.client for shortfall in recovery.shortfalls()}
             awaited_clients = not_recovered - set(self._dropouts)
             have_all_exited = len(self._dropouts) == len(running)
+            if have_all_exited or not awaited_clients:
+                return
+
             time_limit = seconds if recovery.is_healed else ACTIVE_SECONDS
-            if not awaited_clients or have_all_exited or self.now() > self._stopped + time_limit:
+            if self.now() > self._stopped + time_limit:
                 return
 
             time.sleep(SETTLED_SECONDS)
@@ -144,10 +150,11 @@ def clients(cluster: CoreCluster, inventory: Inventory, plan: ClientPlan) -> Ite
                 yield history
                 history._await_recovery(running, plan.timeout)
         finally:
-            if not isinstance(sys.exception(), KeyboardInterrupt):
+            was_interrupted = isinstance(sys.exception(), KeyboardInterrupt)
+            if not was_interrupted:
                 file = history.save(Path(folder, f"{run_name(plan.function)}.jsonl"))
                 history.run = save_run(cluster, inventory, file, logs_since, history)
-            if history.run and Environment.current:
+            if history.run and Environment.current:  # let the test's report refer to the run
                 Environment.current.runs.append(history.run)
 
     _require_operations(history, plan.hosts_by_client)
@@ -179,32 +186,32 @@ def run_clients(
     history._servers = [host.name for host in inventory.hosts if inventory.programs_of(host)]
 
     running: list[Client] = []
-    try:
-        with ExitStack() as cleanup:
-            targetable = {} if plan.observers else plan.hosts_by_client
-            faults = cleanup.enter_context(closing(ClientFaults(cluster, inventory, targetable)))
-            stages = cleanup.enter_context(closing(StageCoordinator(running, faults, plan.timeout)))
-            channel = cleanup.enter_context(
-                serving({"snapshot": modules.snapshot, "pause": faults.pause})
-            )
-            shared = _shared_settings(work, plan.rate, history, modules, channel, stages)
+    with _noting_client_failures(running), ExitStack() as cleanup:
+        targetable_clients = {} if plan.observers else plan.hosts_by_client
+        faults = ClientFaults(cluster, inventory, targetable_clients)
+        cleanup.callback(faults.close)
 
-            for name, host in plan.hosts_by_client.items():
-                target = faults.targets.get(name) or Target(inventory, inventory.host(host), name)
-                client = Client(name, target, shared, history, logs)
-                running.append(client)
-                cleanup.callback(client.end)
+        stages = StageCoordinator(running, faults, plan.timeout)  # it sees the clients added below
+        cleanup.callback(stages.close)
 
-            stages.begin()
-            with warning_of_changes(plan.function):
-                yield running
-            stages.finish()
-            history._dropouts += [client.name for client in running if client.has_hung]
-    except ClientError:  # its message already includes the client's output
-        raise
-    except Exception as error:
-        _note_client_failures(error, running)
-        raise
+        served_functions: Functions = {"snapshot": modules.snapshot, "pause": faults.pause}
+        channel = cleanup.enter_context(serving(served_functions))
+        shared = _shared_settings(work, plan.rate, history, modules, channel, stages)
+
+        for name, host in plan.hosts_by_client.items():
+            if plan.observers:
+                target = Target(inventory, inventory.host(host), name)
+            else:
+                target = faults.targets[name]
+            client = Client(name, target, shared, history, logs)
+            running.append(client)
+            cleanup.callback(client.end)
+
+        stages.begin()
+        with warning_of_changes(plan.function):
+            yield running
+        stages.finish()
+        history._dropouts += [client.name for client in running if client.has_hung]
 
 
 def _require_client_function(function: Callable[..., object]) -> None:
@@ -256,8 +263,16 @@ def _shared_settings(
     )
 
 
-def _note_client_failures(error: Exception, running: Sequence[Client]) -> None:
-    """Attach the output of any failed clients to an error, because they may have caused it."""
-    for client in running:
-        if failure := client.failure():
-            error.add_note(failure)
+@contextmanager
+def _noting_client_failures(running: Sequence[Client]) -> Iterator[None]:
+    """If the block raises, attach the output of any failed clients, which may be the cause."""
+    __tracebackhide__ = True
+    try:
+        yield
+    except ClientError:  # its message already includes the client's output
+        raise
+    except Exception as error:
+        for client in running:
+            if failure := client.failure():
+                error.add_note(failure)
+        raise

@@ -210,19 +210,25 @@ def main() -> None:
     journal = Journal(os.dup(settings.shared.journal))
     counter = _ValueCounter()
 
-    while client_pid := os.fork():  # only the child leaves this loop
+    while True:
+        client_pid = os.fork()
+        if client_pid == 0:
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, {KILL_PROGRAM})
+            _run_client(settings, counter)  # never returns
+
         exit_code = _wait_for_exit(client_pid)
-        has_fault_signaled = signal.sigtimedwait({KILL_PROGRAM}, 0) is not None
-        was_killed_by_fault = has_fault_signaled and exit_code == -signal.SIGKILL
-        if not was_killed_by_fault:
+        if not _was_killed_by_fault(exit_code):
             exit_with(exit_code)
 
         now = round(clock() - settings.shared.clock_zero, 6)
         journal.end_running(f"{settings.name}:", now, KILLED)
         os.write(2, b"faultline: restarting the client after a kill\n")
 
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, {KILL_PROGRAM})
-    _run_client(settings, counter)
+
+def _was_killed_by_fault(exit_code: int) -> bool:
+    """Return True if the client died of SIGKILL, and a fault has signaled this process too."""
+    pending_signal = signal.sigtimedwait({KILL_PROGRAM}, 0)  # this also clears the signal
+    return pending_signal is not None and exit_code == -signal.SIGKILL
 
 
 def _wait_for_exit(client_pid: int) -> int:

@@ -148,10 +148,12 @@ class ImportedModules:
 
         if snapshot.pickled is None:
             snapshot.settings = connection_settings(value)
-        if not is_a(value, (ModuleType, EnumType)):
-            is_updated_in_place = is_a(value, DEFINITIONS) or snapshot.pickled is None
-            parts = self._safe_parts(value) if is_updated_in_place else {}
-            self._capture_parts(snapshot, value, parts)
+        if is_a(value, (ModuleType, EnumType)):
+            return snapshot
+
+        is_updated_in_place = is_a(value, DEFINITIONS) or snapshot.pickled is None
+        parts = self._safe_parts(value) if is_updated_in_place else {}
+        self._capture_parts(snapshot, value, parts)
         return snapshot
 
     def _capture_parts(self, snapshot: Snapshot, value: object, parts: dict[Key, object]) -> None:
@@ -165,13 +167,18 @@ class ImportedModules:
 
     def _safe_parts(self, value: object) -> dict[Key, object]:
         """Return the parts of a value that can be copied without corrupting a library's state."""
+        # A part can only be sent to a client if its key can be pickled.
         parts = {key: part for key, part in parts_of(value).items() if try_dumps(key)}
 
-        if is_a(value, (type, FunctionType)) and value.__module__ not in self._user_modules:
-            return {}
-        if is_a(value, type):
+        is_class_or_function = is_a(value, (type, FunctionType))
+        if is_class_or_function and value.__module__ not in self._user_modules:
+            return {}  # it belongs to a library
+
+        if is_a(value, type):  # one of the user's classes
             return {name: part for name, part in parts.items() if not self._is_metadata(name, part)}
-        if type(value).__module__ in self._user_modules or is_a(value, CONTAINERS):
+
+        is_users_object = type(value).__module__ in self._user_modules
+        if is_users_object or is_a(value, CONTAINERS):
             return parts
 
         # For a library's object, such as a distributed lock, copy only names and addresses.
@@ -237,13 +244,18 @@ def _is_user_code(file: str | None) -> bool:
 
 def _belongs_to_library(name: str, value: object) -> bool:
     """Return True if a global was imported from a library, as in `from random import choice`."""
+    # A library may export an object's method, so look for the module that defines the object.
     owner = value
     if is_a(value, MethodType) or is_a(value, BuiltinMethodType):
         owner = value.__self__
+    defining_module = sys.modules.get(type(owner).__module__)
 
-    for module in (sys, sys.modules.get(type(owner).__module__)):
-        module_globals = attributes(module)
-        has_same_global = module_globals.get(name, ...) is value
-        if has_same_global and not _is_user_code(module_globals.get("__file__")):
-            return True
-    return False
+    # The types of values such as `sys.argv` do not reveal that they come from `sys`.
+    return _library_exports(sys, name, value) or _library_exports(defining_module, name, value)
+
+
+def _library_exports(module: ModuleType | None, name: str, value: object) -> bool:
+    """Return True if a module is not the user's, and has this very value under this name."""
+    module_globals = attributes(module)
+    has_same_global = module_globals.get(name, ...) is value
+    return has_same_global and not _is_user_code(module_globals.get("__file__"))

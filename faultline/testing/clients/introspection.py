@@ -113,21 +113,29 @@ def _closure_values(function: FunctionType) -> dict[int, object]:
 
 def set_part(target: Any, key: Key, value: object) -> None:
     """Set a part that was returned by `parts_of`, or delete it if the value is MISSING."""
-    if issubclass(type(target), (dict, list, tuple)):
+    is_item = is_a(target, (dict, list, tuple))
+    if is_item:
         if value is MISSING:
             del target[key]
         else:
             target[key] = value
-    elif is_a(target, FunctionType) and isinstance(key, int):
+    elif is_a(target, FunctionType) and isinstance(key, int):  # a variable in a closure
         cells = target.__closure__ or ()
         cells[key].cell_contents = value
-    elif value is MISSING:
-        delattr(target, key)
     else:
-        try:
-            setattr(target, key, value)
-        except AttributeError:  # such as a frozen dataclass
-            object.__setattr__(target, key, value)
+        _set_attribute(target, key, value)
+
+
+def _set_attribute(target: object, name: str, value: object) -> None:
+    """Set an attribute, even on a frozen dataclass, or delete it if the value is MISSING."""
+    if value is MISSING:
+        delattr(target, name)
+        return
+
+    try:
+        setattr(target, name, value)
+    except AttributeError:
+        object.__setattr__(target, name, value)
 
 
 def connection_settings(value: object, depth: int = 3) -> dict[str, object]:

@@ -33,9 +33,12 @@ def _copy_variables(client: object) -> dict[str, object]:
     if not is_a(function, FunctionType):
         return {}
 
-    variables = {name: function.__globals__.get(name) for name in _global_names(function.__code__)}
+    code = function.__code__
+    variables = {name: function.__globals__.get(name) for name in _global_names(code)}
+
+    # `parts_of` numbers the variables of a closure in the order of `co_freevars`.
     parts = parts_of(function)
-    for number, name in enumerate(function.__code__.co_freevars):
+    for number, name in enumerate(code.co_freevars):
         variables[name] = parts.get(number)
 
     try:

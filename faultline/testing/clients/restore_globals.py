@@ -9,7 +9,6 @@ import pickle
 import sys
 import threading
 from collections.abc import Callable, Collection, Mapping
-from contextlib import suppress
 from importlib import import_module
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import spec_from_file_location
@@ -165,41 +164,60 @@ class _Restorer:
                 set_part(current, key, new_part)
 
     def _restore(self, current: object, snapshot: Snapshot, path: str, is_patched: bool) -> object:
-        """Return the client's equivalent of the test's value."""
+        """Return the client's equivalent of the test's value.
+
+        This is the client's own object if it can be made to match, or else an unpickled copy. If
+        neither works, it is a placeholder that fails when it is used.
+        """
         if snapshot.identity in self._restored:
             return self._restored[snapshot.identity]
 
-        if current is not MISSING and not is_patched and self._reuse(current, snapshot, path):
+        may_reuse = current is not MISSING and not is_patched
+        if may_reuse and self._try_to_reuse(current, snapshot, path):
             return current
 
-        if snapshot.pickled is not None:
-            with suppress(Exception):  # unpickling can raise anything
-                value = pickle.loads(snapshot.pickled)  # noqa: S301 - trusted input
-                if not is_a(value, DEFINITIONS):  # which may still need to be updated in place
-                    self._restored[snapshot.identity] = value
-                return value
+        copy = self._unpickle(snapshot)
+        if copy is not MISSING:
+            return copy
 
         is_unset = current is MISSING or current is None
         if is_unset and not is_patched:
             return current  # typically a connection that is opened on first use
         return Unavailable(path)
 
-    def _reuse(self, current: object, snapshot: Snapshot, path: str) -> bool:
-        """Try to make the client's own object match a snapshot, and return True on success."""
+    def _unpickle(self, snapshot: Snapshot) -> object:
+        """Return a copy of the test's value, or MISSING if it cannot be pickled or unpickled."""
+        if snapshot.pickled is None:
+            return MISSING
+
+        try:
+            value = pickle.loads(snapshot.pickled)  # noqa: S301 - trusted input
+        except Exception:  # unpickling can raise anything
+            return MISSING
+
+        # A definition does not count as restored, because it may still need an update in place.
+        if not is_a(value, DEFINITIONS):
+            self._restored[snapshot.identity] = value
+        return value
+
+    def _try_to_reuse(self, current: object, snapshot: Snapshot, path: str) -> bool:
+        """Update the client's own object from a snapshot, and return True if it then matches."""
         if origin_of(current) != snapshot.origin or id(current) in self._reused:
             return False
 
         # Register the object before updating its parts, because they may refer back to it.
         self._restored[snapshot.identity] = current
         self._reused[id(current)] = current
-        with suppress(AttributeError, TypeError, IndexError):  # it cannot be changed in place
+        try:
             self.update(current, snapshot, path)
-            if is_a(current, DEFINITIONS) or _matches(current, snapshot):
-                return True
+            is_match = is_a(current, DEFINITIONS) or _matches(current, snapshot)
+        except (AttributeError, TypeError, IndexError):  # the object cannot be changed in place
+            is_match = False
 
-        del self._restored[snapshot.identity]
-        del self._reused[id(current)]
-        return False
+        if not is_match:
+            del self._restored[snapshot.identity]
+            del self._reused[id(current)]
+        return is_match
 
 
 def _matches(value: object, snapshot: Snapshot) -> bool:

@@ -29,8 +29,8 @@ DURING_ELECTION = 0.25
 AFTER_ELECTION = 0.4
 #: The ranges for the length of an attack's first fault, of its further faults, and of the pause
 #: that follows it. All are relative to the interval.
-FIRST = (0.6, 1.4)
-FURTHER = (0.1, 0.7)
+FIRST_LENGTH = (0.6, 1.4)
+FURTHER_LENGTH = (0.1, 0.7)
 PAUSE = (0.1, 0.3)
 #: Matches a word of a command that could be a host's name.
 _WORD = re.compile(r"(?<![\w.-])(?<!--process )[\w.-]+")
@@ -38,14 +38,16 @@ _WORD = re.compile(r"(?<![\w.-])(?<!--process )[\w.-]+")
 
 def kinds_of(inventory: Inventory) -> dict[str, Kind]:
     """Return the faults that can affect the user's programs, by their `faults` name."""
-    kinds = {
-        name: kind
-        for name, group in scenario.faults_of(inventory, LINK_FAULTS).items()
-        for kind in group
-        if kind.program in (ANY, LINKS, HOST)
-    }
-    if "partition" in kinds:  # without the options that have names of their own
-        kinds["partition"] = replace(PARTITION, draw=partial(scenario.draw_links, [""]))
+    kinds = {}
+    for name, kinds_with_name in scenario.faults_of(inventory, LINK_FAULTS).items():
+        for kind in kinds_with_name:
+            if kind.program in (ANY, LINKS, HOST):
+                kinds[name] = kind
+
+    # Delay, loss and reset have their own names here, so "partition" only draws plain cuts.
+    if "partition" in kinds:
+        no_effect = [""]
+        kinds["partition"] = replace(PARTITION, draw=partial(scenario.draw_links, no_effect))
     return kinds
 
 
@@ -82,14 +84,21 @@ class Schedules:
         """Draw a fault. If it may depose the leader, add faults during and after the election."""
         kind = self._kind(rng)
         role = LEADER if rng.random() < AT_LEADER else None
-        steps = [self._step(rng, kind, at, FIRST, role)]
-        may_depose_leader = LEADER in steps[0].run and kind.drawn_as in WEIGHTS
-        if may_depose_leader:
-            if rng.random() < DURING_ELECTION:
-                at += rng.uniform(*PAUSE) * self.interval
-                steps.append(self._step(rng, self._kind(rng), at, FURTHER, role=None))
-            if rng.random() < AFTER_ELECTION:
-                steps.append(self._step(rng, self._kind(rng), at, FURTHER, role=NEW_LEADER))
+        first_step = self._step(rng, kind, at, FIRST_LENGTH, role)
+        hits_leader = LEADER in first_step.run
+        can_force_election = kind.drawn_as in WEIGHTS
+        if hits_leader and can_force_election:
+            return [first_step, *self._election_faults(rng, at)]
+        return [first_step]
+
+    def _election_faults(self, rng: Random, at: float) -> list[Step]:
+        """Draw up to two faults: one during the election that starts ``at``, and one after it."""
+        steps = []
+        if rng.random() < DURING_ELECTION:
+            at += rng.uniform(*PAUSE) * self.interval
+            steps.append(self._step(rng, self._kind(rng), at, FURTHER_LENGTH, role=None))
+        if rng.random() < AFTER_ELECTION:  # this step waits until there is a new leader
+            steps.append(self._step(rng, self._kind(rng), at, FURTHER_LENGTH, role=NEW_LEADER))
         return steps
 
     def _kind(self, rng: Random) -> Kind:
@@ -105,23 +114,29 @@ class Schedules:
         return Step(round(at, 1), self._by_role(run, rng, role) if self.has_leader else run)
 
     def _by_role(self, run: str, rng: Random, role: str | None) -> str:
-        """Replace the hosts in a command with roles. The first one gets ``role``, if given."""
+        """Return a command with roles in place of its hosts. The first host gets ``role``, if any.
+
+        The command is unchanged if its program does not run on every host that can have a role.
+        """
         hosts = candidates(self.inventory)
         for program in self.inventory.programs:
             is_target = f"--process {program.name} " in run
-            if is_target and not set(program.hosts).issuperset(hosts):
-                return run  # the host with a given role may not run this program
+            runs_everywhere = set(program.hosts).issuperset(hosts)
+            if is_target and not runs_everywhere:
+                return run
 
-        # Hand out the roles in the order in which the command mentions the hosts.
-        _, *followers = roles(hosts)
-        rng.shuffle(followers)
-        free_roles = [role, *followers] if role else [*followers, LEADER]
-        role_of_host: dict[str, str] = {}
+        follower_roles = [name for name in roles(hosts) if name != LEADER]
+        rng.shuffle(follower_roles)
+        role_order = [role, *follower_roles] if role else [*follower_roles, LEADER]
+        return _replace_hosts(run, hosts, role_order)
 
-        def rename(match: re.Match[str]) -> str:
-            word = match[0]
-            if word in hosts and word not in role_of_host:
-                role_of_host[word] = free_roles.pop(0)
-            return role_of_host.get(word, word)
 
-        return _WORD.sub(rename, run)
+def _replace_hosts(command: str, hosts: Sequence[str], role_order: Sequence[str]) -> str:
+    """Give the first host in a command the first role, the second host the second, and so on."""
+    role_of_host: dict[str, str] = {}
+    free_roles = list(role_order)
+    for word in _WORD.findall(command):
+        if word in hosts and word not in role_of_host:
+            role_of_host[word] = free_roles.pop(0)
+
+    return _WORD.sub(lambda match: role_of_host.get(match[0], match[0]), command)

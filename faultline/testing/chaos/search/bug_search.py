@@ -12,10 +12,12 @@ from random import Random
 from faultline.cluster.commands.command import Command, Options
 from faultline.cluster.commands.option_types import Duration
 from faultline.cluster.dispatch.core_cluster import ForkingCluster
+from faultline.cluster.faults.kind import Kind
 from faultline.cluster.faults.targets import CLIENT
 from faultline.cluster.runs.run_folders import RunFolders
 from faultline.history.availability import AVAILABILITY, HEAL
 from faultline.history.recording import LOG
+from faultline.history.verdict import VALID
 from faultline.testing.chaos import run_messages
 from faultline.testing.chaos.chaos_options import ChaosOptions
 from faultline.testing.chaos.nemesis import Show
@@ -58,7 +60,7 @@ def search(
     test cannot start, or if a client fails.
     """
     __tracebackhide__ = True
-    parsed = SearchOptions.parse(command, options, shrink_for)
+    search_options = SearchOptions.parse(command, options, shrink_for)
     workload = UserClients(
         ForkingCluster(inventory.path),
         inventory,
@@ -70,38 +72,58 @@ def search(
     if not inventory.programs:
         raise UsageError("Chaos with clients needs [[programs]] in the inventory.")
 
-    plans: Iterator[Planned]
-    if written := parsed.written_scenario(inventory, has_leader=bool(workload.leader)):
-        plans = itertools.repeat(Planned(written))
-        workload = replace(workload, is_strict=not parsed.chaos.replay)
-    else:
-        plans = RandomSchedules.of(workload, parsed.chaos).plans(parsed.chaos, Random())  # noqa: S311
-    with RunFolders(inventory.runs.folder).holding(inventory.runs.keep):
-        runs = _play_until_invalid(workload, plans, parsed)
-
+    runs = _play_schedules(workload, search_options)
     verdict = conclude(runs, arguments, workload.cluster)
+    if verdict.verdict != VALID:
+        _report_failure(verdict)
+    return verdict
+
+
+def _report_failure(verdict: ChaosVerdict) -> None:
+    """Add a failure to the current test's report, or log it if there is no test.
+
+    The test's assertion is not enough, because pytest truncates its message.
+    """
     test = current_test()
-    if test and verdict.run:  # a run failed, and pytest would truncate its report in an assertion
+    if test and verdict.run:
         test.chaos_reports.append(str(verdict))
         test.runs.append(verdict.run)
-    elif not verdict:
+    else:
         LOG.warning("%s", verdict)
-    return verdict
+
+
+def _play_schedules(workload: UserClients, options: SearchOptions) -> list[SavedRun[PlayedClients]]:
+    """Play the user's schedule if there is one, or else random schedules, and return the runs."""
+    __tracebackhide__ = True
+    written = options.written_scenario(workload.inventory, has_leader=bool(workload.leader))
+    if written is None:
+        schedules = RandomSchedules.of(workload, options.chaos)
+        plans = schedules.plans(options.chaos, Random())  # noqa: S311
+        return _play_until_invalid(workload, plans, options)
+
+    # Every step that the user wrote must take effect, but a replayed step may have been random.
+    written_workload = replace(workload, is_strict=not options.chaos.replay)
+    return _play_until_invalid(written_workload, itertools.repeat(Planned(written)), options)
 
 
 def _play_until_invalid(
     workload: UserClients, plans: Iterator[Planned], options: SearchOptions
 ) -> list[SavedRun[PlayedClients]]:
+    """Play the plans and return their runs. The first invalid run is shrunk, and is the last."""
     __tracebackhide__ = True
+    run_settings = workload.inventory.runs
+    interval = options.chaos.interval or INTERVAL
     progress = Progress()
     runs: list[SavedRun[PlayedClients]] = []
-    for run in play_series(workload, plans, options.chaos.runs, progress):
-        progress.say(run_messages.run_has_ended(run.title, run.played.verdict, run.path))
-        progress.is_detailed = False
-        if run.played.is_invalid:
-            pause = options.chaos.interval or INTERVAL
-            return [*runs, shrink_run(workload, run, options.shrink_seconds, pause, progress)]
-        runs.append(run)
+
+    with RunFolders(run_settings.folder).holding(run_settings.keep):
+        for run in play_series(workload, plans, options.chaos.runs, progress):
+            progress.say(run_messages.run_has_ended(run.title, run.played.verdict, run.path))
+            progress.is_detailed = False
+            if run.played.is_invalid:
+                shrunk_run = shrink_run(workload, run, options.shrink_seconds, interval, progress)
+                return [*runs, shrunk_run]
+            runs.append(run)
     return runs
 
 
@@ -129,12 +151,9 @@ class RandomSchedules:
     @classmethod
     def of(cls, workload: UserClients, options: ChaosOptions) -> RandomSchedules:
         """Apply the user's options. Raises UsageError if a fault is not available."""
-        require_faults(workload.inventory, options.faults)
-        kinds = kinds_of(workload.inventory)
-        names = [one_of(*kinds).option("faults", name) for name in options.faults or kinds]
         settings = Schedules(
             workload.inventory,
-            [kinds[name] for name in names],
+            _selected_kinds(workload.inventory, options),
             options.seconds or RUN_SECONDS,
             options.interval or INTERVAL,
             options.intensity,
@@ -142,12 +161,13 @@ class RandomSchedules:
         )
         if not workload.availability:
             return cls(settings)
+
         # An outage can only exceed its limit if nothing else happens for longer than that.
         rest = workload.availability["within"] + 1
-        if workload.availability.get("after") == HEAL:
-            return cls(settings, rest, hold=0)
-        # The limit also applies during a fault, so the faults must last longer than it too.
-        return cls(settings, rest, hold=rest)
+        # If the limit applies during a fault, the fault must outlast the limit too.
+        applies_during_faults = workload.availability.get("after") != HEAL
+        hold = rest if applies_during_faults else 0
+        return cls(settings, rest, hold)
 
     def plans(self, options: ChaosOptions, rng: Random) -> Iterator[Planned]:
         """Yield schedules without end, from the user's seed or else from well-chosen ones."""
@@ -175,3 +195,11 @@ class RandomSchedules:
             for step in self.draw(seed).steps
             if NEW_LEADER not in step.run and not any(map(CLIENT.fullmatch, step.words))
         }
+
+
+def _selected_kinds(inventory: Inventory, options: ChaosOptions) -> list[Kind]:
+    """Return the faults that the user chose, or all by default. Raises UsageError for a bad one."""
+    require_faults(inventory, options.faults)
+    kinds = kinds_of(inventory)
+    name_parser = one_of(*kinds)
+    return [kinds[name_parser.option("faults", name)] for name in options.faults or kinds]

@@ -45,28 +45,29 @@ class SearchOptions:
     @classmethod
     def parse(cls, command: Command, options: Options, shrink_for: Duration) -> SearchOptions:
         """Validate the ``options`` of the chaos ``command``. Raises UsageError for a bad one."""
-        options = dict(options)
-        is_single_run = any(options.get(name) is not None for name in SINGLE_RUN_OPTIONS)
-        if options.get("runs") is None and not is_single_run:
-            options["runs"] = RUNS
-
+        requested = _with_default_runs(options)
         test = current_test()
         if test and test.replay:  # --faultline-replay overrides what the test asks for
-            options = {"runs": options.get("runs"), "replay": test.replay}
-            shrink_for = None
+            replay_options = {"runs": requested.get("runs"), "replay": test.replay}
+            return cls._validate(command, replay_options, shrink_for=None)
+        return cls._validate(command, requested, shrink_for)
 
-        # The command only accepts a name or a path as its schedule, so set a list of steps aside.
-        pairs = None
-        if not isinstance(options.get("schedule"), str | os.PathLike | None):
-            pairs = options.pop("schedule")
-        options = command.validate_options(options)
-        _reject_conflicts(options, is_listed=pairs is not None)
+    @classmethod
+    def _validate(cls, command: Command, options: Options, shrink_for: Duration) -> SearchOptions:
+        # The command only accepts a name or a path as its schedule, so a list is checked later.
+        is_listed = not isinstance(options.get("schedule"), str | os.PathLike | None)
+        command_options = dict(options)
+        if is_listed:
+            del command_options["schedule"]
 
-        chaos = _parse_with_any_seed(options)
-        listed = None if pairs is None else _listed(pairs, chaos.seconds)
-        is_random = not (listed or chaos.schedule or chaos.replay)
-        seconds = _shrink_seconds(shrink_for, default=SHRINK_SECONDS if is_random else 0)
-        return cls(chaos, listed, seconds if chaos.shrinks else 0)
+        validated = command.validate_options(command_options)
+        _reject_conflicts(validated, is_listed=is_listed)
+        chaos = _parse_with_any_seed(validated)
+        listed = _listed_scenario(options["schedule"], chaos.seconds) if is_listed else None
+
+        is_written = is_listed or chaos.schedule or chaos.replay
+        shrink_seconds = _shrink_seconds(shrink_for, default=0 if is_written else SHRINK_SECONDS)
+        return cls(chaos, listed, shrink_seconds if chaos.shrinks else 0)
 
     def written_scenario(self, inventory: Inventory, *, has_leader: bool) -> Scenario | None:
         """Return the user's schedule, if there is one. Raises UsageError if a step is invalid."""
@@ -82,6 +83,14 @@ class SearchOptions:
         stand_ins = [_stand_in(step, inventory) for step in scenario.steps]
         rehearse(str(inventory.path), stand_ins, name)
         return scenario
+
+
+def _with_default_runs(options: Options) -> Options:
+    """Return the options with the default number of runs, unless they describe a single run."""
+    is_single_run = any(options.get(name) is not None for name in SINGLE_RUN_OPTIONS)
+    if is_single_run or options.get("runs") is not None:
+        return options
+    return {**options, "runs": RUNS}
 
 
 def _shrink_seconds(shrink_for: Duration, default: float) -> float:
@@ -125,27 +134,32 @@ def _parse_with_any_seed(options: Options) -> ChaosOptions:
     return replace(parsed, seed=parsed.seed and -parsed.seed)
 
 
-def _listed(pairs: Iterable[object], seconds: float | None) -> Scenario:
-    """Convert (seconds, command) pairs to a scenario. Raises UsageError if they are invalid."""
-    steps = []
-    for number, pair in enumerate(pairs, 1):
-        match pair:
-            case [at, str(run)]:
-                steps.append(parse_step({"at": at, "run": run}, f"schedule, step {number}"))
-            case _:
-                raise UsageError(
-                    f'schedule, step {number}: Expected a pair such as (1, "kill --host h2"), got'
-                    f" {pair!r}."
-                )
+def _listed_scenario(pairs: Iterable[object], seconds: float | None) -> Scenario:
+    """Convert (seconds, command) pairs to a scenario. Raises UsageError if they are invalid.
 
-    if seconds is None:  # the run lasts as long as its steps do
-        if not steps:
+    If ``seconds`` is None, the scenario lasts as long as its steps do.
+    """
+    steps = [_listed_step(pair, number) for number, pair in enumerate(pairs, 1)]
+    if seconds is None:
+        if not steps:  # the run would take no time at all
             raise UsageError(RUN_IS_TOO_SHORT)
         return Scenario.of(steps)
 
     if any(step.at >= seconds for step in steps):
         raise UsageError(RUN_IS_TOO_SHORT)
     return Scenario(NONE, seconds, tuple(steps))
+
+
+def _listed_step(pair: object, number: int) -> Step:
+    """Convert a (seconds, command) pair to a step. Raises UsageError if it is invalid."""
+    location = f"schedule, step {number}"
+    match pair:
+        case [at, str(run)]:
+            return parse_step({"at": at, "run": run}, location)
+        case _:
+            raise UsageError(
+                f'{location}: Expected a pair such as (1, "kill --host h2"), got {pair!r}.'
+            )
 
 
 def host_function(name: str, function: Any) -> leaders.FindLeader | None:

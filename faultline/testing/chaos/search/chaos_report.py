@@ -105,28 +105,41 @@ def _timeline(run: Path, cluster: CoreCluster) -> str:
 
 def _regression_test(run: SavedRun[PlayedClients], arguments: Mapping[str, object]) -> list[str]:
     """Return a statement that plays the smallest scenario with the test's ``arguments``."""
-    smallest = run.smallest
-    scenario = smallest.scenario
     test_globals = _globals_of(arguments["clients"])
     sources = {name: _source(value, test_globals) for name, value in arguments.items()}
-
-    # The schedule is offered exactly as it failed, with the steps that had no effect.
-    if not all(outcome.took_effect for outcome in smallest.steps):
-        sources["allow"] = repr(sorted(set(smallest.verdict.given.allow)))
-    is_reliable = set(run.replays) == {INVALID} and len(run.replays) >= RELIABLE_RUNS
-    sources["runs"] = str(RELIABLE_RUNS if is_reliable else UNRELIABLE_RUNS)
-    steps_imply_duration = bool(scenario.steps) and Scenario.of(scenario.steps) == scenario
-    if not steps_imply_duration:
-        sources["duration"] = f"{scenario.seconds:g}"
+    sources.update(_replay_arguments(run))
+    steps = run.smallest.scenario.steps
 
     return [
         "    assert faultline_cluster.chaos(",
         *(f"        {name}={source}," for name, source in sources.items()),
         "        schedule=[",
-        *(f"            ({step.at:g}, {json.dumps(step.run)})," for step in scenario.steps),
+        *(f"            ({step.at:g}, {json.dumps(step.run)})," for step in steps),
         "        ],",
         "    )",
     ]
+
+
+def _replay_arguments(run: SavedRun[PlayedClients]) -> dict[str, str]:
+    """Return the source code of each extra argument that is needed to repeat a failure, by name."""
+    smallest = run.smallest
+    sources = {}
+
+    # The schedule is offered exactly as it failed, so any steps without effect must be allowed.
+    has_idle_steps = any(not outcome.took_effect for outcome in smallest.steps)
+    if has_idle_steps:
+        allowances = sorted(set(smallest.verdict.given.allow))
+        sources["allow"] = repr(allowances)
+
+    has_always_failed = all(verdict == INVALID for verdict in run.replays)
+    is_reliable = has_always_failed and len(run.replays) >= RELIABLE_RUNS
+    sources["runs"] = str(RELIABLE_RUNS if is_reliable else UNRELIABLE_RUNS)
+
+    scenario = smallest.scenario
+    needs_duration = not scenario.steps or Scenario.of(scenario.steps) != scenario
+    if needs_duration:
+        sources["duration"] = f"{scenario.seconds:g}"
+    return sources
 
 
 def _globals_of(client: object) -> Mapping[str, object]:

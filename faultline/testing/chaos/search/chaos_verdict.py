@@ -54,29 +54,33 @@ def conclude(
     runs: Sequence[SavedRun[PlayedClients]], arguments: Mapping[str, object], cluster: CoreCluster
 ) -> ChaosVerdict:
     """Combine the runs' verdicts, and explain the invalid run or else the first unknown one."""
-    paths = [run.path for run in runs]
-    invalid = [run for run in runs if run.played.is_invalid]
-    not_valid = [run for run in runs if run.played.verdict.verdict != VALID]
-    failed = invalid or not_valid
-    if not failed:
-        verdicts = [run.played.verdict for run in runs]
-        notes = abridged(_worst_notes(runs))
-        reason = chaos_report.no_violations(verdicts, notes)
-        # The reason already includes the first note.
-        report = [f"{VALID}: {reason}", *(f"note: {note}" for note in notes[1:])]
-        return ChaosVerdict(VALID, reason, paths, _report=report)
+    failed_runs = [run for run in runs if run.played.verdict.verdict != VALID]
+    if not failed_runs:
+        return _valid_verdict(runs)
 
-    run = failed[0]
+    invalid_runs = [run for run in failed_runs if run.played.is_invalid]
+    run = invalid_runs[0] if invalid_runs else failed_runs[0]
     return ChaosVerdict(
         run.smallest.verdict.verdict,
         run.smallest.verdict.reason,
-        runs=paths,
+        runs=[saved.path for saved in runs],
         run=run.path,
         seed=run.seed,
         schedule=[(step.at, step.run) for step in run.smallest.scenario.steps],
         replays=run.replays,
         _report=chaos_report.explain_failure(run, arguments, cluster),
     )
+
+
+def _valid_verdict(runs: Sequence[SavedRun[PlayedClients]]) -> ChaosVerdict:
+    """Summarize runs that were all valid, along with their notes."""
+    verdicts = [run.played.verdict for run in runs]
+    notes = abridged(_worst_notes(runs))
+    reason = chaos_report.no_violations(verdicts, notes)
+
+    report = [f"{VALID}: {reason}"]
+    report += [f"note: {note}" for note in notes[1:]]  # the reason includes the first note
+    return ChaosVerdict(VALID, reason, [run.path for run in runs], _report=report)
 
 
 def _worst_notes(runs: Sequence[SavedRun[PlayedClients]]) -> list[str]:

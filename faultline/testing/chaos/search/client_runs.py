@@ -137,7 +137,7 @@ class ClientLoad:
         self._client_block = ExitStack()
         self._processes: Sequence[Client] = ()
         self._leaders: Leaders | None = None
-        self._elections = 1  # how many there had been when the previous step started
+        self._elections_seen = 1  # as of the previous step, counting the first leader as one
         self._gaps: list[str] = []
         self._error: ClientError | None = None
         self._logs: dict[str, str] = {}
@@ -167,11 +167,12 @@ class ClientLoad:
         function = partial(_call_setup, setup)
         plan = replace(self._plan, function=function, hosts_by_client={"setup": first_host})
         history = Clients(self._cluster, plan.hosts_by_client, plan.no_answer)
-        with run_clients(
-            self._cluster, self._inventory, plan, history, self._log_folder
-        ) as started:
-            (process,) = started  # leaving the block runs the setup, and waits for it
-        if process.has_hung:
+        block = run_clients(self._cluster, self._inventory, plan, history, self._log_folder)
+
+        # The setup takes the place of a client's final reads, so it runs as the block exits.
+        with block as processes:
+            setup_process = processes[0]
+        if setup_process.has_hung:
             raise Error(f"setup did not finish within {plan.timeout:g} s. Pass a longer `timeout`.")
 
     @contextmanager
@@ -204,21 +205,25 @@ class ClientLoad:
         """Do nothing, because the clients run in their own processes."""
 
     def aim(self, step: Step, busy_seconds: float, stop: threading.Event) -> Step | None:
-        """Replace a step's roles with hosts. Skip it if it needs an election, and none is held."""
-        leaders = self._leaders
-        if leaders:
-            if NEW_LEADER in step.run:
-                timeout = busy_seconds + ELECTION_SECONDS
-                if not leaders.await_election(self._elections, timeout, stop):
-                    return None
-            elif busy_seconds <= 0:  # the earlier faults are over, so a new attack begins
-                self._await_agreement(leaders, stop)
-            step = resolved(step, leaders.update())
-            self._elections = len(leaders.elections)
+        """Wait until a step can run, and return it with host names in place of its roles.
 
-        if step.words[0] in MEASURED:
-            return replace(step, run=f"{step.run} --unmeasured")
-        return step
+        Return None if the step targets a new leader, and none is elected in time.
+        """
+        leaders = self._leaders
+        if leaders is None:
+            return _without_measuring(step)
+
+        if NEW_LEADER in step.run:
+            timeout = busy_seconds + ELECTION_SECONDS
+            was_elected = leaders.await_election(self._elections_seen, timeout, stop)
+            if not was_elected:
+                return None
+        elif busy_seconds <= 0:  # the earlier faults are over, so a new attack begins
+            self._await_agreement(leaders, stop)
+
+        aimed_step = resolved(step, leaders.update())
+        self._elections_seen = len(leaders.elections)
+        return _without_measuring(aimed_step)
 
     def _await_agreement(self, leaders: Leaders, stop: threading.Event) -> None:
         """Wait for a leader between two attacks. If there should be one but is not, end the run."""
@@ -265,6 +270,13 @@ class ClientLoad:
             logs=self._logs | read_logs(self._cluster, self._inventory, self.since),
             notes=[finding for finding in verdict.findings if finding.is_note],
         )
+
+
+def _without_measuring(step: Step) -> Step:
+    """Return the step with `--unmeasured`, if its command would otherwise measure its effect."""
+    if step.words[0] in MEASURED:
+        return replace(step, run=f"{step.run} --unmeasured")
+    return step
 
 
 def _call_setup(setup: Setup, history: ClientHistory, host: Host) -> object:

@@ -15,6 +15,7 @@ import json
 import re
 import tempfile
 import threading
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
@@ -89,11 +90,13 @@ class Leaders:
         return self.hosts
 
     def _count_votes(self, at: float, new_answer: str | None) -> None:
-        """Record an election if most hosts now name another leader."""
-        votes = list(self._believed.values())
-        # A deposed leader may keep naming itself, so a new answer wins a tie.
-        contenders = [new_answer, *self.hosts] if new_answer else self.hosts
-        leader = max(contenders, key=votes.count)
+        """Record an election if the host with the most votes is not the current leader.
+
+        A tie goes to ``new_answer``, because a deposed leader may keep naming itself.
+        """
+        votes = Counter(self._believed.values())
+        in_tie_order = [new_answer, *self.hosts] if new_answer else self.hosts
+        leader = max(in_tie_order, key=lambda host: votes[host])  # `max` keeps the first of a tie
 
         previous_leader, *followers = self.hosts
         if leader != previous_leader:

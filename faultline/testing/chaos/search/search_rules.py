@@ -83,15 +83,17 @@ def no_fault_took_effect(run: ClientRun) -> Iterator[Finding]:
 
 
 def step_had_no_effect(run: ClientRun) -> Iterator[Finding]:
-    """Every step that the user wrote must take effect, but a random one may race with another."""
-    is_required = run.is_strict or not _has_effective_fault(run)
-    for outcome in run.aftermath.steps:
-        if outcome.took_effect:
-            continue
+    """Every step must take effect, unless the schedule is random and some fault did.
+
+    Random steps are excused because they may race with each other.
+    """
+    is_excused = run.allows(IDLE_FAULTS) or (not run.is_strict and _has_effective_fault(run))
+    missed_steps = [outcome for outcome in run.aftermath.steps if not outcome.took_effect]
+    for outcome in missed_steps:
         reason = run_messages.step_missed(outcome)
-        if is_required and not run.allows(IDLE_FAULTS):
+        if not is_excused:
             yield Finding.unknown(reason, waived_by=IDLE_FAULTS)
-        elif outcome.effect is Effect.FAILED:  # the history's rules note idle partitions
+        elif outcome.effect is Effect.FAILED:  # an idle partition gets its note from the checker
             yield Finding.note(reason)
 
 
@@ -135,18 +137,25 @@ def judge_run(run: ClientRun) -> Judged:
     circumstances = replace(circumstances, allow=[*circumstances.allow, IDLE_FAULTS])
     verdict = judge(operations, **vars(circumstances))
 
-    is_idle = False
-    idle_reasons = [finding.reason for finding in step_findings if finding.is_unknown]
     notes = [finding.reason for finding in step_findings + program_findings if finding.is_note]
-    if verdict.verdict == INVALID or run.allows(IDLE_FAULTS):
-        notes += idle_reasons  # they cannot change the verdict
-    elif idle_reasons:
-        # Check again with these reasons as gaps, which makes the verdict unknown.
-        is_idle = verdict.verdict == VALID
-        first, *others = idle_reasons
-        gaps = [*circumstances.gaps, with_allow_hint(first, IDLE_FAULTS), *others]
-        verdict = judge(operations, **vars(replace(circumstances, gaps=gaps)))
-    return Judged(verdict.with_notes(map(Finding.note, notes)), is_idle)
+    idle_reasons = [finding.reason for finding in step_findings if finding.is_unknown]
+    if not idle_reasons or verdict.verdict == INVALID or run.allows(IDLE_FAULTS):
+        # Idle faults cannot change the verdict here, so they are only noted.
+        return Judged(_with_notes(verdict, notes + idle_reasons), is_idle=False)
+
+    idle_verdict = judge(operations, **vars(_with_idle_gaps(circumstances, idle_reasons)))
+    return Judged(_with_notes(idle_verdict, notes), is_idle=verdict.verdict == VALID)
+
+
+def _with_notes(verdict: Verdict, notes: Sequence[str]) -> Verdict:
+    return verdict.with_notes(map(Finding.note, notes))
+
+
+def _with_idle_gaps(circumstances: Circumstances, idle_reasons: Sequence[str]) -> Circumstances:
+    """Add idle faults to the circumstances as missing evidence, which makes a verdict unknown."""
+    first, *others = idle_reasons
+    gaps = [*circumstances.gaps, with_allow_hint(first, IDLE_FAULTS), *others]
+    return replace(circumstances, gaps=gaps)
 
 
 def _including(findings: Sequence[Finding], circumstances: Circumstances) -> Circumstances:

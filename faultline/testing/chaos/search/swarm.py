@@ -27,6 +27,8 @@ CUTS = ("partition", "pause", "reset")
 SPARE_SECONDS = 100
 #: How long a program stays down in a quick restart.
 BLINK_SECONDS = 0.1
+#: The longest delay that a condition adds to a link, in milliseconds.
+MAX_DELAY_MS = 1000
 
 
 class _Plot(NamedTuple):
@@ -48,34 +50,43 @@ class Swarm:
         self._seed = seed
         self._rest = rest
         self._hold = hold
-        self._rng = Random(seed)  # noqa: S311 - must be reproducible
         self._kinds = {kind.drawn_as: kind for kind in settings.kinds}
+        self._servers = candidates(settings.inventory)
+        self._minority_size = max(1, (len(self._servers) - 1) // 2)
+
+        # These choices hold for the whole run. Reordering them would change every seed's schedule.
+        self._rng = Random(seed)  # noqa: S311 - must be reproducible
         self._restart = self._favorite(RESTARTS)
         self._cut = self._favorite(CUTS)
         self._mixture = cycle(self._choose_mixture())
         self._targets = self._rng.sample(["one", "minority", "majority", "all", "leader"], 2)
         self._pace = settings.interval * self._rng.choice((0.7, 1, 1.4))
-        self._servers = candidates(settings.inventory)
-        self._minority = max(1, (len(self._servers) - 1) // 2)
 
     def draw(self) -> Scenario:
-        seconds = self._settings.seconds
+        """Return the run's scenario: a series of attacks, and its plot's condition, if any."""
         plot = self._choose_plot()
+        tests_availability = bool(self._rest or self._hold)
         conditions = []
-        tests_availability = self._rest or self._hold
         if plot.condition and not tests_availability:
             conditions = self._condition(plot.condition)
+        return Scenario.of(self._attacks(plot), conditions)
 
+    def _attacks(self, plot: _Plot) -> list[Step]:
+        """Return the steps of as many attacks as fit in the run, with a pause after each one."""
+        end = self._settings.seconds
         steps: list[Step] = []
-        at = min(START_SECONDS, seconds / 2)
-        while at < seconds:
+        at = min(START_SECONDS, end / 2)
+        while at < end:
             attack = self._attack(plot, at)
-            if steps and any(step.at >= seconds for step in attack):
-                break  # only the first attack may be cut short by the end of the run
-            steps += starting_before(seconds, attack)
+            is_first = not steps
+            is_cut_short = any(step.at >= end for step in attack)
+            if is_cut_short and not is_first:
+                break  # a partial attack is only better than an empty run
+
+            steps += starting_before(end, attack)
             pause = max(self._rest, self._length(0.2, 0.7))
             at = max(step.until for step in attack) + pause
-        return Scenario.of(steps, conditions)
+        return steps
 
     def _choose_mixture(self) -> list[str]:
         """Return the faults of a mixed run. The three in every ten runs share all the kinds."""
@@ -101,9 +112,12 @@ class Swarm:
             _Plot(self._mix),
         ]
         plot = plots[self._seed % len(plots)]
-        has_only_one_victim = self._hold or len(self._servers) < 2
-        if has_only_one_victim and plot.attack not in (self._mix, self._fray):
-            return plot._replace(attack=self._depose)
+
+        must_spare_majority = bool(self._hold)
+        has_single_server = len(self._servers) < 2
+        needs_several_victims = plot.attack not in (self._mix, self._fray, self._depose)
+        if needs_several_victims and (must_spare_majority or has_single_server):
+            return _Plot(self._depose, plot.condition)
         return plot
 
     def _attack(self, plot: _Plot, at: float) -> list[Step]:
@@ -117,7 +131,11 @@ class Swarm:
         """Inject one of the run's faults into one of its targets."""
         rng = self._rng
         target = "minority" if self._hold else rng.choice(self._targets)
-        sizes = {"minority": self._minority, "majority": len(hosts) // 2 + 1, "all": len(hosts)}
+        sizes = {
+            "minority": self._minority_size,
+            "majority": len(hosts) // 2 + 1,
+            "all": len(hosts),
+        }
         chosen = hosts[:1] if target == "leader" else rng.sample(hosts, sizes.get(target, 1))
         is_partial = rng.random() < 0.5
         return [self._step(0, next(self._mixture), chosen, self._length(0.1), is_partial)]
@@ -137,8 +155,8 @@ class Swarm:
 
         The leader may stay down for longer, so that the outcome depends on its followers' disks.
         """
-        ahead = hosts[: -self._minority]  # the leader comes first
-        behind = hosts[-self._minority :]
+        ahead = hosts[: -self._minority_size]  # the leader comes first
+        behind = hosts[-self._minority_size :]
         lag = self._length()
         cut_off = self._step(0, self._cut, behind, lag + 0.5)
 
@@ -180,20 +198,30 @@ class Swarm:
         return [quiet, *(replace(step, at=step.at + 0.5) for step in steps)]
 
     def _condition(self, name: str) -> list[Step]:
-        """Return a mild fault that lasts for the whole run, to widen the window of every race."""
-        if name not in self._kinds or name in (self._cut, self._restart):
-            return []  # it is not available, or the attacks already use it
+        """Return the step for a mild fault that lasts all run, to widen the window of every race.
 
-        # It must outlast the final attack, which may go on after the planned end of the run.
+        ``name`` is "slow", "delay" or "loss". The list is empty if that fault cannot be used.
+        """
+        is_used_by_attacks = name in (self._cut, self._restart)
+        if name not in self._kinds or is_used_by_attacks:
+            return []
+
+        # The fault must outlast the final attack, which may go on after the planned end of the run.
         seconds = self._settings.seconds + 5 * self._pace + SPARE_SECONDS
         if name == "slow":
-            return [self._step(0, name, self._hosts()[-1:], round(seconds))]
+            last_host = self._hosts()[-1]
+            return [self._step(0, name, [last_host], round(seconds))]
+        return [self._degrade_every_link(name, seconds)]
+
+    def _degrade_every_link(self, name: str, seconds: float) -> Step:
+        """Return a step that adds "delay" or "loss" to all links from the start of the run."""
+        # A delay is drawn even for "loss", because skipping a draw would change released seeds.
+        delay_ms = min(MAX_DELAY_MS, self._settings.interval * self._rng.choice((20, 40, 60)))
+        effect = f"--delay {delay_ms:g}ms" if name == "delay" else "--loss 5"
 
         # With each host in a group of its own, the effect applies to every link.
         groups = "|".join(host.name for host in self._settings.inventory.hosts)
-        delay = min(1000, self._settings.interval * self._rng.choice((20, 40, 60)))
-        effect = f"--delay {delay:g}ms" if name == "delay" else "--loss 5"
-        return [Step(0, f"partition --groups '{groups}' {effect} --for {seconds:.0f}")]
+        return Step(0, f"partition --groups '{groups}' {effect} --for {seconds:.0f}")
 
     def _favorite(self, names: Sequence[str]) -> str:
         """Choose one of these faults, usually the first, or any fault if they are all excluded."""
@@ -233,18 +261,27 @@ class Swarm:
             hosts = self._rng.sample(program.hosts, min(len(hosts), len(program.hosts)))
         return f"--process {program.name} --host {','.join(hosts)}"
 
-    def _links_of(self, hosts: Sequence[str], is_partial: bool) -> str:
-        """Return the options that select the links of some hosts, or only one of those links."""
-        all_hosts = [host.name for host in self._settings.inventory.hosts]
-        # A link can lead to another server, or to a host that has no role.
-        others = [host for host in self._hosts() if host not in hosts]
-        others += [host for host in all_hosts if host not in self._servers]
-        if not others:  # every host is a target, so cut them off from each other
-            return f"--groups '{'|'.join(hosts)}'"
-        if not is_partial:
-            return f"--isolate {','.join(hosts)}"
+    def _links_of(self, targets: Sequence[str], is_partial: bool) -> str:
+        """Return the `partition` options that cut the targets off from the other hosts.
 
-        peer = self._rng.choice(others)
-        pair = ":".join(self._rng.sample([hosts[0], peer], 2))  # in either direction
-        option = self._rng.choice(("--between", "--one-way"))
-        return f"{option} {pair}"
+        If ``is_partial`` is set, they select only one random link of the first target.
+        """
+        peers = self._peers_of(targets)
+        if not peers:  # every host is a target, so cut them off from each other
+            groups = "|".join(targets)
+            return f"--groups '{groups}'"
+
+        if is_partial:
+            peer = self._rng.choice(peers)
+            source, destination = self._rng.sample([targets[0], peer], 2)
+            option = self._rng.choice(("--between", "--one-way"))
+            return f"{option} {source}:{destination}"
+
+        return f"--isolate {','.join(targets)}"
+
+    def _peers_of(self, targets: Sequence[str]) -> list[str]:
+        """Return the servers that are not targets, followed by the hosts that are not servers."""
+        other_servers = [server for server in self._hosts() if server not in targets]
+        all_hosts = self._settings.inventory.hosts
+        non_servers = [host.name for host in all_hosts if host.name not in self._servers]
+        return other_servers + non_servers
