@@ -58,11 +58,7 @@ def judge(
     run = RecordedRun(history, Circumstances(tuple(faults), tuple(clients), tuple(gaps), **more))
 
     # These rules come first, so that the keys can use up whatever time is left.
-    findings = apply_all(FAULT_RULES, run)
-    findings += kind_is_not_supported(run)
-    findings += counter_is_used_as_another_type(run)
-    findings += requested_kinds_are_missing(run, kinds)
-    findings += apply_all(BASIC_RULES, run) or apply_all(CLIENT_RULES, run)
+    findings = _check_run(run, kinds)
     shortfalls = Recovery(run).all_shortfalls()
 
     if run.evidence.total.answered:
@@ -113,21 +109,38 @@ SCOPE_RULES = (
 )
 
 
+def _check_run(run: RecordedRun, kinds: Sequence[str]) -> list[Finding]:
+    """Apply the rules about the faults, the kinds of operation and the clients."""
+    findings = apply_all(FAULT_RULES, run)
+    findings += kind_is_not_supported(run)
+    findings += counter_is_used_as_another_type(run)
+    findings += requested_kinds_are_missing(run, kinds)
+
+    if basic_findings := apply_all(BASIC_RULES, run):
+        return findings + basic_findings
+    return findings + apply_all(CLIENT_RULES, run)
+
+
 def _check_keys(run: RecordedRun, keys: Sequence[Key], is_requested: bool) -> list[Finding]:
-    """Check keys of one type: first each on its own, and then how well they were tested."""
+    """Check keys of one type: first each on its own, and then how well they were tested.
+
+    ``is_requested`` says whether the caller asked for this type to be checked.
+    """
+    served_keys = [key for key in keys if key.was_served]
     findings: list[Finding] = []
-    passed = []
-    for key in keys:
-        if not key.was_served:
-            continue
+    valid_keys = []
+    for key in served_keys:
         key_findings = _check_key(key)
-        if not any(_prevents_valid(finding, run.circumstances) for finding in key_findings):
-            passed.append(key)
+        if _allow_valid_verdict(key_findings, run.circumstances):
+            valid_keys.append(key)
+
         if is_requested:
             findings += key_findings
         else:
             findings += excluded_key_is_not_valid(key, key_findings)
-    return apply_all(COVERAGE_RULES, Coverage(run, keys, passed)) + findings
+
+    coverage_findings = apply_all(COVERAGE_RULES, Coverage(run, keys, valid_keys))
+    return coverage_findings + findings
 
 
 def _check_key(key: Key) -> list[Finding]:
@@ -140,27 +153,33 @@ def _check_key(key: Key) -> list[Finding]:
     return findings
 
 
-def _prevents_valid(finding: Finding, circumstances: Circumstances) -> bool:
-    """Return True if a finding rules out a valid verdict."""
-    return not finding.is_note and finding.waived_by not in circumstances.allow
+def _allow_valid_verdict(findings: Sequence[Finding], circumstances: Circumstances) -> bool:
+    """Return True if each finding is only a note, or has been waived."""
+    return all(finding.is_note or finding.waived_by in circumstances.allow for finding in findings)
 
 
 def _keys_by_type(run: RecordedRun, deadline: float) -> dict[type[Key], list[Key]]:
     """Return the keys that can be checked. Within each type, the quickest to check come first."""
-    skipped = set(_misused_counters(run))
-    unsupported_kinds = run.by_kind.keys() - KINDS
-    for kind in unsupported_kinds:
-        skipped.update(operation.of for operation in run.by_kind[kind])
+    skipped = _uncheckable_names(run)
+
     keys = {}
     for key_type in KEY_TYPES:
         by_name = grouped(_operations_of(run, key_type.kinds), attrgetter("of"))
-        names = sorted(by_name, key=lambda name: len(by_name[name]))
+        names = [name for name in by_name if name not in skipped]
+        names.sort(key=lambda name: len(by_name[name]))
         keys[key_type] = [
-            key_type(name, by_name[name], run.circumstances, deadline)
-            for name in names
-            if name not in skipped
+            key_type(name, by_name[name], run.circumstances, deadline) for name in names
         ]
     return keys
+
+
+def _uncheckable_names(run: RecordedRun) -> set[str]:
+    """Return the names of misused counters, and of keys with operations of unsupported kinds."""
+    names = set(_misused_counters(run))
+    for kind, operations in run.by_kind.items():
+        if kind not in KINDS:
+            names.update(operation.of for operation in operations)
+    return names
 
 
 def _misused_counters(run: RecordedRun) -> dict[str, str]:

@@ -143,32 +143,37 @@ def _was_short_lived(attempts: Sequence[Operation], first_timeout: float) -> boo
 
 
 def _final_outage(operations: Sequence[Operation]) -> list[Operation]:
-    """Return the failures after the last success, or [] if they can be put down to chance.
-
-    The clients may simply have stopped while a fault was active. An outage is therefore ignored if
-    it is at most three times as long as an earlier outage that the system recovered from.
-    """
-    successes = (operation for operation in operations if operation.result == OK)
-    last_success = max(map(by_end, successes), default=math.inf)
+    """Return the failures after the last success, or [] if they can be put down to chance."""
+    success_times = (operation.ended for operation in operations if operation.result == OK)
+    last_success = max(success_times, default=math.inf)
     later = (operation for operation in operations if operation.began > last_success)
-    failures = [operation for operation in later if not operation.was_served]
-    if not failures:
+    unserved = [operation for operation in later if not operation.was_served]
+    if not unserved:
         return []
 
     earlier = [operation for operation in operations if operation.ended <= last_success]
     earlier.sort(key=by_end)
-    failures = _without_routine_refusals(failures, earlier)
-    clients = {failure.process for failure in failures}
-    are_only_last_tries = len(failures) <= LAST_TRIES * len(clients)
-    are_most_of_the_history = len(failures) > len(operations) / 2
-    if are_only_last_tries and not are_most_of_the_history:
-        return []
-
-    seconds = max(map(by_begin, failures)) - min(map(by_begin, failures))
-    longest_earlier = _longest_outage(earlier)
-    if longest_earlier >= OUTAGE_SECONDS and seconds <= 3 * longest_earlier:
+    failures = _without_routine_refusals(unserved, earlier)
+    if _are_only_last_tries(failures, operations) or _resemble_earlier_outage(failures, earlier):
         return []
     return failures
+
+
+def _are_only_last_tries(failures: Sequence[Operation], operations: Sequence[Operation]) -> bool:
+    """Return True if there are only a few failures per client, and they are not the majority."""
+    clients = {failure.process for failure in failures}
+    return len(failures) <= LAST_TRIES * len(clients) and len(failures) <= len(operations) / 2
+
+
+def _resemble_earlier_outage(failures: Sequence[Operation], earlier: Sequence[Operation]) -> bool:
+    """Return True if the failures lasted at most three times as long as an earlier outage.
+
+    The system recovered from that outage, so the clients may simply have stopped during a fault.
+    """
+    starts = [failure.began for failure in failures]
+    seconds = max(starts) - min(starts)
+    longest_earlier = _longest_outage(earlier)
+    return longest_earlier >= OUTAGE_SECONDS and seconds <= 3 * longest_earlier
 
 
 def _without_routine_refusals(
@@ -178,15 +183,14 @@ def _without_routine_refusals(
 
     The client of a follower, for example, says nothing about an outage.
     """
-    last_operations = {operation.process: operation for operation in earlier}
-    turned_away = {
-        name for name, last in last_operations.items() if last.was_refused and not last.was_served
-    }
-    return [
-        failure
-        for failure in failures
-        if not (failure.was_refused and failure.process in turned_away)
-    ]
+    last_by_client = {operation.process: operation for operation in earlier}
+
+    def is_routine(failure: Operation) -> bool:
+        last = last_by_client.get(failure.process)
+        was_already_refused = last is not None and last.was_refused and not last.was_served
+        return was_already_refused and failure.was_refused
+
+    return [failure for failure in failures if not is_routine(failure)]
 
 
 def _longest_outage(operations: Sequence[Operation]) -> float:

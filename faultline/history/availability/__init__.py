@@ -28,12 +28,13 @@ from faultline.history.availability.rules import apply_rules
 from faultline.history.circumstances import Circumstances
 from faultline.history.operation import Operation
 from faultline.history.recorded_run import RecordedRun
-from faultline.history.verdict import INVALID, VALID, Verdict
+from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 
 __all__ = ["AVAILABILITY", "HEAL", "MAJORITY", "START", "judge_availability", "with_availability"]
 
 #: The key for the arguments of the check, in a run's verdict.json or a chaos test's run.json.
 AVAILABILITY = "availability"
+_SEVERITY = {VALID: 0, UNKNOWN: 1, INVALID: 2}
 
 
 def judge_availability(
@@ -47,24 +48,26 @@ def judge_availability(
     run = MeasuredRun(RecordedRun(history, circumstances), Requirement(within, after, clients))
     findings = apply_rules(run)
     verdict = Verdict.of_findings(findings, run.recorded, outage_messages.no_outage(run))
+
     # Reports tell the story of the whole witness, so it must only cover the first outage.
-    witnesses = (finding.witness for finding in findings if finding.is_violation)
-    return replace(verdict, witness=next(witnesses, ()))
+    violations = [finding for finding in findings if finding.is_violation]
+    witness = violations[0].witness if violations else ()
+    return replace(verdict, witness=witness)
 
 
 def with_availability(
     verdict: Verdict, history: Sequence[Operation], arguments: Mapping[str, Any] | None
 ) -> Verdict:
-    """Return the worse of a verdict and that of `judge_availability`, if it has ``arguments``."""
+    """Check availability as well, and return that verdict if it is worse than ``verdict``.
+
+    ``arguments`` are passed to `judge_availability`. If there are none, the check is skipped.
+    """
     if not arguments or verdict.verdict == INVALID:
         return verdict
 
-    # Invalid is worse than unknown, which is worse than valid. In a tie, `verdict` stands.
     availability = judge_availability(history, verdict.given, **arguments)
-    if availability.verdict == INVALID:
+    if _SEVERITY[availability.verdict] > _SEVERITY[verdict.verdict]:
         return availability
-    if verdict.verdict != VALID:
-        return verdict
-    if availability.verdict != VALID:
-        return availability
-    return verdict.with_notes(availability.findings)
+    if verdict.verdict == VALID:  # both checks passed
+        return verdict.with_notes(availability.findings)
+    return verdict

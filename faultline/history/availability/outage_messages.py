@@ -67,25 +67,27 @@ def gap(run: MeasuredRun, client: Client, period: Period, span: Span) -> str:
     """Say why a long time without success proves nothing."""
     fault = _period(run, period)
     never_succeeded_again = client.next_success(span.began) == math.inf
+    if never_succeeded_again and client.operations[-1].result == OK:
+        return stopped_too_early(run, client, period)
     if never_succeeded_again:
-        if client.operations[-1].result == OK:
-            return stopped_too_early(run, client, period)
         return f"{client.name} stopped during an outage, too early to test {fault}"
 
     when = f"{_times(run, span.began, span.ended)}, after {fault}"
-    touches_a_stall = any(
-        stall.began <= span.ended and span.began <= stall.ended for stall in client.stalls
-    )
-    if touches_a_stall:
+    if _touches_a_stall(client, span):
         return f"{client.name} may have been paused or killed during its outage {when}"
-
-    outages = (outage for outage in run.outages if outage.client is client)
-    overlaps_an_outage = any(
-        outage.began < span.ended and span.began < outage.ended for outage in outages
-    )
-    if overlaps_an_outage:
+    if _overlaps_an_outage(run, client, span):
         return f"{client.name} had an outage that spans several faults, {when}"
     return f"{client.name} was not trying during its outage {when}"
+
+
+def _touches_a_stall(client: Client, span: Span) -> bool:
+    """Return True if a stall overlaps ``span``, even if they only share an end point."""
+    return any(stall.began <= span.ended and span.began <= stall.ended for stall in client.stalls)
+
+
+def _overlaps_an_outage(run: MeasuredRun, client: Client, span: Span) -> bool:
+    outages = (outage for outage in run.outages if outage.client is client)
+    return any(outage.began < span.ended and span.began < outage.ended for outage in outages)
 
 
 def _outages(run: MeasuredRun, outages: Sequence[Outage]) -> str:

@@ -50,32 +50,46 @@ def periods_from_starts(faults: Sequence[During], run_start: float) -> list[Peri
     """Return a period for each fault, in order. Faults that start together share a period."""
     faults_by_start = grouped(faults, lambda fault: max(fault.began, run_start))
     starts = sorted(faults_by_start)
+
     periods: list[Period] = []
     for began, ended in pairwise([*starts, math.inf]):
-        active_faults = faults_by_start[began]
-        fault = active_faults[0]
-        active_since = began
-        if periods and periods[-1].healed >= began:  # an earlier fault is still active
-            previous = periods[-1]
-            active_faults = [previous.last_healed, *active_faults]
-            active_since = previous.active_since
-
-        last_healed = max(active_faults, key=_heal_time)
-        limited = Span(starts[0], math.inf)
-        periods.append(Period(fault, START, began, ended, active_since, last_healed, limited))
+        new_faults = faults_by_start[began]
+        period = Period(
+            fault=new_faults[0],
+            after=START,
+            began=began,
+            ended=ended,
+            active_since=began,
+            last_healed=max(new_faults, key=_heal_time),
+            limited=Span(starts[0], math.inf),
+        )
+        if periods:
+            period = _with_unhealed_faults(period, previous=periods[-1])
+        periods.append(period)
     return periods
+
+
+def _with_unhealed_faults(period: Period, previous: Period) -> Period:
+    """Return ``period``, adjusted for any earlier faults that were still active when it began."""
+    if previous.healed < period.began:
+        return period
+
+    last_healed = max(previous.last_healed, period.last_healed, key=_heal_time)
+    return replace(period, active_since=previous.active_since, last_healed=last_healed)
 
 
 def periods_from_heals(periods: Sequence[Period], run_end: float) -> list[Period]:
     """Return the part of each period in which no fault was active. A kill is healed at once."""
     calm_periods = []
     for period in periods:
-        calm = Span(period.healed, period.ended)
-        if calm.began < calm.ended and calm.began <= run_end:
-            fault = period.last_healed
-            calm_periods.append(
-                replace(period, fault=fault, after=HEAL, began=calm.began, limited=calm)
+        healed_before_next_fault = period.healed < period.ended
+        healed_during_run = period.healed <= run_end
+        if healed_before_next_fault and healed_during_run:
+            calm = Span(period.healed, period.ended)
+            calm_period = replace(
+                period, fault=period.last_healed, after=HEAL, began=calm.began, limited=calm
             )
+            calm_periods.append(calm_period)
     return calm_periods
 
 

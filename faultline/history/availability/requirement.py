@@ -35,11 +35,15 @@ class Requirement:
 
         Raises ValueError if a requested name matches no client.
         """
-        if self.clients is None or self.clients == MAJORITY or not names:
+        if not names:
+            return []
+        if self.clients is None or self.clients == MAJORITY:
             return sorted(names)
+
         wanted = {self.clients} if isinstance(self.clients, str) else set(self.clients)
-        known = set(names) | {host_of(name) for name in names}
-        if not wanted or not wanted <= known:
+        hosts = {host_of(name) for name in names}
+        unmatched = wanted.difference(names, hosts)
+        if unmatched or not wanted:
             raise ValueError(
                 f"`clients` must be {MAJORITY!r} or a list of clients or their hosts,"
                 f" got {self.clients!r}. The history has {format_clients(names)}."

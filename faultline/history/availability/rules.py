@@ -8,7 +8,7 @@ The run is invalid if one of `OUTAGE_RULES` finds a violation. Otherwise, it is 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 from faultline.history import fault_rules
 from faultline.history.availability import outage_messages as messages
@@ -16,7 +16,7 @@ from faultline.history.availability.measured_run import MeasuredRun
 from faultline.history.availability.outages import Client, Outage
 from faultline.history.availability.periods import Period
 from faultline.history.availability.quorum import simultaneous
-from faultline.history.availability.requirement import HEAL, host_of
+from faultline.history.availability.requirement import HEAL
 from faultline.history.availability.spans import Span
 from faultline.history.findings import Finding, apply_all
 from faultline.history.operation import OK, READS, by_begin
@@ -35,29 +35,36 @@ def apply_rules(run: MeasuredRun) -> list[Finding]:
 
 
 def _apply_client_rules(run: MeasuredRun, period: Period, outages: list[Outage]) -> list[Finding]:
-    """Return the clients' findings in a period, unless the quorum can do without their hosts.
+    """Return the clients' findings in a period, if they concern more hosts than may be down.
 
-    A host with one of the period's ``outages`` is known to be down, and uses up a spare place.
+    The hosts that had ``outages`` count towards that limit, but their clients are not checked.
     """
     down = {outage.host for outage in outages}
-    unknowns: dict[Client, Finding] = {}
-    notes: dict[Client, Finding] = {}
-    for client in run.clients:
-        if client.host in down:
-            continue
-        finding = _first_finding(run, client, period)
-        if finding and finding.is_unknown:
-            unknowns[client] = finding
-        elif finding:
-            notes[client] = finding
+    findings = _findings_by_client(run, period, skipped_hosts=down)
+    unknowns = {client: finding for client, finding in findings.items() if finding.is_unknown}
 
-    unproven_hosts = down | {client.host for client in unknowns}
-    if run.quorum.is_lost_without(unproven_hosts):
+    hosts_with_unknowns = {client.host for client in unknowns}
+    if run.quorum.is_lost_without(down | hosts_with_unknowns):
         return list(unknowns.values())
-    hosts_with_notes = {client.host for client in notes}
-    if run.quorum.is_lost_without(unproven_hosts | hosts_with_notes):
-        return list(notes.values())
+
+    # The verdict stands, but the notes are worth showing if it depends on their hosts.
+    hosts_with_findings = {client.host for client in findings}
+    if run.quorum.is_lost_without(down | hosts_with_findings):
+        return [finding for finding in findings.values() if finding.is_note]
     return []
+
+
+def _findings_by_client(
+    run: MeasuredRun, period: Period, skipped_hosts: Container[str]
+) -> dict[Client, Finding]:
+    """Return the first finding of each client that has one in a period."""
+    findings = {}
+    for client in run.clients:
+        if client.host in skipped_hosts:
+            continue
+        if finding := _first_finding(run, client, period):
+            findings[client] = finding
+    return findings
 
 
 def _first_finding(run: MeasuredRun, client: Client, period: Period) -> Finding | None:
@@ -128,18 +135,26 @@ def long_gap_during_a_fault(run: MeasuredRun, client: Client, period: Period) ->
 
 
 def long_gap_with_failures(run: MeasuredRun, client: Client, period: Period) -> Iterator[Finding]:
-    """Let a client rest or stop only if it was not failing, apart from a few brief failures."""
+    """Report a long gap in which a client was failing, rather than just resting or finished."""
     for gap in client.long_gaps_in(period):
-        failures = [operation for operation in client.ended_in(gap) if operation.result != OK]
-        if not failures:
-            continue
-        failing = Span(min(map(by_begin, failures)), failures[-1].ended).clipped_to(gap)
-        # A swap that lost a race is normal, however often it happens in a short time.
-        unserved = [failure for failure in failures if not failure.was_served]
-        failed_often = len(unserved) > LAST_TRIES
-        failed_for_long = failing.seconds > client.within / 2
-        if failed_often or failed_for_long:
+        if _kept_failing(client, gap):
             yield Finding.unknown(messages.gap(run, client, period, gap))
+
+
+def _kept_failing(client: Client, gap: Span) -> bool:
+    """Return True if a client had more than a few brief failures during a gap."""
+    failures = [operation for operation in client.ended_in(gap) if operation.result != OK]
+    if not failures:
+        return False
+
+    # A swap that lost a race is normal, however often it happens in a short time.
+    unserved = [failure for failure in failures if not failure.was_served]
+    if len(unserved) > LAST_TRIES:
+        return True
+
+    first_began = min(failure.began for failure in failures)
+    failing = Span(first_began, failures[-1].ended).clipped_to(gap)
+    return failing.seconds > client.within / 2
 
 
 def next_fault_came_first(run: MeasuredRun, client: Client, period: Period) -> Iterator[Finding]:
@@ -181,21 +196,29 @@ def majority_depends_on_hosts_without_clients(run: MeasuredRun) -> Iterator[Find
 
 def did_not_recover(run: MeasuredRun) -> Iterator[Finding]:
     """Require what worked before the faults to work afterwards, except on the spare hosts."""
-    selected = {client.name for client in run.clients}
-    client_findings = []
+    shortfalls = [
+        shortfall for shortfall in run.recovery.shortfalls() if not shortfall.finding.is_note
+    ]
+
+    # A shortfall without a client concerns all of them, so spare hosts do not help.
+    for shortfall in shortfalls:
+        if shortfall.client is None:
+            yield _as_unknown(shortfall.finding)
+
+    host_by_client = {client.name: client.host for client in run.clients}
+    findings = []
     affected_hosts = set()
-    for shortfall in run.recovery.shortfalls():
-        if shortfall.finding.is_note:
-            continue
-        finding = Finding.unknown(shortfall.finding.reason, waived_by=shortfall.finding.waived_by)
-        if shortfall.client is None:  # it concerns every client, so spare hosts do not help
-            yield finding
-        elif shortfall.client in selected:
-            client_findings.append(finding)
-            affected_hosts.add(host_of(shortfall.client))
+    for shortfall in shortfalls:
+        if shortfall.client in host_by_client:
+            findings.append(_as_unknown(shortfall.finding))
+            affected_hosts.add(host_by_client[shortfall.client])
 
     if run.quorum.is_lost_without(affected_hosts):
-        yield from client_findings
+        yield from findings
+
+
+def _as_unknown(finding: Finding) -> Finding:
+    return Finding.unknown(finding.reason, waived_by=finding.waived_by)
 
 
 def only_reads_succeeded(run: MeasuredRun) -> Iterator[Finding]:

@@ -43,11 +43,12 @@ def intersection(spans: Sequence[Span], others: Sequence[Span]) -> list[Span]:
 def everything_but(excluded: Iterable[Span]) -> list[Span]:
     """Return the time before, between and after the ``excluded`` spans, which may overlap."""
     remaining = []
-    began = -math.inf
+    excluded_until = -math.inf
     for span in sorted(excluded):
-        if began < span.began:
-            remaining.append(Span(began, span.began))
-        began = max(began, span.ended)
-    if began < math.inf:
-        remaining.append(Span(began, math.inf))
+        if excluded_until < span.began:
+            remaining.append(Span(excluded_until, span.began))
+        excluded_until = max(excluded_until, span.ended)
+
+    if excluded_until < math.inf:
+        remaining.append(Span(excluded_until, math.inf))
     return remaining

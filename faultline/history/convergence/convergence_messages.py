@@ -61,20 +61,24 @@ def _whereabouts(lost: set[str], final_contents: Mapping[str, set[str]]) -> str:
     """Say which final reads lack the lost elements."""
     on_some_replica: set[str] = set().union(*final_contents.values())
     surviving = lost & on_some_replica
+    vanished = lost - on_some_replica
     if not surviving:
         return f"missing from every final read: {format_clients(final_contents)}"
 
-    holders = {client for client, contents in final_contents.items() if surviving <= contents}
-    if holders:
-        others = final_contents.keys() - holders
-        where = f"missing on {format_clients(others)}, but present on {format_clients(holders)}"
-    else:
-        where = "each missing on some replicas, but not on all"
+    where = _whereabouts_of_survivors(surviving, final_contents)
+    if vanished:
+        return f"{len(vanished):,} missing from every final read, and {len(surviving):,} {where}"
+    return where
 
-    vanished = lost - surviving
-    if not vanished:
-        return where
-    return f"{len(vanished):,} missing from every final read, and {len(surviving):,} {where}"
+
+def _whereabouts_of_survivors(surviving: set[str], final_contents: Mapping[str, set[str]]) -> str:
+    """Say which final reads have the elements that only some of the replicas lost."""
+    holders = {client for client, contents in final_contents.items() if surviving <= contents}
+    if not holders:
+        return "each missing on some replicas, but not on all"
+
+    others = final_contents.keys() - holders
+    return f"missing on {format_clients(others)}, but present on {format_clients(holders)}"
 
 
 def element_was_duplicated(name: str, count: int, example: str, copies: int) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 import re
 import time
+from collections import deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from fractions import Fraction
@@ -43,12 +44,8 @@ class CounterKey(ReplicatedKey):
     def check(self) -> list[Finding]:
         if obstacles := apply_until_first(OBSTACLE_RULES, self):
             return obstacles
-        findings: list[Finding] = []
-        try:
-            findings += apply_until_first(TOTAL_RULES, self)
-            findings += final_totals_disagree(self)
-        except TooManySumsError:
-            findings += too_many_possible_totals(self)
+
+        findings = list(self._check_totals())
         findings += apply_all(FINAL_READ_RULES, self)
         findings += client_never_read_the_counter(self)
 
@@ -56,6 +53,14 @@ class CounterKey(ReplicatedKey):
         if may_be_valid:
             findings += apply_all(NOTE_RULES, self)
         return findings
+
+    def _check_totals(self) -> Iterator[Finding]:
+        """Apply the rules that search for sums, and report it if the search has to give up."""
+        try:
+            yield from apply_until_first(TOTAL_RULES, self)
+            yield from final_totals_disagree(self)
+        except TooManySumsError:
+            yield from too_many_possible_totals(self)
 
     def has_observed_update(self) -> bool:
         return any(read.value for read in self.reads)
@@ -100,21 +105,23 @@ class CounterKey(ReplicatedKey):
         20 increments counted twice, and 20 could be half of 40. A total of 30 can be neither. The
         rule that reports this is in coverage_rules.py, because it compares all the counters.
         """
-        if not self.unanswered or not self.agreed_read or not self.agreed_read.value:
+        if not self.unanswered or self.agreed_read is None:
             return False
 
-        final_total = self.agreed_read.value
-        for other_total in (Fraction(final_total, 2), 2 * final_total):
-            # The range that the unanswered increments must add up to for about that total.
-            margin = abs(other_total) * TOLERANCE
-            lowest = math.ceil(other_total - margin) - self.totals.acknowledged
-            highest = math.floor(other_total + margin) - self.totals.acknowledged
-            try:
-                if self.unanswered_sums.has_sum_between(lowest, highest):
-                    return True
-            except TooManySumsError:
-                return True  # it cannot be ruled out
-        return False
+        total = self.agreed_read.value
+        if total == 0:
+            return False
+        return self._could_end_near(Fraction(total, 2)) or self._could_end_near(2 * total)
+
+    def _could_end_near(self, total: Fraction) -> bool:
+        """Return True if the unanswered increments may allow a total that is close to ``total``."""
+        margin = abs(total) * TOLERANCE
+        lowest_needed = math.ceil(total - margin) - self.totals.acknowledged
+        highest_needed = math.floor(total + margin) - self.totals.acknowledged
+        try:
+            return self.unanswered_sums.has_sum_between(lowest_needed, highest_needed)
+        except TooManySumsError:
+            return True  # it cannot be ruled out
 
 
 def time_ran_out(counter: CounterKey) -> Iterator[Finding]:
@@ -133,18 +140,25 @@ def value_is_not_an_integer(counter: CounterKey) -> Iterator[Finding]:
 
 def final_total_is_wrong(counter: CounterKey) -> Iterator[Finding]:
     """Report a final read that is not the acknowledged increments plus some unanswered ones."""
-    total = counter.totals.acknowledged
-    wrong = [
-        read for read in counter.final_reads if read.value - total not in counter.unanswered_sums
-    ]
+    acknowledged = counter.totals.acknowledged
+    wrong = []
+    for read in counter.final_reads:
+        surplus = read.value - acknowledged
+        if surplus not in counter.unanswered_sums:
+            wrong.append(read)
     if not wrong:
         return
-    read = max(wrong, key=lambda read: abs(read.value - total))
-    # The last increment shows how much time the replicas had to converge.
-    last_increment = sorted(counter.updates, key=by_end)[-1:]
-    anomaly = "undercounted" if read.value < total else "overcounted"
-    reason = convergence_messages.final_total_is_wrong(read, counter.totals)
-    yield Finding.violation(anomaly, reason, [*last_increment, read])
+
+    worst_read = max(wrong, key=lambda read: abs(read.value - acknowledged))
+    anomaly = "undercounted" if worst_read.value < acknowledged else "overcounted"
+    reason = convergence_messages.final_total_is_wrong(worst_read, counter.totals)
+
+    witness = [worst_read]
+    if counter.updates:
+        # The last increment shows how much time the replicas had to converge.
+        last_increment = sorted(counter.updates, key=by_end)[-1]
+        witness = [last_increment, worst_read]
+    yield Finding.violation(anomaly, reason, witness)
 
 
 def read_is_impossible(counter: CounterKey) -> Iterator[Finding]:
@@ -159,41 +173,38 @@ def read_is_impossible(counter: CounterKey) -> Iterator[Finding]:
 def counter_lost_what_was_read(counter: CounterKey) -> Iterator[Finding]:
     """Report a read from which no further increments could have led to the final total."""
     final_read = counter.agreed_read
-    if not final_read or not counter.unanswered:
+    if final_read is None or not counter.unanswered:
         return
+
     possible_changes = SubsetSums(_amounts(counter.updates))
-    for read in counter.earlier_reads:
-        if read.ended < final_read.began and final_read.value - read.value not in possible_changes:
+    preceding_reads = (read for read in counter.earlier_reads if read.ended < final_read.began)
+    for read in preceding_reads:
+        change = final_read.value - read.value
+        if change not in possible_changes:
             reason = convergence_messages.counter_lost_what_was_read(read, final_read)
             yield Finding.violation("lost", reason, [read, final_read])
             return
 
 
 def no_choice_explains_all_reads(counter: CounterKey) -> Iterator[Finding]:
-    """Report that each choice of unanswered increments with the right sum leaves a read impossible.
-
-    If such a read did not precede the final read, an increment may just have taken effect late.
-    """
+    """Report a final total that contradicts an earlier read, whichever increments took effect."""
     final_read = counter.agreed_read
-    if not final_read or not counter.unanswered or not counter.earlier_reads:
+    if final_read is None or not counter.unanswered or not counter.earlier_reads:
         return
 
-    unexplained: list[Operation] = []  # an impossible read for each choice that was tried
-    needed = final_read.value - counter.totals.acknowledged
-    for flags in subsets_with_sum(_amounts(counter.unanswered), needed):
-        if len(unexplained) == MAX_CHOICES or time.monotonic() > counter.deadline:
-            raise TooManySumsError
-        choice = [*counter.acknowledged, *compress(counter.unanswered, flags)]
-        read = _first_impossible_read(counter.earlier_reads, choice)
+    impossible_reads = []
+    for increments in _choices_with_total(counter, final_read.value):
+        read = _first_impossible_read(counter.earlier_reads, increments)
         if read is None:
             return  # this choice explains every read
-        unexplained.append(read)
+        impossible_reads.append(read)
 
-    last_read = max(unexplained, key=by_end)
+    last_read = max(impossible_reads, key=by_end)
     if last_read.ended < final_read.began:
         reason = convergence_messages.no_choice_explains_all_reads(last_read, final_read)
-        yield Finding.violation("lost", reason, [unexplained[0], last_read, final_read])
+        yield Finding.violation("lost", reason, [impossible_reads[0], last_read, final_read])
     else:
+        # The read may have seen an increment that only took effect after the final read.
         yield Finding.unknown(convergence_messages.increment_came_late([final_read, last_read]))
 
 
@@ -202,24 +213,21 @@ def final_totals_disagree(counter: CounterKey) -> Iterator[Finding]:
 
     This is not a violation if unanswered increments may have taken effect between the reads.
     """
-    # A client's final read stands with the reads just before it that returned the same value.
-    reads_by_value: dict[int, list[Operation]] = {}
-    for read in counter.final_reads:
-        newest_first = reversed(counter.late_reads[read.process])
-        reads_by_value.setdefault(read.value, []).extend(_with_value(newest_first, read.value))
-    groups = [reads_by_value[value] for value in sorted(reads_by_value)]
+    groups = _final_reads_by_value(counter)
     if len(groups) <= 1:
         return
 
     for lower, higher in pairwise(groups):
-        if not _could_become(counter, lower, higher) and not _could_become(counter, higher, lower):
-            witness = [lower[0], higher[0]]
-            reason = convergence_messages.final_totals_disagree(witness)
-            yield Finding.violation("diverged", reason, witness)
-            return
+        if _could_become(counter, lower, higher) or _could_become(counter, higher, lower):
+            continue
+        witness = [lower[0], higher[0]]
+        reason = convergence_messages.final_totals_disagree(witness)
+        yield Finding.violation("diverged", reason, witness)
+        return
 
-    lower, higher = groups[:2]
-    yield Finding.unknown(convergence_messages.increment_came_late([lower[0], higher[0]]))
+    # Unanswered increments can explain every difference.
+    examples = [group[0] for group in groups[:2]]
+    yield Finding.unknown(convergence_messages.increment_came_late(examples))
 
 
 def too_many_possible_totals(counter: CounterKey) -> Iterator[Finding]:
@@ -230,7 +238,7 @@ def too_many_possible_totals(counter: CounterKey) -> Iterator[Finding]:
 def client_never_read_the_counter(counter: CounterKey) -> Iterator[Finding]:
     """Report the clients that only incremented a counter, whose replicas were thus not checked.
 
-    This is only a note for clients that faultline did not run.
+    The verdict is unknown if faultline ran any of these clients. Otherwise, it only gets a note.
     """
     clients = counter.clients_without_late_read.keys() - counter.unfinished_readers
     if not clients or not counter.final_reads:
@@ -308,6 +316,19 @@ def _amounts(increments: Sequence[Operation]) -> list[int]:
     return [increment.value for increment in increments]
 
 
+def _choices_with_total(counter: CounterKey, total: int) -> Iterator[list[Operation]]:
+    """Yield each way to reach ``total`` with all acknowledged increments and some unanswered ones.
+
+    Raises TooManySumsError if there are more than MAX_CHOICES, or if the time runs out.
+    """
+    needed = total - counter.totals.acknowledged
+    subsets = subsets_with_sum(_amounts(counter.unanswered), needed)
+    for choices_tried, flags in enumerate(subsets):
+        if choices_tried == MAX_CHOICES or time.monotonic() > counter.deadline:
+            raise TooManySumsError
+        yield [*counter.acknowledged, *compress(counter.unanswered, flags)]
+
+
 def _first_impossible_read(
     reads: Sequence[Operation], increments: Sequence[Operation]
 ) -> Operation | None:
@@ -316,20 +337,36 @@ def _first_impossible_read(
     The reads must be in order of completion. Raises TooManySumsError if no read is clearly
     impossible, but some could not be checked.
     """
-    unsent = sorted(increments, key=by_begin, reverse=True)  # `pop` returns the earliest
-    sums = SubsetSums(unit=math.gcd(*_amounts(increments)))
+    unsent = deque(sorted(increments, key=by_begin))
+    possible_values = SubsetSums(unit=math.gcd(*_amounts(increments)))
     skipped_a_read = False
     for read in reads:
-        while unsent and unsent[-1].began <= read.ended:
-            sums.add(unsent.pop().value)
+        while unsent and unsent[0].began <= read.ended:
+            increment = unsent.popleft()
+            possible_values.add(increment.value)
+
         try:
-            if read.value not in sums:
+            if read.value not in possible_values:
                 return read
         except TooManySumsError:
             skipped_a_read = True
+
     if skipped_a_read:
         raise TooManySumsError
     return None
+
+
+def _final_reads_by_value(counter: CounterKey) -> list[list[Operation]]:
+    """Group the final reads by value, from the lowest value to the highest.
+
+    Each final read is followed by its client's preceding reads, as long as they had the same value.
+    """
+    groups: dict[int, list[Operation]] = {}
+    for read in counter.final_reads:
+        newest_first = reversed(counter.late_reads[read.process])
+        group = groups.setdefault(read.value, [])
+        group.extend(_with_value(newest_first, read.value))
+    return [groups[value] for value in sorted(groups)]
 
 
 def _with_value(reads: Iterator[Operation], value: int) -> Iterator[Operation]:
