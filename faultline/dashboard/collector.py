@@ -173,12 +173,13 @@ class Collector:
             version = self._counts_version
             began = time.monotonic()
             is_viewed = began - self.viewed_at < SILENCE_SECONDS
-            has_new_counts = version.job and version != version_shown
-            if is_viewed and has_new_counts and self.inventory.replicas:
+            has_counts = bool(version.job and self.inventory.replicas)
+            if is_viewed and has_counts and version != version_shown:
                 with suppress(HostError, InventoryMismatch):
                     self._read_top_words(version.job)
                     version_shown = version
 
+            # The longer a read takes, the less often it is repeated.
             seconds_spent = time.monotonic() - began
             pause = max(INTERVAL_SECONDS, seconds_spent / TOP_WORDS_TIME_SHARE)
 
@@ -209,7 +210,10 @@ class Collector:
         snapshots, _ = split_results(answers)
         job_by_host = _job_by_host(status, snapshots)
         point = self._add_point(status, snapshots, late_hosts)
-        self._track_counts(status, job_by_host, point["at"])
+        self._request_top_words(status)
+        # A solution's top words come with its snapshots.
+        if top_words := _solution_top_words(status, job_by_host, point["at"]):
+            self._top_words = top_words
 
         return DashboardStatus(
             **status,
@@ -235,12 +239,15 @@ class Collector:
 
         replies = {}
         for host in self.inventory.hosts:
-            reply = received.get(host.name)
-            if reply is None:
-                reply = _Reply(now, HostError(host.name, "Waiting for the first response."))
-            elif now - reply.at > max_silence:
-                reply = _Reply(reply.at, HostError(host.name, "The host is not responding."))
-            replies[host.name] = reply
+            latest = received.get(host.name)
+            if latest is None:
+                error = HostError(host.name, "Waiting for the first response.")
+                replies[host.name] = _Reply(now, error)
+            elif now - latest.at > max_silence:
+                error = HostError(host.name, "The host is not responding.")
+                replies[host.name] = _Reply(latest.at, error)
+            else:
+                replies[host.name] = latest
         return replies
 
     def _pending_hosts(self, heard_from: Container[str], now: float) -> list[str]:
@@ -252,14 +259,15 @@ class Collector:
     def _comparable_answers(
         self, replies: Mapping[str, _Reply], now: float
     ) -> dict[str, Snapshot | HostError]:
-        """Return the hosts' answers, with the splits that each had when the oldest one arrived.
+        """Return the hosts' answers, adding to each snapshot the host's splits at a common moment.
 
-        The other replicas are compared with those splits. If they were compared with the newest
-        ones, a replica would seem to be missing splits whenever its snapshot is late.
+        Snapshots arrive at different times, so a replica whose snapshot is late would seem to be
+        missing splits. To be fair to it, use the moment at which the oldest snapshot arrived.
         """
         answers = {host: reply.answer for host, reply in replies.items()}
         snapshots, _ = split_results(answers)
-        arrivals = [replies[host].at for host in snapshots if snapshots[host]["state"]["job"]]
+        hosts_with_job = [host for host, snapshot in snapshots.items() if snapshot["state"]["job"]]
+        arrivals = [replies[host].at for host in hosts_with_job]
         oldest_arrival = min([now, *arrivals])
 
         for host, snapshot in snapshots.items():
@@ -273,15 +281,19 @@ class Collector:
         if not job or "dots" not in job:
             return snapshot
 
-        earlier_job = self._job_as_of(host, job["name"], moment)
-        if earlier_job:
-            # A solution's host sends earlier splits of its own.
-            earlier_dots = earlier_job.get("earlier_dots") or earlier_job.get("dots", {})
-        else:
-            earlier_dots = dict.fromkeys(job["dots"], "")  # the host had no splits yet
+        earlier_dots = self._dots_as_of(host, job, moment)
+        new_job = job | {"earlier_dots": earlier_dots}
+        new_state = state | {"job": new_job}
+        return snapshot | {"state": new_state}
 
-        job = job | {"earlier_dots": earlier_dots}
-        return snapshot | {"state": state | {"job": job}}
+    def _dots_as_of(self, host: str, job: JobFacts, moment: float) -> dict[str, str]:
+        """Return the bitmaps of the splits that a host had applied for a job by ``moment``."""
+        earlier_job = self._job_as_of(host, job["name"], moment)
+        if earlier_job is None:
+            return dict.fromkeys(job["dots"], "")  # every bitmap was still empty
+
+        # A solution's host reports `earlier_dots` itself, and those take precedence.
+        return earlier_job.get("earlier_dots") or earlier_job.get("dots", {})
 
     def _job_as_of(self, host: str, name: str, moment: float) -> JobFacts | None:
         """Return the last state of a job that a host had reported by about ``moment``."""
@@ -304,7 +316,7 @@ class Collector:
             self.points.append(point)
         return point
 
-    def _track_counts(self, status: Status, job_by_host: Mapping[str, JobFacts], at: float) -> None:
+    def _request_top_words(self, status: Status) -> None:
         """Tell the thread that reads the top words which counts to read, and from which host."""
         digests = "".join(replica["digest"] for replica in status["replicas"].values())
         self._counts_version = _CountsVersion(_job_name(status), digests)
@@ -312,10 +324,6 @@ class Collector:
         if self.inventory.has_shared_replica:
             reader = reader_of(status, self.inventory.replicas[0].name)
             self._cluster.reader = self.inventory.host(reader)
-
-        # That thread has nothing to do for a solution, whose snapshots include its top words.
-        if top_words := _solution_top_words(status, job_by_host, at):
-            self._top_words = top_words
 
     def _top_words_of(self, job: str) -> ReplicaTopWords | SolutionTopWords | None:
         """Return the most recent top words, unless they belong to another job."""
@@ -325,18 +333,18 @@ class Collector:
     def _counts_of(
         self, word: str, status: Status, job_by_host: Mapping[str, JobFacts]
     ) -> dict[str, int | None]:
-        """Return each replica's count of a word."""
-        counts = {}
-        for host, job in job_by_host.items():
-            if "counts" in job:
-                counts[host] = job["counts"].get(word)
+        """Return the count of a word on each host's replica, by the name of the host."""
+        counts = {
+            host: job["counts"].get(word) for host, job in job_by_host.items() if "counts" in job
+        }
+        if not self.inventory.has_shared_replica:
+            return counts
 
-        # Take a shared replica's count from the host that has reported its splits.
-        if self.inventory.has_shared_replica:
-            replica = self.inventory.replicas[0].name
-            reader = reader_of(status, replica)
-            if reader in counts:
-                counts[replica] = counts[reader]
+        # A shared replica is listed under its first host, but another host may have read it.
+        first_host = self.inventory.replicas[0].name
+        reading_host = reader_of(status, first_host)
+        if reading_host in counts:
+            counts[first_host] = counts[reading_host]
         return counts
 
 

@@ -45,9 +45,12 @@ def dashboard(
     open_page: bool,
 ) -> Result[DashboardAddress]:
     """Serve the dashboard until the user presses Ctrl-C."""
+    # Reaching the hosts can make this process root in a user namespace, and browsers refuse to run
+    # as root. If there is a page to open, the namespace is therefore only entered afterwards.
     inventory = open_inventory(inventory_path, reaches_hosts=not open_page)
     if open_page and capabilities(inventory).has_namespace:
         own_namespaces.require()
+
     token = _read_token(token_file) if token_file else secrets.token_urlsafe(16)
     serve = _import_web_app()
 
@@ -59,11 +62,9 @@ def dashboard(
 
     with suppress(KeyboardInterrupt), _redirect_page(address) as page:
         if open_page:
-            # Browsers refuse to run as root, so launch one first. Opening the inventory in order
-            # to reach the hosts may then enter the user namespace.
             if not webbrowser.open(page):
                 listener.warn("Cannot launch a browser. Open the URL manually.")
-            inventory = open_inventory(inventory_path)
+            inventory = open_inventory(inventory_path, reaches_hosts=True)
         serve(server_socket, inventory, inventory_path, token)
     return result
 

@@ -110,12 +110,14 @@ def chart_point(
 ) -> ChartPoint:
     """Return the chart point that follows ``previous``.
 
-    It has no rate if the job has changed, or if all the replicas were read by ``late_hosts``.
+    The point only has a rate if the job is still the same, and some replica's figures are fresh.
+    Figures that come from one of the ``late_hosts`` are not.
     """
     job = status["job"]
     replicas = status["replicas"]
     reachable = [name for name, replica in replicas.items() if replica["reachable"]]
-    p50, p99 = percentiles(merge_histograms(map(_latency_histogram, snapshots)), (50.0, 99.0))
+    latencies = merge_histograms(_latency_histogram(snapshot) for snapshot in snapshots)
+    p50, p99 = percentiles(latencies, (50.0, 99.0))
     point = ChartPoint(
         at=time.time(),
         job=job["name"] if job else None,
@@ -127,8 +129,9 @@ def chart_point(
         missing=job["missing"] if job else {},
     )
 
-    is_current = any(reader_of(status, name) not in late_hosts for name in reachable)
-    if previous and previous["job"] == point["job"] and is_current:
+    readers = [reader_of(status, name) for name in reachable]
+    has_fresh_figures = any(reader not in late_hosts for reader in readers)
+    if previous is not None and previous["job"] == point["job"] and has_fresh_figures:
         point["rate"] = _splits_per_second(previous, point)
     return point
 

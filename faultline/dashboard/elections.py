@@ -51,12 +51,7 @@ class Elections:
     def observe(self, host: str, leader: str, term: int) -> None:
         """Record that ``host`` has found ``leader`` in charge of ``term``."""
         with self._lock:
-            # A host's term only decreases if the Raft cluster has been recreated.
-            if term < self._last_term_by_host.get(host, 0):
-                self._last_term_by_host.clear()
-                self._term = 0
-            self._last_term_by_host[host] = term
-
+            self._track_term_of(host, term)
             if term < self._term:  # a late snapshot
                 return
 
@@ -69,6 +64,14 @@ class Elections:
             self._leader = leader
             self._term = term
             self._seen_at = time.monotonic()
+
+    def _track_term_of(self, host: str, term: int) -> None:
+        """Remember a host's term, and forget all others if the Raft cluster has been recreated."""
+        was_recreated = term < self._last_term_by_host.get(host, 0)  # terms never decrease
+        if was_recreated:
+            self._last_term_by_host.clear()
+            self._term = 0
+        self._last_term_by_host[host] = term
 
     def summary(self) -> RaftSummary:
         with self._lock:

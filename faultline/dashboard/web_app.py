@@ -99,8 +99,12 @@ def serve(
     server_socket: socket.socket, inventory: Inventory, inventory_path: str | None, token: str
 ) -> None:
     """Monitor a cluster, and serve its dashboard on a listening socket until interrupted."""
+
+    def should_exit() -> bool:
+        return server.should_exit  # the server is created below, because it needs the app
+
     collector = Collector(inventory)
-    dashboard = Dashboard(collector, token, inventory_path, should_exit=lambda: server.should_exit)
+    dashboard = Dashboard(collector, token, inventory_path, should_exit)
     config = uvicorn.Config(
         dashboard.app, log_level="warning", timeout_graceful_shutdown=SHUTDOWN_SECONDS
     )
@@ -187,16 +191,16 @@ class Dashboard:
 
     def _render_index(self) -> str:
         """Return the page, with buttons only for the host faults that this cluster supports."""
-        faults = dict(FAULTS)
+        buttons = dict(FAULTS)
         for name, kind in registry.KINDS.items():
             if kind.program == HOST:
                 is_supported = not kind.refusal(self._collector.inventory)
-                faults[name] = FAULTS[name] | {"hitsHost": is_supported}
+                buttons[name] = FAULTS[name] | {"hitsHost": is_supported}
 
         return page_templates.render(
             "index.html",
             program=ProgramName.name,
-            faults_json=json.dumps(faults),  # Jinja's tojson would sort the buttons by name
+            faults_json=json.dumps(buttons),  # Jinja's tojson would sort the buttons by name
             url_token=quote(self._token, safe=""),  # requests for the assets need the token too
         )
 
@@ -279,8 +283,10 @@ def validate_command(words: list[str]) -> list[str]:
     arguments = [command.name]
     for name, value in options.items():
         option = flag(command.parameters[name])
-        for item in listed(value, None):  # an option may be repeated
-            arguments.append(option if value is True else f"{option}={item}")
+        if value is True:
+            arguments.append(option)
+        else:  # an option that was repeated has several values
+            arguments += [f"{option}={item}" for item in listed(value, separator=None)]
     return arguments
 
 
