@@ -78,17 +78,24 @@ def _busy_mark(result: ExperimentResult, label: str) -> str:
 
 def _comparison_chart(result: ExperimentResult) -> Figure:
     """Draw a bar for each arm, below the replicas' divergence if that was recorded."""
-    heights = []
-    if result.divergence:
-        heights.append(DIVERGENCE_MARGIN_INCHES + DIVERGENCE_PANEL_INCHES * len(result.divergence))
-    heights.append(BAR_MARGIN_INCHES + BAR_INCHES * len(result.figures))
+    bars_height = BAR_MARGIN_INCHES + BAR_INCHES * len(result.figures)
+    if not result.divergence:
+        figure, (bars,) = _stacked_figure([bars_height])
+        _draw_bars(bars, result)
+        return figure
 
-    figure = _new_figure(sum(heights))
-    subfigures = figure.subfigures(len(heights), squeeze=False, height_ratios=heights).flatten()
-    if result.divergence:
-        _draw_divergence(subfigures[0], result)
-    _draw_bars(subfigures[-1], result)
+    panels_height = DIVERGENCE_MARGIN_INCHES + DIVERGENCE_PANEL_INCHES * len(result.divergence)
+    figure, (panels, bars) = _stacked_figure([panels_height, bars_height])
+    _draw_divergence(panels, result)
+    _draw_bars(bars, result)
     return figure
+
+
+def _stacked_figure(heights: list[float]) -> tuple[Figure, list[SubFigure]]:
+    """Return a new figure and its parts from top to bottom, given their heights in inches."""
+    figure = _new_figure(sum(heights))
+    grid = figure.subfigures(len(heights), squeeze=False, height_ratios=heights)
+    return figure, list(grid.flatten())
 
 
 def _draw_divergence(figure: SubFigure, result: ExperimentResult) -> None:
@@ -124,16 +131,17 @@ def _draw_divergence_panel(axes: Axes, divergence: Divergence) -> None:
 
 
 def _draw_missing_splits(axes: Axes, divergence: Divergence) -> None:
-    """Draw a line for each replica that starts at 0, and has gaps where nothing was measured."""
+    """Plot how many splits each replica was missing, with gaps where nothing was measured."""
     seconds = [0, *divergence["seconds"]]
     colors = cycle(timeline_chart.HOSTS)
     styles = cycle(REPLICA_LINES)
 
     for host, missing in divergence["missing"].items():
-        splits = [timeline_chart.NAN if value is None else value for value in missing]
+        measured = [timeline_chart.NAN if value is None else value for value in missing]
+        splits = [0, *measured]  # no splits are missing when the job starts
         color = next(colors)
         style = next(styles)
-        axes.plot(seconds, [0, *splits], style.dashes, color=color, lw=style.width, label=host)
+        axes.plot(seconds, splits, style.dashes, color=color, lw=style.width, label=host)
 
 
 def _draw_partitions(axes: Axes, divergence: Divergence) -> None:
@@ -198,10 +206,11 @@ def _speed_up_chart(result: ExperimentResult) -> Figure:
     figure = _new_figure(SPEED_UP_INCHES)
     speed_up_axes, efficiency_axes = figure.subplots(1, 2)
 
-    _draw_against_ideal(speed_up_axes, result, workers, workers, "speed-up Ts / Tp")
-    ideal_efficiency = [1] * len(workers)
+    ideal_speed_ups = workers  # p workers are p times as fast
+    ideal_efficiencies = [1] * len(workers)
+    _draw_against_ideal(speed_up_axes, result, workers, ideal_speed_ups, "speed-up Ts / Tp")
     _draw_against_ideal(
-        efficiency_axes, result, workers, ideal_efficiency, "efficiency Ts / (p Tp)"
+        efficiency_axes, result, workers, ideal_efficiencies, "efficiency Ts / (p Tp)"
     )
     return figure
 

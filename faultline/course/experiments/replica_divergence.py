@@ -44,7 +44,8 @@ def divergence_of(timeline: Timeline, isolated_hosts: Sequence[str]) -> Divergen
         if column := timeline.columns.get(f"lacks_{host}"):
             missing[host] = column
 
-    # Repair also copies the odd split whose commit is still in flight, even without a partition.
+    # Only show the repairs that a partition made necessary. At other times, a repair merely copies
+    # the occasional split whose commit is still in flight.
     repairs = [at for at in _times_of("repair", timeline) if _follows_healing(at, partitions)]
 
     return Divergence(

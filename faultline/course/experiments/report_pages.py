@@ -207,15 +207,23 @@ def _table_row(result: ExperimentResult, label: str, comparison: Comparison | No
     verdicts = verdicts_by_arm(result).get(label)
     median = format_number(statistics.median(result.figures[label]))
     effects_by_run = result.effects.get(label)
+    last_effects = effects_by_run[-1] if effects_by_run else []
+
+    ratio_cell = ""
+    baseline_cell = ""
+    if comparison is not None:
+        ratio_cell = _ratio_cell(result, comparison)
+        baseline_cell = result.arm_name(comparison.baseline)
+
     return [
         result.arm_name(label),
-        str(verdicts) if verdicts else "",
+        "" if verdicts is None else str(verdicts),
         _marked(median, is_disturbed=label in result.disturbed_arms),
         _individual_runs_cell(result, label),
-        _ratio_cell(result, comparison) if comparison else "",
-        result.arm_name(comparison.baseline) if comparison else "",
+        ratio_cell,
+        baseline_cell,
         _background_load_cell(result, label),
-        "; ".join(effects_by_run[-1]) if effects_by_run else "",
+        "; ".join(last_effects),
     ]
 
 

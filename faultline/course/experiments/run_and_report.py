@@ -136,26 +136,35 @@ def report(plan: Plan, listener: Listener, lab: int | None = None) -> Result[Rep
     subject = current_subject()
     lab_name = None if lab is None else f"Lab {lab}"
     selected = [entry for entry in subject.experiments.values() if _is_in_lab(entry, lab_name)]
-    skipped = {entry: why for entry, why in subject.skipped.items() if _is_in_lab(entry, lab_name)}
     if not selected:
-        # "It needs a solution of lab N" is the most useful reason, and it sorts first.
+        skipped = _skipped_in_lab(subject, lab_name)
+        # Of the possible reasons, "It needs a solution of lab N" is the most useful. It also comes
+        # first in alphabetical order.
         reason = min(skipped.values())
         raise UsageError(f"No experiment of lab {lab} can measure your solution. {reason}")
 
     outcome = _run_all(selected, subject, plan, listener, reuse_results=True)
     _write_reports(plan.folder, subject, selected, outcome.errors)
     _warn_about_errors(outcome.errors, listener)
+    return _report_result(plan.folder, subject, lab_name, outcome)
 
-    page = f"{plan.folder}/{_page_name(lab_name)}"
+
+def _report_result(
+    folder: Path, subject: Subject, lab: str | None, outcome: _Outcome
+) -> Result[Report]:
+    """Return what `report` prints about the experiments of one lab, or of all labs."""
+    page = f"{folder}/{_page_name(lab)}"
+    skipped = _skipped_in_lab(subject, lab)
+
     lines = _report_lines(subject, outcome.results, skipped)
     lines.append(f"Wrote the report to {page}.html and {page}.md.")
-    if lab_name:
-        lines.append(f"{plan.folder}/report.html has the results of all labs so far.")
+    if lab:
+        lines.append(f"{folder}/report.html has the results of all labs so far.")
 
     data = Report(
         page=f"{page}.html",
         results=[as_dict(result) for result in outcome.results],
-        skipped={entry.name: reason for entry, reason in skipped.items()},
+        skipped={experiment.name: reason for experiment, reason in skipped.items()},
     )
     return Result(data, lines, failed=_problems(outcome.results), unknown=reasons(outcome.errors))
 
@@ -168,6 +177,15 @@ def _is_in_lab(experiment: Experiment, lab: str | None) -> bool:
     return lab is None or experiment.lab == lab
 
 
+def _skipped_in_lab(subject: Subject, lab: str | None) -> dict[Experiment, str]:
+    """Return the experiments of a lab that cannot measure the subject, each with the reason."""
+    return {
+        experiment: reason
+        for experiment, reason in subject.skipped.items()
+        if _is_in_lab(experiment, lab)
+    }
+
+
 def _find_experiment(name: str, subject: Subject) -> Experiment:
     """Look up a built-in experiment, or load one from a .py file.
 
@@ -175,8 +193,11 @@ def _find_experiment(name: str, subject: Subject) -> Experiment:
     """
     if name.endswith(".py"):
         return _custom_experiment(name, subject)
+    return _built_in_experiment(RENAMED.get(name, name), subject)
 
-    name = RENAMED.get(name, name)
+
+def _built_in_experiment(name: str, subject: Subject) -> Experiment:
+    """Look up an experiment. Raises UsageError if it is unknown or cannot measure the subject."""
     for skipped, reason in subject.skipped.items():
         if skipped.name == name:
             raise UsageError(f"The {name} experiment cannot measure your solution. {reason}")
@@ -224,15 +245,22 @@ def _run_all(
                 continue
 
             show_progress = _with_position(show, position, total=len(selected))
-            try:
-                with errors_of(experiment.file):
-                    outcome.results.append(run(experiment, lab, plan, show_progress))
-            except CommandError as error:
-                outcome.errors[experiment.name] = error
-                lab.reset()
-            finally:
-                lab.delete_text()
+            _run_one(experiment, lab, plan, show_progress, outcome)
     return outcome
+
+
+def _run_one(
+    experiment: Experiment, lab: LabCluster, plan: Plan, show: Show, outcome: _Outcome
+) -> None:
+    """Run an experiment, add its result or error to ``outcome``, and clean up the lab."""
+    try:
+        with errors_of(experiment.file):
+            outcome.results.append(run(experiment, lab, plan, show))
+    except CommandError as error:
+        outcome.errors[experiment.name] = error
+        lab.reset()
+    finally:
+        lab.delete_text()
 
 
 def _prepare_process() -> None:

@@ -149,7 +149,7 @@ class SolutionLab(LabCluster):
         """Verify a job and check that its faults took effect, and then recover from them."""
         had_faults = bool(self._unchecked_faults)
         with self.meter.paused():
-            if self.wrong:  # the job did not finish, so there is nothing more to learn
+            if self.wrong:  # the run is already invalid, so there is nothing more to learn
                 self._unchecked_faults.clear()
             else:
                 self.verify(name)

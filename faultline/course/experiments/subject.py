@@ -43,19 +43,19 @@ def _solution_subject(inventory: Inventory, built_in: dict[str, Experiment]) -> 
 
     # A solution either recovers one Redis server (lab 4) or uses three replicas (lab 5).
     excluded_lab = "Lab 4" if inventory.solution.lab == 5 else "Lab 5"
-    for_any_solution = all_experiments(["any_solution"])
+    variants = all_experiments(["any_solution"])  # the versions that can measure a solution
     applicable = {
-        name: replace(experiment, code=code)
-        for name, experiment in for_any_solution.items()
-        if experiment.lab != excluded_lab
+        name: replace(variant, code=code)
+        for name, variant in variants.items()
+        if variant.lab != excluded_lab
     }
 
     skipped = {}
     for name, experiment in built_in.items():
-        if name not in for_any_solution:
+        if name not in variants:
             reason = "It needs settings or internals that the lab's contract does not include."
             skipped[experiment] = reason
-        elif name not in applicable:
+        elif variants[name].lab == excluded_lab:
             skipped[experiment] = f"It needs a solution of {excluded_lab.lower()}."
 
     return Subject(code, applicable, partial(SolutionLab, original=inventory), skipped)

@@ -57,7 +57,11 @@ class _Check(NamedTuple):
 
 
 def _check_predictions(result: ExperimentResult) -> dict[str, _Check]:
-    """Check each arm against its prediction, skipping arms with invalid runs."""
+    """Check each arm against its prediction, skipping arms with invalid runs.
+
+    A prediction of the kind "figure" is about the arm's own measurements. The other kinds are about
+    its ratio to the baseline.
+    """
     comparisons = {comparison.label: comparison for comparison in compare(result)}
 
     checks = {}
@@ -65,8 +69,10 @@ def _check_predictions(result: ExperimentResult) -> dict[str, _Check]:
         if expected["kind"] == "figure" and result.is_valid(label):
             values = result.figures[label]
             checks[label] = _check(expected, statistics.median(values), interval(values))
-        elif comparison := comparisons.get(label):
+        elif label in comparisons:
+            comparison = comparisons[label]
             checks[label] = _check(expected, comparison.ratio, comparison.interval)
+    return checks
     return checks
 
 
@@ -93,20 +99,34 @@ def agrees(result: ExperimentResult) -> bool | None:
 
     Return None if the measurements are inconclusive or the experiment makes no predictions.
     """
-    if not result.why or not result.is_complete or result.is_withheld:
+    if not result.why:  # the experiment has no theory
+        return None
+    if not result.is_complete or result.is_withheld:
         return None
 
-    checks = _check_predictions(result)
-    findings = [check.matches for check in checks.values()]
-    if result.yes == "right":
-        findings.append(verdict_of_counts(result))
-
+    findings = _findings_of_predictions(result)
     if "no" in findings:
         return False
-    has_unchecked_arms = len(checks) < len(result.expected)
-    if not findings or "not clear" in findings or has_unchecked_arms:
-        return None
-    return True
+    if findings and all(finding == "yes" for finding in findings):
+        return True
+    return None
+
+
+def _findings_of_predictions(result: ExperimentResult) -> list[Finding]:
+    """Return "yes", "no" or "not clear" for each prediction, according to whether it came true."""
+    checks = _check_predictions(result)
+
+    findings: list[Finding] = []
+    for label in result.expected:
+        findings.append(checks[label].matches if label in checks else "not clear")
+    if _predicts_exact_counts(result):
+        findings.append(verdict_of_counts(result))
+    return findings
+
+
+def _predicts_exact_counts(result: ExperimentResult) -> bool:
+    """Return whether the experiment asks about correctness, rather than about performance."""
+    return result.yes == "right"
 
 
 def explanation(result: ExperimentResult) -> str:
@@ -130,7 +150,7 @@ def explanation(result: ExperimentResult) -> str:
 def _describe_predictions(result: ExperimentResult) -> list[str]:
     """Return a clause for each prediction, such as '"one host" should take longer'."""
     clauses = []
-    if result.yes == "right":
+    if _predicts_exact_counts(result):
         clauses.append("the counts should be exact in every run")
 
     verb = "take" if result.is_duration else "be"
@@ -156,9 +176,11 @@ def _describe_disagreement(result: ExperimentResult) -> str:
             quantity = _describe_quantity(result, result.expected[label], check.measured)
             contradictions.append(f"{_describe_arm(result, label)} {verb} {quantity}")
 
-    observed = format_list(contradictions) or "the counts were wrong"
-    text = f"The measurement disagrees with theory: {observed}."
-    if contradictions and result.runs == 1:
+    if not contradictions:  # the only other prediction is that the counts are exact
+        return "The measurement disagrees with theory: the counts were wrong."
+
+    text = f"The measurement disagrees with theory: {format_list(contradictions)}."
+    if result.runs == 1:
         text += " With only one run, this may be due to chance."
     return text
 
@@ -172,19 +194,18 @@ def _describe_bounds(result: ExperimentResult, expected: Expected) -> str:
     """Describe a prediction, such as "longer", "at least 20 seconds" or "1 to 3 seconds"."""
     low = expected["low"]
     high = expected["high"]
-    if high is None:
-        if low is None:
-            return _describe_direction(result, expected)
-        return f"at least {_describe_quantity(result, expected, low)}"
-
-    upper_bound = _describe_quantity(result, expected, high)
     if low is None:
-        return f"at most {upper_bound}"
+        if high is None:
+            return _describe_direction(result, expected)
+        return f"at most {_describe_quantity(result, expected, high)}"
+    if high is None:
+        return f"at least {_describe_quantity(result, expected, low)}"
     if low == high:
-        return upper_bound
+        return _describe_quantity(result, expected, high)
 
-    lower_bound = format_number(low) if expected["kind"] == "figure" else format_ratio(low)
-    return f"{lower_bound} to {upper_bound}"
+    # Only the upper end of a range carries the unit.
+    lower_end = format_number(low) if expected["kind"] == "figure" else format_ratio(low)
+    return f"{lower_end} to {_describe_quantity(result, expected, high)}"
 
 
 def _describe_direction(result: ExperimentResult, expected: Expected) -> str:

@@ -75,11 +75,12 @@ def file_sizes(lab: LabCluster) -> Arms:
     max_megabytes = lab.pick(quick=50, full=200)
 
     def throughput(file_megabytes: float) -> float:
-        megabytes = min(max_megabytes, max_files * file_megabytes)
-        megabytes = max(file_megabytes, megabytes)  # at least one whole file
+        allowed_megabytes = min(max_megabytes, max_files * file_megabytes)
+        megabytes = max(file_megabytes, allowed_megabytes)  # at least one whole file
+        file_count = round(megabytes / file_megabytes)
 
         lab.cluster()
-        text = lab.text(megabytes, equal_files(round(megabytes / file_megabytes)))
+        text = lab.text(megabytes, equal_files(file_count))
         return megabytes / lab.seconds(text)
 
     lab.explain(
@@ -102,8 +103,9 @@ def skew(lab: LabCluster) -> Arms:
     even_text = lab.text(megabytes, equal_files(total))
 
     splits = WORKERS * SPLITS_PER_WORKER
-    # Even files of equal size cannot be divided evenly among the workers.
-    best_case = total / WORKERS / ceil(total / WORKERS)
+    # The baseline is not perfectly balanced either, because some workers get an extra file.
+    files_per_worker = total / WORKERS
+    best_case = files_per_worker / ceil(files_per_worker)
     worst_case_if_split = 1 + (WORKERS - 1) / splits
     worst_case_if_whole = 1 + (WORKERS - 1) * large_file / total
     lab.explain(

@@ -33,8 +33,9 @@ def crashes(lab: LabCluster) -> Arms:
         with lab.broken(crash, heal="crash-worker --off --all"):
             return lab.seconds(text)
 
+    every_other_point = REACHED[::2]
     arms: dict[str, Measure] = {"no crash": lab.timed_job(text)}
-    for point in lab.pick(quick=REACHED[::2], full=REACHED):
+    for point in lab.pick(quick=every_other_point, full=REACHED):
         arms[point] = partial(time_job, point)
     return arms
 
@@ -43,9 +44,11 @@ def crashes(lab: LabCluster) -> Arms:
 def leases(lab: LabCluster) -> Arms:
     """Does a longer lease (the timeout for dead workers) slow down a job?"""
     text = lab.long_text()
-    lengths = lab.pick(quick=(1, 10), full=(1, 3, 10, 60))  # in seconds, with the baseline first
-    with_kills = {f"{lease:g} s, two killed": lease for lease in lengths}
-    without_kills = {} if lab.quick else {f"{lease:g} s": lease for lease in lengths}
+    lengths = lab.pick(quick=(1, 10), full=(1, 3, 10, 60))  # in seconds
+    shortest, *longer_leases = lengths
+
+    def label_with_kills(lease: float) -> str:
+        return f"{lease:g} s, two killed"
 
     def time_job(lease: float, *faults: str) -> float:
         lab.cluster(slow=True, workers={"lease_seconds": lease})
@@ -54,17 +57,15 @@ def leases(lab: LabCluster) -> Arms:
         return float(answer["seconds"])
 
     def predict(medians: Mapping[str, float]) -> dict[str, Expected]:
-        shortest = lengths[0]
-        baseline = medians[f"{shortest:g} s, two killed"]
+        baseline = medians[label_with_kills(shortest)]
 
         predictions = {}
-        for label, lease in with_kills.items():
-            if lease > shortest:
-                latest_end = baseline + lease - shortest
-                predictions[label] = figure(low=max(baseline, lease), high=latest_end)
-        for label, lease in without_kills.items():
-            if lease > shortest:
-                predictions[label] = about(1)
+        for lease in longer_leases:
+            earliest_end = max(baseline, lease)
+            latest_end = baseline + lease - shortest
+            predictions[label_with_kills(lease)] = figure(low=earliest_end, high=latest_end)
+        if not lab.quick:
+            predictions |= {f"{lease:g} s": about(1) for lease in longer_leases}
         return predictions
 
     lab.explain(
@@ -75,10 +76,11 @@ def leases(lab: LabCluster) -> Arms:
     )
 
     kill = "kill-worker --host h1 --all"
-    return [
-        {label: partial(time_job, lease, kill) for label, lease in with_kills.items()},
-        {label: partial(time_job, lease) for label, lease in without_kills.items()},
-    ]
+    with_kills = {label_with_kills(lease): partial(time_job, lease, kill) for lease in lengths}
+    if lab.quick:
+        return [with_kills]
+    without_kills = {f"{lease:g} s": partial(time_job, lease) for lease in lengths}
+    return [with_kills, without_kills]
 
 
 @experiment("Lab 2", yes="lower")
@@ -130,26 +132,35 @@ def duplicate_commits(lab: LabCluster) -> Arms:
 
     pause = "pause-worker --host h1 --worker 0 --for 60"
     return {
-        "no straggler": partial(_count_duplicates, lab, text),
+        "no straggler": partial(_run_without_straggler, lab, text),
         "one stands still until others are done": partial(_count_duplicates, lab, text, pause),
     }
 
 
-def _count_duplicates(lab: LabCluster, text: str, pause: str | None = None) -> float:
+def _run_without_straggler(lab: LabCluster, text: str) -> float:
+    """Run the same job as `_count_duplicates` without a fault. This counts as no duplicates."""
+    lab.cluster(slow=True)
+    name = lab.start(text)
+    lab.follow(name)
+    lab.fab("resume-worker")
+    lab.end(name)
+    return 0
+
+
+def _count_duplicates(lab: LabCluster, text: str, pause: str) -> float:
     """Run a job, and return how many duplicate commits the replicas ignored.
 
-    ``pause`` is an optional fault that pauses a worker until the job has finished.
+    ``pause`` is a fault that pauses a worker until the job has finished.
     """
     lab.cluster(slow=True)
     name = lab.start(text)
-    if pause:
-        lab.inject(pause)
+    lab.inject(pause)
     lab.follow(name)
     lab.fab("resume-worker")
 
-    duplicates = _await_duplicates(lab, name) if pause else 0
+    duplicates = _await_duplicates(lab, name)
     lab.end(name)
-    if pause and not duplicates:
+    if not duplicates:
         lab.missed(pause)
     return duplicates
 

@@ -7,7 +7,7 @@ from functools import partial
 
 from faultline.course.experiments.experiment_result import UNKNOWN, ExperimentResult
 from faultline.course.experiments.lab import LabCluster, Table, equal_files
-from faultline.course.experiments.model import Arms, experiment
+from faultline.course.experiments.model import Arms, Measure, experiment
 from faultline.course.experiments.theory import HIGHER, ratio
 from faultline_common.wording import plural
 from provision.named_inventory import open_inventory
@@ -66,6 +66,12 @@ def seconds_under_kills(lab: LabCluster, pattern: str, options: str) -> float:
     if seconds > limit and not lab.wrong:
         lab.wrong.append(f"{UNKNOWN}: The job was still running after {limit} s of kills.")
     return seconds
+
+
+def _time_with_repeated_kills(lab: LabCluster, text: str, redis: Table, options: str) -> float:
+    """Time a job on a cluster with the given [redis] settings. See `seconds_under_kills`."""
+    lab.cluster(slow=True, redis=redis)
+    return seconds_under_kills(lab, text, options)
 
 
 @experiment("Lab 4", yes="right")
@@ -175,17 +181,16 @@ def kills(lab: LabCluster) -> Arms:
     redis = SINGLE_SERVER | {"checkpoint_seconds": 1}
     intervals = lab.pick(quick=(4,), full=(8, 4))
 
-    def time_job(pattern: str, interval: int) -> float:
-        lab.cluster(slow=True, redis=redis)
-        return seconds_under_kills(lab, pattern, f"--every {interval}")
-
-    groups = []
-    for name, text in texts.items():
+    def arms_for(name: str, text: str) -> dict[str, Measure]:
         arms = {name: lab.timed_job(text, slow=True, redis=redis)}
         for interval in intervals:
-            arms[f"{name}, every {interval} s"] = partial(time_job, text, interval)
-        groups.append(arms)
-    return groups
+            label = f"{name}, every {interval} s"
+            arms[label] = partial(
+                _time_with_repeated_kills, lab, text, redis, f"--every {interval}"
+            )
+        return arms
+
+    return [arms_for(name, text) for name, text in texts.items()]
 
 
 @experiment("Lab 4")
@@ -260,17 +265,14 @@ def servers_killed(lab: LabCluster) -> Arms:
         "that was not stored is repeated."
     )
 
-    def time_job(*faults: str) -> float:
+    def time_job(faults: list[str]) -> float:
         lab.cluster(slow=True, redis=majority)
         return lab.seconds(text, faults=faults, heal=f"{KILL} --off")
 
-    def time_job_under_random_kills() -> float:
-        lab.cluster(slow=True, redis=majority)
-        return seconds_under_kills(lab, text, "--random --every 5")
-
+    random_kills = "--random --every 5"
     return {
-        "none": time_job,
-        "the primary": partial(time_job, f"{KILL} --primary"),
-        "two": partial(time_job, f"{KILL} --host h1", f"{KILL} --host h2"),
-        "one every 5 s": time_job_under_random_kills,
+        "none": partial(time_job, faults=[]),
+        "the primary": partial(time_job, faults=[f"{KILL} --primary"]),
+        "two": partial(time_job, faults=[f"{KILL} --host h1", f"{KILL} --host h2"]),
+        "one every 5 s": partial(_time_with_repeated_kills, lab, text, majority, random_kills),
     }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import cache, lru_cache, partial
@@ -12,7 +12,7 @@ from functools import cache, lru_cache, partial
 from faultline.cluster.wc_client.job_hosts import Answer
 from faultline.course.experiments.experiment_result import UNKNOWN, WORDS_COUNTED, Expected
 from faultline.course.experiments.lab import HOSTS, LabCluster, Table, equal_files, host_in_rotation
-from faultline.course.experiments.model import Arms, Measure, experiment
+from faultline.course.experiments.model import Arms, experiment
 from faultline.course.experiments.theory import LOWER, figure, ratio
 from faultline_common.reporting.formats import format_size
 from faultline_common.wording import plural
@@ -241,10 +241,12 @@ def repair(lab: LabCluster) -> Arms:
 
     @cache
     def jobs_by_size() -> dict[int, str]:
+        """Run the jobs when the first arm needs them. All later runs repair the same jobs."""
         return _count_before_h3_joins(lab, texts)
 
     def time_repair(size: int) -> float:
-        return _time_repair_of_h3(lab, jobs_by_size()[size])
+        job = jobs_by_size()[size]
+        return _time_repair_of_h3(lab, job)
 
     lab.explain(
         "Read repair compares the replicas and copies only the missing splits. It has a fixed "
@@ -325,17 +327,16 @@ def merges(lab: LabCluster) -> Arms:
         """Run one job per round, so that all arms merge the same states."""
         return _diverged_states(lab, text)
 
-    def make_arm(merge: Merge) -> Measure:
-        round_numbers = itertools.count()
+    def count_words(merge: Merge, round_numbers: Iterator[int]) -> float:
+        states = states_in_round(next(round_numbers))
+        word_counts = merge(*states).value()
+        return sum(word_counts.values())
 
-        def count_words() -> float:
-            states = states_in_round(next(round_numbers))
-            word_counts = merge(*states).value()
-            return sum(word_counts.values())
-
-        return count_words
-
-    return {label: make_arm(merge) for label, merge in (SINGLE_SIDES | FULL_MERGES).items()}
+    # An arm runs once in each round, so it can tell the round by counting its own runs.
+    return {
+        label: partial(count_words, merge, round_numbers=itertools.count())
+        for label, merge in (SINGLE_SIDES | FULL_MERGES).items()
+    }
 
 
 def _diverged_states(lab: LabCluster, text: str) -> list[PNCounter]:
