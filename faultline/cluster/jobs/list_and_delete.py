@@ -23,7 +23,7 @@ from faultline_common.wording import plural
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
 from wc.protocol.replies import HostState, ListedJob, blank_state
-from wc.requests.job_requests import DeleteJobs, JobsReply, ListJobs
+from wc.requests.job_requests import DeleteJobs, DeleteReply, JobsReply, ListJobs
 
 
 class JobListEntry(TypedDict):
@@ -219,7 +219,10 @@ def delete_job(
         listing = list_jobs(cluster)
         # A job that is still starting is not listed yet.
         listing.origins.setdefault(spec.name, list(spec.origins))
-        require_state(listing, spec.name, running=running)
+        if running:
+            require_running(listing, spec.name)
+        else:
+            require_ended(listing, spec.name)
 
         if dry_run:
             return _report_dry_run([spec.name])
@@ -230,10 +233,14 @@ def delete_job(
 def delete_old(
     inventory: Inventory, older_than: float | None, all_but: int | None, *, dry_run: bool
 ) -> Result[DeletedJobs]:
-    """Delete finished jobs more than ``older_than`` seconds old, except the newest ``all_but``."""
+    """Delete the finished jobs that are more than ``older_than`` seconds old.
+
+    The newest ``all_but`` jobs are always kept. Either limit can be None, and is then not applied.
+    """
     with JobHosts(inventory) as cluster:
         listing = list_jobs(cluster)
-        old_jobs = [job for job in listing.jobs[all_but:] if job["state"] in ENDED]
+        candidates = listing.jobs[all_but:]  # The newest jobs are listed first.
+        old_jobs = [job for job in candidates if job["state"] in ENDED]
         if older_than is not None:
             old_jobs = [job for job in old_jobs if job["age"] > older_than]
 
@@ -243,20 +250,29 @@ def delete_old(
         return _delete_and_report(cluster, listing, names, "deleted")
 
 
-def require_state(listing: Listing, name: str, *, running: bool) -> None:
-    """Raise JobError on an attempt to delete a running job or cancel a finished job."""
-    states = {job["name"]: job["state"] for job in listing.jobs}
-    state = states.get(name, "starting")
-
-    if not running and state not in ENDED:
+def require_ended(listing: Listing, name: str) -> None:
+    """Raise JobError if a job cannot be deleted because it has not finished."""
+    state = _listed_state(listing, name)
+    if state not in ENDED:
         raise JobError(
             f"Job {name} is still {state}. Run `fab cancel-job --job {name}` to stop and delete it."
         )
-    if running and state in ENDED:
+
+
+def require_running(listing: Listing, name: str) -> None:
+    """Raise JobError if a job cannot be canceled because it has already finished."""
+    state = _listed_state(listing, name)
+    if state in ENDED:
         raise JobError(
             f"Job {name} has already finished ({state}). Run `fab delete-job --job {name}` to "
             "delete it."
         )
+
+
+def _listed_state(listing: Listing, name: str) -> str:
+    """Return a job's state, which is "starting" if the job is not listed yet."""
+    states = {job["name"]: job["state"] for job in listing.jobs}
+    return states.get(name, "starting")
 
 
 def _report_dry_run(names: list[str]) -> Result[DeletedJobs]:
@@ -293,8 +309,13 @@ def delete(cluster: JobHosts, listing: Listing, names: list[str]) -> dict[str, s
 
     postponed = {}
     for host, result in results.items():
-        # A reply's "replica" is the error from the host's replica, or empty if there was none.
-        reason = result.reason if isinstance(result, HostError) else result["replica"]
-        if reason:
+        if reason := _why_postponed(result):
             postponed[host] = reason
     return postponed
+
+
+def _why_postponed(result: DeleteReply | HostError) -> str:
+    """Return the error from a host or from its replica, or "" if the deletion succeeded."""
+    if isinstance(result, HostError):
+        return result.reason
+    return result["replica"]

@@ -40,13 +40,8 @@ class _Directory(NamedTuple):
 
 
 def emptied_directories(spec: JobSpec, counted: PathsByHost, remaining: PathsByHost) -> list[Risk]:
-    """Report the directories of `counted` files that have no `remaining` file in or below them."""
-    emptied = _parent_directories(spec, counted)
-    if not emptied:
-        return []
-
-    for directory in _parent_directories(spec, remaining):
-        emptied.difference_update(directory.with_ancestors())
+    """Return a risk if any directory with ``counted`` files has no ``remaining`` files left."""
+    emptied = _find_emptied(spec, counted, remaining)
     if not emptied:
         return []
 
@@ -58,6 +53,18 @@ def emptied_directories(spec: JobSpec, counted: PathsByHost, remaining: PathsByH
         " their counts would be lost."
     )
     return [Risk(cause, "Check that the input is mounted and has not been moved.")]
+
+
+def _find_emptied(spec: JobSpec, counted: PathsByHost, remaining: PathsByHost) -> set[_Directory]:
+    """Return the directories of ``counted`` files with no ``remaining`` file in or below them."""
+    counted_directories = _parent_directories(spec, counted)
+    if not counted_directories:
+        return set()
+
+    occupied: set[_Directory] = set()
+    for directory in _parent_directories(spec, remaining):
+        occupied.update(directory.with_ancestors())
+    return counted_directories - occupied
 
 
 def _parent_directories(spec: JobSpec, files: PathsByHost) -> set[_Directory]:

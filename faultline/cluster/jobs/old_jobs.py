@@ -76,18 +76,18 @@ def tasks_for_resuming(job: str, tasks: Tasks, stored: Tasks) -> AdaptedTasks:
     if stored.version == VERSION:
         return AdaptedTasks(tasks, warnings=[])
 
-    old_rules = VERSION_2_RULES
-    if stored.version == 1:
-        old_rules = f"{VERSION_1_RULES}, {VERSION_2_RULES}"
-        if _is_same_app(tasks, stored):
-            tasks = replace(tasks, app=stored.app, source=stored.source, shipped="")
+    adapted = replace(tasks, version=stored.version)
+    if stored.version == 1 and _is_same_app(tasks, stored):
+        adapted = replace(adapted, app=stored.app, source=stored.source, shipped="")
+
+    old_rules = f"{VERSION_1_RULES}, {VERSION_2_RULES}" if stored.version == 1 else VERSION_2_RULES
 
     warning = (
         f"Job {job} was started by an older version of faultline. It keeps the app that it started "
         f"with, and that version's handling of {old_rules}. To rerun it with this version, repeat "
         "the command with a new --name and --output."
     )
-    return AdaptedTasks(replace(tasks, version=stored.version), [warning])
+    return AdaptedTasks(adapted, [warning])
 
 
 def _is_same_app(requested: Tasks, stored: Tasks) -> bool:

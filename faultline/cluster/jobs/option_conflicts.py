@@ -91,11 +91,7 @@ def _differences(request: JobRequest, spec: JobSpec) -> list[str]:
     if not input_patterns.is_same(spec.input, request.input):
         differences.append(f"input {input_patterns.format_globs(spec.input)!r}")
 
-    # With --input, the request describes a whole job, so the defaults for reading apply too.
-    requested = request.explicit | {name: request[name] for name in READING_OPTIONS}
-    if not request.reading.has_records:
-        requested["column"] = None
-    differences += _conflicts(requested, spec, request.default_quorum)
+    differences += _conflicts(_options_with_defaults(request), spec, request.default_quorum)
 
     if _has_different_worker_count(request, spec):
         worker_count = len(spec.workers) if spec.workers else "all"
@@ -103,6 +99,17 @@ def _differences(request: JobRequest, spec: JobSpec) -> list[str]:
     if request.tasks and not _are_same_tasks(request.tasks, spec.tasks):
         differences.append("the app, its files or its map-reduce options")
     return differences
+
+
+def _options_with_defaults(request: JobRequest) -> OptionValues:
+    """Return the options that the user specified, plus the defaults for reading the input.
+
+    A request with --input describes a whole job, so an existing job must match those defaults too.
+    """
+    options = request.explicit | {name: request[name] for name in READING_OPTIONS}
+    if not request.reading.has_records:  # Plain text has no columns.
+        options["column"] = None
+    return options
 
 
 def _conflicts(requested: OptionValues, spec: JobSpec, default_quorum: int) -> list[str]:

@@ -45,16 +45,17 @@ def parse_options(
     Most parsers are derived from the option's declaration. Pass ``custom_parsers`` for the options
     whose declaration cannot describe their values.
     """
-    values = specified(options)
-    for name, value in values.items():
+    values: OptionValues = {}
+    for name, value in specified(options).items():
+        flag = "--" + name.replace("_", "-")
         if name == "encoding":
             values[name] = _codec(value)
-            continue
-
-        parser = custom_parsers.get(name) or _parser(declared[name])
-        if parser:
-            flag = "--" + name.replace("_", "-")
+        elif name in custom_parsers:
+            values[name] = custom_parsers[name].option(flag, value)
+        elif parser := _parser(declared[name]):
             values[name] = parser.option(flag, value)
+        else:  # A flag or free text needs no parsing.
+            values[name] = value
     return values
 
 

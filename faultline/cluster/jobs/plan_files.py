@@ -6,7 +6,7 @@ import gc
 import heapq
 import os
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from zlib import crc32
 
@@ -15,7 +15,7 @@ from faultline.cluster.jobs.file_rows import PATH, SIZE, FilesByHost, all_rows, 
 from faultline.cluster.jobs.input_patterns import is_remote
 from faultline.cluster.jobs.job_lookup import JobError
 from faultline.cluster.jobs.job_request import JobRequest
-from faultline.cluster.wc_client.job_hosts import JobHosts
+from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.wording import plural
 from provision.connect.hosts import results_or_raise, split_results
 from provision.inventory.schema import Host
@@ -55,7 +55,7 @@ def files_by_origin(
     # A stream that watches a directory starts without files. The first origin finds them later.
     if request.stream and request.stream.watch:
         if not request.shared:
-            watcher = cluster.inventory.host(min(origins))
+            watcher = cluster.inventory.host(min(origins))  # the first origin by name
             unlisted_hosts.require_single_folder(cluster, watcher, request.stream.watch)
         return {origin: [] for origin in origins}
 
@@ -73,14 +73,21 @@ def files_by_origin(
     )
     input_notes.require_field(request.reading, findings)
 
-    if not request.shared:
-        if not any(listings.values()):
-            globs = input_patterns.format_globs(request.input)
-            raise JobError(f"No files match {globs} on any host.")
-        return listings
+    if request.shared:
+        return _divide_shared_files(listings, origins, is_stream=request.stream is not None)
 
+    if not any(listings.values()):
+        globs = input_patterns.format_globs(request.input)
+        raise JobError(f"No files match {globs} on any host.")
+    return listings
+
+
+def _divide_shared_files(
+    listings: FilesByHost, origins: Sequence[str], *, is_stream: bool
+) -> FilesByHost:
+    """Divide files among the origins, evenly by number for a stream and by size for a job."""
     rows = list(all_rows(listings))
-    if request.stream:  # All origins send at the same rate, so they need equally many files.
+    if is_stream:  # All origins send at the same rate, so they need equally many files.
         return _assign_round_robin(rows, origins)
     return assign_files(rows, origins)
 
@@ -143,7 +150,11 @@ def _request_listings(
     shared: bool,
     report: Callable[[str], None],
 ) -> dict[str, PlanReply]:
-    """Have the origins list their files, and check that no other host has files to add."""
+    """Have the origins list their files, and return the replies by host.
+
+    If the files are ``shared``, only one origin is asked. Raises JobError if a host that was not
+    asked has files that would be skipped.
+    """
     if shared:
         reply = cluster.call_first(origins, request)
         replies = {reply["host"]: reply}
@@ -155,16 +166,11 @@ def _request_listings(
     if not other_hosts:
         return replies
 
-    lenient_request = request.replace(none_ok=True)
-    other_files = cluster.on_all(
-        lambda host: cluster.call(host, lenient_request)["files"], other_hosts
-    )
+    other_files = _try_listing(cluster, other_hosts, request)
 
     # A file that only another host has seen may have just been created, so look for it again.
     source = listed_hosts[0]
-    reachable_files, _ = split_results(other_files)
-    source_paths = set(paths_of(replies[source.name]["files"]))
-    if any(row[PATH] not in source_paths for row in all_rows(reachable_files)):
+    if _has_unlisted_files(other_files, replies[source.name]["files"]):
         replies[source.name] = cluster.call(source, request)
 
     source_files = replies[source.name]["files"]
@@ -174,8 +180,26 @@ def _request_listings(
     return replies
 
 
+def _try_listing(
+    cluster: JobHosts, hosts: Sequence[Host], request: PlanFiles
+) -> Mapping[str, list[Row] | HostError]:
+    """Return each host's matching files, which may be none, or the error from that host."""
+    lenient_request = request.replace(none_ok=True)
+    return cluster.on_all(lambda host: cluster.call(host, lenient_request)["files"], hosts)
+
+
+def _has_unlisted_files(results: Mapping[str, list[Row] | HostError], listed: list[Row]) -> bool:
+    """Return True if a host that responded has a file that is not among the ``listed`` files."""
+    files_by_host, _ = split_results(results)
+    listed_paths = set(paths_of(listed))
+    return any(row[PATH] not in listed_paths for row in all_rows(files_by_host))
+
+
 def _without_duplicate_urls(listings: FilesByHost) -> FilesByHost:
-    """Keep each URL in only one host's list, and choose the same host again in an update."""
+    """Return the listings with each URL in only one host's list.
+
+    The host is chosen by a hash of the URL, so that a later update of the job picks the same one.
+    """
     hosts_by_url: dict[str, list[str]] = {}
     for host in sorted(listings):
         for path in set(paths_of(listings[host])):
@@ -214,12 +238,11 @@ def _reporting_progress(
     finished = threading.Event()
 
     def poll() -> None:
-        delay = FIRST_REPORT_SECONDS
         has_reported = False
-        while not finished.wait(delay):
-            delay = REPORT_INTERVAL_SECONDS
+        finished.wait(FIRST_REPORT_SECONDS)
+        while not finished.is_set():
             file_count = _count_scanned_files(cluster, hosts)
-            if finished.is_set():
+            if finished.is_set():  # The block ended while the hosts were being asked.
                 return
 
             if file_count is not None:
@@ -227,6 +250,7 @@ def _reporting_progress(
                 has_reported = True
             elif has_reported:  # A host stops reporting a count once it starts sending the list.
                 report("planning: receiving the file list")
+            finished.wait(REPORT_INTERVAL_SECONDS)
 
     threading.Thread(target=poll, name="planning", daemon=True).start()
     try:

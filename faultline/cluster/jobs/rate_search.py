@@ -59,14 +59,17 @@ class RateBounds(NamedTuple):
 
 
 def search(keeps_up: Callable[[float], bool]) -> RateBounds:
-    """Call ``keeps_up`` with one rate after another, until the limit is known to PRECISION."""
+    """Return the bounds on the highest rate for which ``keeps_up`` returns True."""
+    # Double the rate until a trial fails.
     highest_passed = 0.0
     rate = FIRST_RATE
     while keeps_up(rate):
         highest_passed = rate
         rate *= 2
-
     lowest_failed = rate
+
+    # Bisect until the bounds are within a factor of PRECISION. If no trial passes, the search
+    # stops near LOWEST_RATE.
     while lowest_failed > max(LOWEST_RATE, highest_passed) * PRECISION:
         rate = (highest_passed + lowest_failed) / 2
         if keeps_up(rate):

@@ -49,8 +49,9 @@ def replace_job(
         old_job = job_lookup.find(cluster, request.name)
         if old_job is None:
             return submit_job.submit(cluster, request, on_start, listener.say)
+
         all_jobs = list_and_delete.list_jobs(cluster)
-        list_and_delete.require_state(all_jobs, old_job.name, running=False)
+        list_and_delete.require_ended(all_jobs, old_job.name)
 
         # Make sure that the new job has something to count before giving up the old counts.
         findings = Findings()
@@ -59,13 +60,10 @@ def replace_job(
         risks += _risk_of_missing_files(cluster, old_job, request, files)
         guard.check(risks, f"Job {old_job.name} was not replaced.")
 
-        # Name the new job as if the old job had already been deleted.
         names = job_lookup.list_names(cluster)
-        names = replace(names, deleted=names.deleted | {old_job.name})
-        request = replace(request, name=job_lookup.available_name(request.name, names))
-
+        new_request = _renamed_request(request, old_job, names)
         submission = submit_job.build_submission(
-            cluster.inventory, request, files, findings, listener.say
+            cluster.inventory, new_request, files, findings, listener.say
         )
         del files  # Free the memory, since there may be millions of files.
         _launch_or_withdraw(cluster, submission, names.unreachable)
@@ -77,6 +75,14 @@ def replace_job(
     for host, reason in postponed.items():
         listener.say(f"The deletion on {host} is postponed until the host recovers: {reason}")
     return SubmittedJob(submission.spec, attached=False, findings=findings)
+
+
+def _renamed_request(
+    request: JobRequest, old_job: JobSpec, names: job_lookup.JobNames
+) -> JobRequest:
+    """Return the request with the name that it would get if the old job were already deleted."""
+    names_after_deletion = replace(names, deleted=names.deleted | {old_job.name})
+    return replace(request, name=job_lookup.available_name(request.name, names_after_deletion))
 
 
 def _risk_of_absent_field(request: JobRequest, findings: Findings) -> list[Risk]:
@@ -94,9 +100,10 @@ def _risk_of_absent_field(request: JobRequest, findings: Findings) -> list[Risk]
 def _risk_of_missing_files(
     cluster: JobHosts, old_job: JobSpec, request: JobRequest, new_files: FilesByHost
 ) -> list[Risk]:
-    """Report the old job's input that a host no longer has, although the new globs match it.
+    """Return a risk if a directory that the old job counted has lost all of its files.
 
-    Planning refuses a glob that matches no shared files, but a host need not have files of its own.
+    Only the files that the new job's globs match are considered. Shared files are not checked,
+    because planning already refuses a glob that matches none of them.
     """
     if request.shared or old_job.stream or old_job.tasks:
         return []

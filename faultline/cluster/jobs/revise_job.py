@@ -35,6 +35,7 @@ from provision.stored_results.guard import guarding
 from wc.jobs.input_findings import Findings
 from wc.jobs.job_options import JOB_OPTIONS
 from wc.jobs.spec import JobSpec
+from wc.requests.input_requests import FilesReply
 from wc.requests.job_requests import (
     ActivateJob,
     FindUnretractable,
@@ -73,13 +74,7 @@ def retract(cluster: JobHosts, name: str, pattern: str) -> RevisedJob:
     Raises JobError if the job does not exist, no files match, or the counts cannot be retracted.
     """
     spec = _require_revisable(cluster, name)
-    matches = counted_files(cluster, spec, pattern)
-
-    # The name of a deleted file, such as `a[1].txt`, must not be treated as a glob.
-    matching_paths = {path for reply in matches.values() for path in paths_of(reply["files"])}
-    escaped_pattern = input_patterns.escape_literals(pattern, matching_paths)
-    if escaped_pattern != pattern:
-        matches = counted_files(cluster, spec, escaped_pattern)
+    matches = _matching_files(cluster, spec, pattern)
 
     retracted = {origin: paths_of(reply["files"]) for origin, reply in matches.items()}
     changes = Changes(retracted=count_items(retracted))
@@ -88,6 +83,21 @@ def retract(cluster: JobHosts, name: str, pattern: str) -> RevisedJob:
         raise JobError(f"No file in job {spec.name} matches {format_globs(pattern)}.")
 
     return RevisedJob(spec, _apply(cluster, spec, plan))
+
+
+def _matching_files(cluster: JobHosts, spec: JobSpec, pattern: str) -> dict[str, FilesReply]:
+    """Return each origin's list of the counted files that match a pattern.
+
+    If a glob is itself the name of a counted file, such as `a[1].txt`, it matches only that file,
+    even if the file has been deleted. Those names are only known after a first search.
+    """
+    matches = counted_files(cluster, spec, pattern)
+    matching_paths = {path for reply in matches.values() for path in paths_of(reply["files"])}
+
+    escaped_pattern = input_patterns.escape_literals(pattern, matching_paths)
+    if escaped_pattern == pattern:
+        return matches
+    return counted_files(cluster, spec, escaped_pattern)
 
 
 def update(

@@ -8,7 +8,7 @@ import subprocess
 import sys
 from typing import TypedDict
 
-from faultline.cluster.jobs.option_values import RawOptions, parse_options
+from faultline.cluster.jobs.option_values import OptionValues, RawOptions, parse_options
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.result import Listener, Result
@@ -82,22 +82,22 @@ def on_this_machine(options: RawOptions, listener: Listener) -> Result[MapReduce
 
     This needs a subprocess, because an app has its own hash seed, directory and imports.
     """
-    # The subprocess validates the options, but it does not understand units such as 10m.
-    to_parse = {name: options.get(name) for name in ("encoding", *MAP_REDUCE_OPTIONS.extra)}
-    options = {**options, **parse_options(MAP_REDUCE_OPTIONS, to_parse)}
-    options["packages"] = _provide_packages(options["app"], listener)
+    arguments = _with_units_parsed(options)
+    arguments["packages"] = _provide_packages(arguments["app"], listener)
 
     command = [sys.executable, "-P", "-m", "wc.mapreduce"]
     if not listener.is_person:
         command.append("--json")
 
-    stdin = None  # Inherit the terminal, so that the app can use a debugger.
-    if not fits_argument("\n".join(options["input"])):
-        stdin = json.dumps(options.pop("input"))
+    if fits_argument("\n".join(arguments["input"])):
+        stdin = None  # Inherit the terminal, so that the app can use a debugger.
+    else:  # The list of inputs is too long for a command line.
+        stdin = json.dumps(arguments["input"])
+        del arguments["input"]
         command.append("--stdin")
 
     process = subprocess.run(
-        command + _to_arguments(options),
+        command + _to_arguments(arguments),
         input=stdin,
         env=_environment(),
         stdout=None if listener.is_person else subprocess.PIPE,
@@ -106,7 +106,20 @@ def on_this_machine(options: RawOptions, listener: Listener) -> Result[MapReduce
         errors="replace",
         check=False,
     )
+    return _result_of(process)
 
+
+def _with_units_parsed(options: RawOptions) -> OptionValues:
+    """Return a copy of the options in which values such as 10m are converted to plain numbers.
+
+    The subprocess validates the options itself, but it does not understand units.
+    """
+    to_parse = {name: options.get(name) for name in ("encoding", *MAP_REDUCE_OPTIONS.extra)}
+    return {**options, **parse_options(MAP_REDUCE_OPTIONS, to_parse)}
+
+
+def _result_of(process: subprocess.CompletedProcess[str]) -> Result[MapReduceResult]:
+    """Build the command's result from the subprocess's exit code and any captured output."""
     answer = MapReduceResult()
     if process.stdout:  # The app may print too, but the last line is the result.
         answer = json.loads(process.stdout.splitlines()[-1])
@@ -120,9 +133,11 @@ def _to_arguments(options: RawOptions) -> list[str]:
     for name, value in options.items():
         items = value if isinstance(value, list) else [value]
         for item in items:
+            if item is None or item is False:  # The option was left out.
+                continue
             if item is True:
                 arguments.append(option_name(name))
-            elif item is not None and item is not False:
+            else:
                 arguments.append(f"{option_name(name)}={item}")
     return arguments
 

@@ -17,7 +17,7 @@ from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.rate_search import Trial
 from faultline.cluster.jobs.stream_options import TRIAL_SECONDS
 from faultline.cluster.jobs.stream_windows import Windows as Windows  # noqa: PLC0414 - released here
-from faultline.cluster.jobs.submit_job import submit_stream
+from faultline.cluster.jobs.submit_job import SubmittedJob, submit_stream
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.runs.run_folders import SHED
 from faultline.cluster.wc_client import replica_drift
@@ -79,26 +79,16 @@ def stream(
         spec = job.spec
         listener.say(f"stream {job.headline(request.name)}")
 
-        findings = job.findings
-        notes = input_notes.report(findings, listener)
+        initial_notes = input_notes.report(job.findings, listener)
         if not wait:
-            return Result(cast(StreamResult, {"job": spec.name, **notes}))
+            return Result(cast(StreamResult, {"job": spec.name, **initial_notes}))
 
         follow_to_end = partial(_follow_until_stopped, cluster, spec, listener)
         progress, top_words = wait_for_final_counts(
             cluster, spec.name, follow_to_end, top, listener
         )
 
-        # A watched directory had no files to examine when the stream started.
-        if spec.stream and spec.stream.watch:
-            findings = _examine_watched_files(cluster, spec)
-            notes = input_notes.report(findings, listener)
-
-        record_notes = input_notes.latest_record_notes(progress.outcomes.values())
-        if progress.complete:
-            input_notes.require_field(spec.reading, findings, record_notes)
-        notes |= input_notes.report_records(spec.reading, record_notes, listener)
-
+        notes = _report_final_notes(cluster, job, initial_notes, progress, listener)
         answer = _summarize_and_record(cluster, spec, progress, top_words["words"], listener)
 
     answer |= cast(StreamResult, notes)
@@ -121,11 +111,11 @@ def _follow_until_stopped(cluster: JobHosts, spec: JobSpec, listener: Listener) 
         with listener.live(display) as show_progress:
             return follow(cluster, spec, show_progress)
 
-    with suppress(KeyboardInterrupt):
+    try:
         return follow_to_end()
+    except KeyboardInterrupt:
+        listener.was_interrupted = True
 
-    # Only the first Ctrl-C gets here.
-    listener.was_interrupted = True
     listener.say("\nStopped sending. Counting the files already sent. Press Ctrl-C again to exit.")
     try:
         _stop_sending(cluster, spec)
@@ -135,6 +125,28 @@ def _follow_until_stopped(cluster: JobHosts, spec: JobSpec, listener: Listener) 
             f"Stream {spec.name} is still counting the files already sent. Run `fab status` to "
             "check its progress."
         ) from None
+
+
+def _report_final_notes(
+    cluster: JobHosts,
+    job: SubmittedJob,
+    initial_notes: input_notes.InputNotes,
+    progress: Progress,
+    listener: Listener,
+) -> input_notes.InputNotes:
+    """Report what a finished stream revealed about its input, and return all notes about it."""
+    spec = job.spec
+    if spec.stream and spec.stream.watch:  # There were no files to examine at the start.
+        findings = _examine_watched_files(cluster, spec)
+        file_notes = input_notes.report(findings, listener)
+    else:
+        findings = job.findings
+        file_notes = initial_notes
+
+    record_notes = input_notes.latest_record_notes(progress.outcomes.values())
+    if progress.complete:
+        input_notes.require_field(spec.reading, findings, record_notes)
+    return file_notes | input_notes.report_records(spec.reading, record_notes, listener)
 
 
 def _examine_watched_files(cluster: JobHosts, spec: JobSpec) -> Findings:

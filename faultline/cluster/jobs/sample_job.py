@@ -42,6 +42,7 @@ def _is_sample(cluster: JobHosts, name: str) -> bool:
 
 
 def _has_ended(cluster: JobHosts, name: str) -> bool:
+    """Return True if a sample job has finished, even if it is now being repaired."""
     replies = ask(cluster, name)
     state = job_state(name, replies)
     if state and state.ended:
@@ -51,7 +52,9 @@ def _has_ended(cluster: JobHosts, name: str) -> bool:
     # check whether its origins remember finishing it.
     facts_by_host = facts_of(name, replies)
     origin_facts = [facts for host, facts in facts_by_host.items() if host in facts["origins"]]
-    return bool(origin_facts) and all(facts.get("has_ever_ended") for facts in origin_facts)
+    if not origin_facts:
+        return False
+    return all(facts.get("has_ever_ended") for facts in origin_facts)
 
 
 def start(cluster: JobHosts, request: JobRequest) -> JobSpec:

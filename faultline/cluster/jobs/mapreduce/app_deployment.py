@@ -61,16 +61,10 @@ def install(
     Raises JobError if a package cannot be downloaded, or ConnectorError if a host fails.
     """
     shipment = Shipment(request.tasks.uploads)
-
-    # Start with the oldest Python, because its packages also suit later patch releases.
-    oldest_first = sorted(platforms, key=lambda name: platforms[name]["python"])
-    host_by_bundle: dict[Path, Host] = {}
-    for name in oldest_first:
-        bundle_path = shipment.bundle(platforms[name]["python"], platforms[name]["machine"])
-        host_by_bundle.setdefault(bundle_path, cluster.inventory.host(name))
+    host_by_bundle = _choose_installers(cluster, shipment, platforms)
 
     if request.archive:
-        first_host = cluster.inventory.host(oldest_first[0])
+        first_host = next(iter(host_by_bundle.values()))
         _upload(cluster, first_host, request.archive, shipment.archive)
 
     for bundle_path, host in host_by_bundle.items():
@@ -79,6 +73,24 @@ def install(
             bundle = _download_packages(request.pip, host, platforms[host.name])
             _upload(cluster, host, bundle, bundle_path)
         cluster.call(host, InstallApp(tasks=request.tasks))
+
+
+def _choose_installers(
+    cluster: JobHosts, shipment: Shipment, platforms: Platforms
+) -> dict[Path, Host]:
+    """Return the host that will install each bundle of packages, keyed by the bundle's path.
+
+    If several hosts share a bundle, the one with the oldest Python is chosen, because its packages
+    also suit later patch releases.
+    """
+    oldest_first = sorted(platforms, key=lambda name: platforms[name]["python"])
+    host_by_bundle: dict[Path, Host] = {}
+    for name in oldest_first:
+        platform = platforms[name]
+        bundle_path = shipment.bundle(platform["python"], platform["machine"])
+        if bundle_path not in host_by_bundle:
+            host_by_bundle[bundle_path] = cluster.inventory.host(name)
+    return host_by_bundle
 
 
 def _download_packages(requirements: Sequence[str], host: Host, platform: PlatformReply) -> bytes:
@@ -110,7 +122,7 @@ def _upload(cluster: JobHosts, host: Host, content: bytes, path: Path) -> None:
 def load(cluster: JobHosts, tasks: Tasks, platforms: Platforms) -> AppReply:
     """Load the app on the hosts, and return its settings.
 
-    Raises HostError if a reachable host cannot run the app.
+    Raises HostError if no host responds, or if a reachable host cannot run the app.
     """
     hosts = [cluster.inventory.host(name) for name in platforms]
     request = CheckApp(tasks=tasks)
@@ -118,10 +130,13 @@ def load(cluster: JobHosts, tasks: Tasks, platforms: Platforms) -> AppReply:
         return cluster.call_first(hosts, request)
 
     replies, errors = split_results(cluster.call_each(hosts, request))
+    if not replies:
+        first_error = next(iter(errors.values()))
+        raise first_error
+
+    # The job can run without a host that is down, but not with one that fails to load the app.
     for error in errors.values():
-        # The job can run without a host that is down, as long as another one has loaded the app.
-        was_reachable = not isinstance(error.__cause__, ConnectionFailed)
-        if was_reachable or not replies:
+        if not isinstance(error.__cause__, ConnectionFailed):
             raise error
     return next(iter(replies.values()))
 

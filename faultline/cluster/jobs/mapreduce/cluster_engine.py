@@ -32,7 +32,6 @@ from faultline.cluster.jobs.job_lookup import IncompleteJobError, JobError
 from faultline.cluster.jobs.mapreduce import app_deployment, job_output
 from faultline.cluster.jobs.mapreduce.app_deployment import Platforms
 from faultline.cluster.jobs.mapreduce.cluster_request import MapReduceRequest, SplitSize
-from faultline.cluster.jobs.old_jobs import AdaptedTasks
 from faultline.cluster.jobs.option_conflicts import require_same_job
 from faultline.cluster.jobs.plan_files import list_files
 from faultline.cluster.jobs.progress import worker_statistics
@@ -62,6 +61,7 @@ from wc.requests.map_reduce_requests import (
     CheckCombiner,
     ClearTasks,
     EndReply,
+    OpenReply,
     OpenTasks,
 )
 from wc.requests.word_requests import ReadTop
@@ -120,24 +120,27 @@ class _Runner:
     def run(self) -> _ClusterSummary:
         """Run the job from start to finish, and return its summary."""
         started_at = time.monotonic()
-        output = self.request.tasks.output
-        if job_output.is_output_local(self.cluster.inventory, output):
-            job_output.require_available(Path(output))
-
+        self._require_available_output()
         platforms = app_deployment.read_platforms(self.cluster)
-        existing = _latest_phase(self.cluster, self.request)
-        tasks = self._adapt_tasks(existing, platforms)
-        globs = self._open_folder(tasks)
+
+        earlier_job = _latest_phase(self.cluster, self.request)
+        if earlier_job is None:
+            tasks = self._tasks_for_new_job(platforms)
+        else:
+            tasks = self._tasks_for_resumed_job(earlier_job)
+
+        folder = self._open_folder(tasks)
+        self.has_earlier_files = folder["known"]
 
         with self._cleanup_on_error():
-            if existing and not self.has_earlier_files:
-                raise _files_gone(existing.name)
-            if tasks.shipped and not existing:
-                app_deployment.install(self.cluster, self.request, platforms, self.listener)
-
+            if earlier_job is None:
+                self._install_app(platforms)
+            elif not self.has_earlier_files:
+                raise _files_gone(earlier_job.name)
             app = app_deployment.load(self.cluster, tasks, platforms)
+
             map_tasks = replace(tasks, reader=app["reader"])
-            rows = self._list_inputs(globs, map_tasks)
+            rows = self._list_inputs(folder["inputs"], map_tasks)
             self._check_inputs(rows, map_tasks, app, platforms)
             map_job = self._map(map_tasks, rows, app)
 
@@ -145,56 +148,83 @@ class _Runner:
             reduce_job = self._reduce(reduce_tasks)
             statistics = self._finish(reduce_job, reduce_tasks, app)
 
-        # Repeating "maps" and "warnings" leaves these keys where they first appear.
+        seconds = time.monotonic() - started_at
+        return self._summary(reduce_job.name, tasks, statistics, seconds)
+
+    def _summary(
+        self, job: str, tasks: Tasks, statistics: EndReply, seconds: float
+    ) -> _ClusterSummary:
+        """Combine the host's statistics with the controller's own figures and warnings."""
         return {
-            "job": reduce_job.name,
-            "output": output,
-            "maps": statistics["maps"],
+            "job": job,
+            "output": self.request.tasks.output,
+            "maps": statistics["maps"],  # listed here so that it comes before "reduces"
             "reduces": tasks.reduces,
-            "seconds": round(time.monotonic() - started_at, 3),
+            "seconds": round(seconds, 3),
             **statistics,
             "warnings": statistics["warnings"] + self.warnings,
         }
 
-    def _adapt_tasks(self, existing: JobSpec | None, platforms: Platforms) -> Tasks:
-        """Return the options that continue the ``existing`` job, or that all hosts can run."""
-        if existing:
-            adapted = _tasks_to_resume(self.request, existing)
-        else:
-            version = app_deployment.common_version(platforms)
-            adapted = old_jobs.tasks_for_hosts(self.request.tasks, version)
-            self.request = dataclasses.replace(self.request, tasks=adapted.tasks)
+    def _require_available_output(self) -> None:
+        """Raise JobError if the controller is to write the output, but cannot create it."""
+        output = self.request.tasks.output
+        if job_output.is_output_local(self.cluster.inventory, output):
+            job_output.require_available(Path(output))
+
+    def _tasks_for_new_job(self, platforms: Platforms) -> Tasks:
+        """Adapt the request to a version that all hosts can run, and return its task options."""
+        version = app_deployment.common_version(platforms)
+        adapted = old_jobs.tasks_for_hosts(self.request.tasks, version)
+        self.request = dataclasses.replace(self.request, tasks=adapted.tasks)
+        self.warnings += adapted.warnings
+        return adapted.tasks
+
+    def _tasks_for_resumed_job(self, earlier_job: JobSpec) -> Tasks:
+        """Return the task options that continue an earlier job in its working directory.
+
+        Raises JobError if the request describes a different job.
+        """
+        requested = self.request.tasks
+        stored = earlier_job.tasks
+        if stored is None:  # The name belongs to a job of another kind.
+            _require_same_tasks(self.request, requested, earlier_job)
+            return requested
+
+        in_stored_workspace = replace(requested, workspace=stored.workspace)
+        adapted = old_jobs.tasks_for_resuming(self.request.name, in_stored_workspace, stored)
+
+        # The app's default reader is not known yet. It is compared when each phase is submitted.
+        reader = adapted.tasks.reader or stored.reader
+        comparable = replace(adapted.tasks, kind=stored.kind, reader=reader)
+        _require_same_tasks(self.request, comparable, earlier_job)
 
         self.warnings += adapted.warnings
         return adapted.tasks
 
-    def _open_folder(self, tasks: Tasks) -> list[str]:
-        """Create the directory for intermediate files unless it exists, and return the input globs.
+    def _open_folder(self, tasks: Tasks) -> OpenReply:
+        """Have a host create the directory for intermediate files, unless it already exists.
 
-        If an input is the output of an earlier job, it is replaced with a glob of its parts.
+        The reply says whether the directory existed ("known"), and has the globs to read
+        ("inputs"). An input that is another job's output becomes a glob of that job's part files.
         """
         inventory = self.cluster.inventory
-        is_local = job_output.is_output_local(inventory, tasks.output)
-        request = OpenTasks(
-            tasks=tasks, publishes=not is_local, inputs=self.request.input.split("\n")
-        )
+        host_writes_output = not job_output.is_output_local(inventory, tasks.output)
+        globs = self.request.input.split("\n")
+        request = OpenTasks(tasks=tasks, publishes=host_writes_output, inputs=globs)
+        return self.cluster.call_first(inventory.origins, request)
 
-        reply = self.cluster.call_first(inventory.origins, request)
-        self.has_earlier_files = reply["known"]
-        return reply["inputs"]
+    def _install_app(self, platforms: Platforms) -> None:
+        """Send the app's files and packages to the hosts, if it declares any."""
+        if self.request.tasks.shipped:
+            app_deployment.install(self.cluster, self.request, platforms, self.listener)
 
     @contextmanager
     def _cleanup_on_error(self) -> Iterator[None]:
-        """Delete the intermediate files after an error, unless workers might still need them.
-
-        Once the workers have started, the files are only deleted if tasks fail permanently.
-        """
+        """Delete the intermediate files after an error, unless the job can still be resumed."""
         try:
             yield
         except BaseException as error:
-            may_have_started = self.has_earlier_files or self.started_phases
-            has_failed_permanently = isinstance(error, IncompleteJobError)
-            if may_have_started and not has_failed_permanently:
+            if self._can_resume_after(error):
                 raise
 
             tasks = self.request.tasks
@@ -203,6 +233,12 @@ class _Runner:
             except HostError as cleanup_error:
                 error.add_note(f"Could not remove {tasks.folder}: {cleanup_error}")
             raise
+
+    def _can_resume_after(self, error: BaseException) -> bool:
+        """Return True if workers may have started on the job, and can still finish it."""
+        if isinstance(error, IncompleteJobError):  # The job has failed permanently.
+            return False
+        return self.has_earlier_files or bool(self.started_phases)
 
     def _remove_folder(self, tasks: Tasks) -> None:
         self.cluster.call_first(self.cluster.inventory.origins, ClearTasks(tasks=tasks))
@@ -247,10 +283,7 @@ class _Runner:
 
     def _map(self, tasks: Tasks, rows: list[Row], app: AppReply) -> SubmittedJob:
         """Divide the input files into map tasks, and run them."""
-        split_size: SplitSize = "auto"
-        if map_count := self.request.options["maps"]:
-            input_bytes = sum(size_of(row) for row in rows)
-            split_size = input_bytes // map_count + 1  # Round up, to avoid an extra task.
+        split_size = _split_size(rows, self.request.options["maps"])
         if not app["splittable"]:
             _keep_files_whole(rows, split_size)
 
@@ -326,12 +359,11 @@ class _Runner:
                 f"--maps was ignored, because job {name} has already started. {HOW_TO_START_AGAIN}"
             )
 
-        wants_speculation = not self.request.options["no_speculation"]
-        if wants_speculation != map_spec.speculate:
-            preposition = "without" if map_spec.speculate else "with"
-            warnings.append(
-                f"Job {name} was started {preposition} --no-speculation, which cannot be changed."
-            )
+        has_flag = self.request.options["no_speculation"]
+        had_flag = not map_spec.speculate
+        if bool(has_flag) != had_flag:
+            original = "with --no-speculation" if had_flag else "without --no-speculation"
+            warnings.append(f"Job {name} was started {original}, which cannot be changed.")
         return warnings
 
     def _ignored_input_changes(self, map_spec: JobSpec, current_rows: list[Row]) -> list[str]:
@@ -362,6 +394,14 @@ def _input_file(row: Row, app: AppReply) -> InputFile:
         compression=row[COMPRESSION],
         whole=row[WHOLE] or not app["splittable"],
     )
+
+
+def _split_size(rows: list[Row], map_count: int) -> SplitSize:
+    """Return the size that divides the input into ``map_count`` tasks, or "auto" if that is 0."""
+    if not map_count:
+        return "auto"
+    input_bytes = sum(size_of(row) for row in rows)
+    return input_bytes // map_count + 1  # Round up, to avoid an extra task.
 
 
 def _keep_files_whole(rows: list[Row], split_size: SplitSize) -> None:
@@ -409,24 +449,10 @@ def _latest_phase(cluster: JobHosts, request: MapReduceRequest) -> JobSpec | Non
     return job_lookup.find(cluster, request.name) or job_lookup.find(cluster, request.map_job_name)
 
 
-def _tasks_to_resume(request: MapReduceRequest, existing: JobSpec) -> AdaptedTasks:
-    """Return the options that continue ``existing`` in its working directory, and any warning.
-
-    Raises JobError if the request describes a different job.
-    """
-    adapted = AdaptedTasks(request.tasks, warnings=[])
-    comparable = request.tasks
-    if stored := existing.tasks:
-        tasks = replace(request.tasks, workspace=stored.workspace)
-        adapted = old_jobs.tasks_for_resuming(request.name, tasks, stored)
-
-        # The app's default reader is not known yet. It is compared when each phase is submitted.
-        reader = adapted.tasks.reader or stored.reader
-        comparable = replace(adapted.tasks, kind=stored.kind, reader=reader)
-
-    phase = request.phase(existing.name, comparable, files=[], split_size="auto")
-    require_same_job(phase, existing)
-    return adapted
+def _require_same_tasks(request: MapReduceRequest, tasks: Tasks, earlier_job: JobSpec) -> None:
+    """Raise JobError unless a phase that runs ``tasks`` could attach to the earlier job."""
+    phase = request.phase(earlier_job.name, tasks, files=[], split_size="auto")
+    require_same_job(phase, earlier_job)
 
 
 def _files_gone(job: str) -> JobError:

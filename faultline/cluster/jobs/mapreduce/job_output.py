@@ -65,12 +65,14 @@ def deliver(
     Raises ConnectorError if a host cannot write the output, or JobError if the controller cannot.
     """
     parts_folder = Path(tasks.folder) / "output"
-    is_local = is_output_local(cluster.inventory, tasks.output)
-    request = EndTasks(tasks=tasks, publishes=not is_local, job=job, escapes=escapes)
+    controller_writes_output = is_output_local(cluster.inventory, tasks.output)
+    request = EndTasks(
+        tasks=tasks, publishes=not controller_writes_output, job=job, escapes=escapes
+    )
 
     try:
         statistics = cluster.call_first(cluster.inventory.origins, request)
-        if is_local:
+        if controller_writes_output:
             _copy_output(parts_folder, tasks, escapes=escapes)
     except (HostError, OSError) as error:
         error_type = ConnectorError if isinstance(error, HostError) else JobError

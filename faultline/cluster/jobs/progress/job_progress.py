@@ -119,15 +119,15 @@ class Progress:
 
     @property
     def phase(self) -> Phase:
-        """The phase of the slowest reachable origin."""
+        """The phase of the slowest reachable origin, or "unreachable" if there is none."""
         phases = {origin["phase"] for origin in self.origins.values()}
         if phases == {"unreachable"}:
             return "unreachable"
 
-        if "unreachable" in phases:
-            phases.remove("unreachable")
-            if self.settled < self.splits:
-                phases.add("counting")  # the other hosts may have finished their own splits
+        # An unreachable origin's splits may remain after the others have finished their own.
+        if "unreachable" in phases and self.settled < self.splits:
+            phases.add("counting")
+        phases.discard("unreachable")
 
         phase_order = get_args(Phase)
         return min(phases, key=phase_order.index, default="waiting")
@@ -336,12 +336,15 @@ class _JobFollower:
         """Whenever the job has stalled, fetch its full state, which says what it is waiting for."""
         name = self._spec.name
         for _ in pacing.ticks(STATE_SECONDS, self._stop):
-            stalled_since = self._advanced_at
-            if time.monotonic() - stalled_since < STATE_SECONDS:
+            last_advance = self._advanced_at
+            is_stalled = time.monotonic() - last_advance >= STATE_SECONDS
+            if not is_stalled:
                 continue
 
             state = job_state(name, ask(self._cluster, name))
-            if self._advanced_at == stalled_since:  # otherwise, the state is already out of date
+            # Another thread may have seen the job advance while the hosts were being asked.
+            is_still_stalled = self._advanced_at == last_advance
+            if is_still_stalled:
                 self._progress.state = state
 
     def _follow_origin(self, host: Host) -> None:
@@ -390,18 +393,24 @@ class _JobFollower:
         self._progress.origins[origin] = merged
 
     def _mark_unreachable(self, host: Host, error: HostError) -> None:
-        """Record a host's error, and ask the other hosts for its figures if that is due."""
-        figures = HostProgress(phase="unreachable")
-        now = time.monotonic()
-        if now >= self._ask_others_at[host.name]:
-            figures = _ask_others(self._cluster, self._spec, self._progress, host.name)
+        """Record a host's error, along with any figures that the other hosts have for it."""
+        figures = self._ask_others_if_due(host.name)
+        if self._stop.is_set():  # `follow` may already have stored the final figures.
+            return
+        self._progress.origins[host.name] |= figures | {"error": error.reason, "troubles": {}}
 
-            # A large manifest takes seconds to read, so ask less often if the answer was slow.
-            seconds_taken = time.monotonic() - now
-            self._ask_others_at[host.name] = now + pacing.BACKOFF_FACTOR * seconds_taken
+    def _ask_others_if_due(self, origin: str) -> HostProgress:
+        """Return an unreachable origin's progress, without figures if it is too soon to ask."""
+        asked_at = time.monotonic()
+        if asked_at < self._ask_others_at[origin]:
+            return HostProgress(phase="unreachable")
 
-        if not self._stop.is_set():  # otherwise, `follow` may have newer figures
-            self._progress.origins[host.name] |= figures | {"error": error.reason, "troubles": {}}
+        figures = _ask_others(self._cluster, self._spec, self._progress, origin)
+
+        # A large manifest takes seconds to read, so ask less often if the answer was slow.
+        seconds_taken = time.monotonic() - asked_at
+        self._ask_others_at[origin] = asked_at + pacing.BACKOFF_FACTOR * seconds_taken
+        return figures
 
 
 def current_progress(cluster: JobHosts, spec: JobSpec) -> Progress:
@@ -441,8 +450,10 @@ def _ask_others(cluster: JobHosts, spec: JobSpec, progress: Progress, origin: st
 
 def progress_line(progress: Progress) -> str:
     """Format a progress line with the phase, splits, bytes, throughput and time remaining."""
-    stalled_state = progress.state
-    phase = stalled_state.state if stalled_state else progress.phase
+    stall = progress.state  # None while the job is advancing
+    phase = progress.phase if stall is None else stall.state
+    is_counting = stall is None and phase in COUNTING_PHASES
+
     parts = [
         f"{phase}: {progress.settled:,}/{plural(progress.splits, 'split')}",
         f"{format_size(progress.counted)} of {format_size(progress.bytes)}",
@@ -451,30 +462,44 @@ def progress_line(progress: Progress) -> str:
     if rate := progress.rate:
         parts.append(f"{format_size(rate)}/s")
         seconds_left = (progress.bytes - progress.counted) / rate
-        if seconds_left > 0 and phase in COUNTING_PHASES and not stalled_state:
+        if is_counting and seconds_left > 0:
             parts.append(f"about {format_duration(seconds_left)} left")
     return ", ".join(parts)
 
 
 def progress_notes(progress: Progress) -> list[str]:
-    """Return what is holding up the job, to be shown below the progress line.
+    """Return what is holding up the job, to be shown below the progress line."""
+    stall = progress.state  # None while the job is advancing
+    if stall is not None and stall.waits_for:
+        return _notes_from_state(stall)
+    return _notes_from_updates(progress)
 
-    An unreachable host's error is left to `fab status`. It usually says how to bring the host back,
-    which the job may not need.
-    """
-    state = progress.state
-    if state and state.waits_for:
-        unreachable = state.silent
-        redundant = pending_steps.to_respond(unreachable)
-        waits = [format_wait(step) for step in state.waits_for if step not in redundant]
-    else:
-        unreachable = progress.errors
-        redundant = [f"replica {host}" for host in unreachable]
-        reasons = progress.wait_reasons.items()
-        waits = [f"{subject}: {reason}" for subject, reason in reasons if subject not in redundant]
 
-    notes = [f"{host} is unreachable (run `fab status` for details)" for host in unreachable]
-    return notes + waits
+def _notes_from_state(state: JobState) -> list[str]:
+    """List the unreachable hosts, followed by the other steps that a stalled job is waiting for."""
+    notes = [_unreachable_note(host) for host in state.silent]
+    already_noted = pending_steps.to_respond(state.silent)
+    for step in state.waits_for:
+        if step not in already_noted:
+            notes.append(format_wait(step))
+    return notes
+
+
+def _notes_from_updates(progress: Progress) -> list[str]:
+    """List the unreachable hosts, followed by the other problems that the origins have reported."""
+    unreachable = progress.errors
+    notes = [_unreachable_note(host) for host in unreachable]
+    already_noted = [f"replica {host}" for host in unreachable]
+    for subject, reason in progress.wait_reasons.items():
+        if subject not in already_noted:
+            notes.append(f"{subject}: {reason}")
+    return notes
+
+
+def _unreachable_note(host: str) -> str:
+    # The host's error is left to `fab status`. It usually says how to bring the host back, which
+    # the job may not need.
+    return f"{host} is unreachable (run `fab status` for details)"
 
 
 def indented(notes: Iterable[str], width: int = PIPED_WIDTH) -> list[str]:

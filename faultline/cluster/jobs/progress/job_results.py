@@ -69,12 +69,13 @@ def figures(spec: JobSpec, progress: Progress) -> JobStatistics:
     outcomes = progress.outcomes
     timings = [_timing(spec, completion) for completion in _first_completions(outcomes)]
     ended = max((timing.ended for timing in timings), default=0.0)
-    began = min((timing.began for timing in timings), default=ended)
+    began = min((timing.began for timing in timings), default=0.0)
+    counting_seconds = [timing.counted - timing.began for timing in timings]
     revision = max((outcome["revision"] for outcome in outcomes.values()), default=0)
 
     totals: JobStatistics = {
         "seconds": ended - began,
-        "counted": min((timing.counted - timing.began for timing in timings), default=0.0),
+        "counted": min(counting_seconds, default=0.0),
         "revised": bool(revision),
         "later": _finished_after(ended, outcomes),
         "published": _published_words(outcomes),
@@ -153,13 +154,14 @@ def _headline_and_timing(spec: JobSpec, progress: Progress, totals: JobStatistic
     if unknown := _origins_of_unknown_size(progress):
         headline += f" (size unknown for the files from {format_list(unknown)})"
 
-    if spec.stream:  # its duration depends on the schedule rather than the workers
+    if spec.stream:  # A stream's duration depends on its schedule rather than the workers.
         return [headline]
     if totals["revised"]:
         return [f"{headline} (last update took {format_duration(totals['seconds'])})"]
 
     lines = [f"{headline} in {_time_and_rate(size, totals['seconds'])}"]
-    if totals["seconds"] - totals["counted"] > PUBLISHING_SECONDS:
+    seconds_after_counting = totals["seconds"] - totals["counted"]
+    if seconds_after_counting > PUBLISHING_SECONDS:
         counting = _time_and_rate(size, totals["counted"])
         lines.append(f"Counting took {counting}. The rest of the time was spent publishing.")
     return lines

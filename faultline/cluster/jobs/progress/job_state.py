@@ -437,16 +437,20 @@ def _solution_state(
 def _solution_phase(
     reports: Mapping[str, JobFacts], replica_count: int, *, needs_repair: bool
 ) -> str:
-    """Return how far a solution's job has come. It is complete only if every replica is exact."""
+    """Return the phase of a job that runs on a student's solution."""
     solutions = [report["solution"] for report in reports.values()]
     if not all(solution["finished"] for solution in solutions):
         return "counting"
 
-    if len(replica_drift.with_splits(reports)) < replica_count:  # some replicas could not be read
+    readable_replicas = replica_drift.with_splits(reports)
+    if len(readable_replicas) < replica_count:
         return "converging"
+
     if all(solution["is_exact"] for solution in solutions):
         return "complete"
-    return "converging" if needs_repair else "incomplete"
+    if needs_repair:
+        return "converging"
+    return "incomplete"
 
 
 def _is_beyond_repair(reports: Mapping[str, JobFacts]) -> bool:

@@ -102,21 +102,23 @@ def _record(
     runs = RunFolders(inventory.runs.folder)
     began = float(spec.created if start is None else start)
 
-    recorded = _find_run(runs, spec.name, began)
-    if recorded and _should_keep(recorded, figures, is_revision=start is not None):
-        return recorded.path
+    earlier_run = _find_run(runs, spec.name, began)
+    if earlier_run and _should_keep(earlier_run, figures, is_revision=start is not None):
+        return earlier_run.path
 
     data = recorded_data or host_measurements.fetch_run_data(cluster, spec.name, began)
     end = max(data.end, began + float(figures.get("seconds", 0)))
 
     is_size_known = _is_size_known_despite_absences(spec, figures)
     if is_size_known:
-        inputs = figures["splits"]
-    elif inputs is None:
+        input_count = figures["splits"]
+    elif inputs is not None:  # The run is a revision.
+        input_count = inputs
+        if figures.get("complete"):
+            _hide_retractions(data)
+    else:
         # The hosts may no longer have any measurements of an old job.
-        inputs = _measured_inputs(data) or figures.get("splits", 0)
-    elif figures.get("complete"):  # a revision, for which the caller has passed `inputs`
-        _hide_retractions(data)
+        input_count = _measured_inputs(data) or figures.get("splits", 0)
 
     facts = {
         "name": spec.name,
@@ -124,7 +126,7 @@ def _record(
         "start": began,
         "end": end,
         "ended": ended,
-        "inputs": inputs,
+        "inputs": input_count,
         "has_all_inputs": is_size_known or not data.missing,
         "figures": figures,
         "options": json.loads(spec.to_json()) | {"input": without_secrets(spec.input)},

@@ -113,8 +113,9 @@ class StreamView:
             if not sample:
                 continue
 
-            if not samples or sample["at"] > samples[-1]["at"]:
-                self._samples[host] = [*samples[-1:], sample]
+            is_new = not samples or sample["at"] > samples[-1]["at"]
+            if is_new:
+                self._samples[host] = [*samples, sample][-2:]  # A rate needs only the last two.
                 has_new_samples = True
         return has_new_samples
 
@@ -404,24 +405,33 @@ def seconds_due(spec: JobSpec, rows: Mapping[str, Sequence[Row]]) -> float:
     """Return how many seconds a stream spent sending files.
 
     Hosts only take a measurement once per second, which can overestimate the duration. The result
-    is therefore capped at the stream's scheduled duration.
+    is therefore the lowest of the measured duration and those that follow from the schedule.
     """
     assert spec.stream  # noqa: S101 - narrows the type
     schedule = spec.stream.schedule
     last_due = max(_times_around_increases(rows, "due"), default=schedule.begins)
-    duration = last_due - schedule.begins
-    if schedule.seconds:
-        duration = min(duration, schedule.seconds)
 
-    has_constant_rate = not (spec.stream.watch or schedule.ramp_seconds or schedule.poisson)
-    if has_constant_rate:
-        # The number of files then gives the duration. Each origin has an equal share of the rate,
-        # but one without files does not use its share.
-        files_by_host = [host_rows[-1].get("due", 0) for host_rows in rows.values()]
-        senders = max(1, sum(files > 0 for files in files_by_host))
-        scheduled = sum(files_by_host) * len(spec.origins) / (senders * schedule.rate)
-        duration = min(duration, scheduled)
-    return max(0.0, duration)
+    estimates = [last_due - schedule.begins]
+    if schedule.seconds:
+        estimates.append(schedule.seconds)
+
+    rate_varies = spec.stream.watch or schedule.ramp_seconds or schedule.poisson
+    if not rate_varies:
+        estimates.append(_seconds_at_constant_rate(rows, schedule.rate, len(spec.origins)))
+    return max(0.0, min(estimates))
+
+
+def _seconds_at_constant_rate(
+    rows: Mapping[str, Sequence[Row]], rate: float, origin_count: int
+) -> float:
+    """Return how long it takes to send the files that were due, at ``rate`` files per second.
+
+    Each origin has an equal share of the rate, but one without files does not use its share.
+    """
+    file_counts = [host_rows[-1].get("due", 0) for host_rows in rows.values()]
+    total_files: int = sum(file_counts)
+    sender_count = max(1, len([count for count in file_counts if count > 0]))
+    return total_files * origin_count / (sender_count * rate)
 
 
 def _times_around_increases(rows: Mapping[str, Sequence[Row]], counter: str) -> list[float]:

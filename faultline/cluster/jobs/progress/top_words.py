@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import marshal
 from collections.abc import Container, Generator, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from itertools import chain, repeat
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
@@ -55,14 +55,18 @@ def ask_top(
     `faultline.Cluster` always get an ordinary list.
     """
     is_short = limit != NO_LIMIT and limit <= SHORT_LIST
+    whole_list_request = ReadTop(job=job, limit=limit, repair=repair)
     stream_request = StreamTop(job=job, limit=limit, repair=repair, groups=True)
 
     def ask(host: Host) -> TopWords:
-        if not is_short:
-            # An outdated host can only send the whole list at once.
-            with suppress(OutdatedHost), word_stream(cluster, host, stream_request) as stream:
+        if is_short:
+            return cluster.call(host, whole_list_request)
+
+        try:
+            with word_stream(cluster, host, stream_request) as stream:
                 return cast(TopWords, {**stream.header, "words": WordList(stream.parts)})
-        return cluster.call(host, ReadTop(job=job, limit=limit, repair=repair))
+        except OutdatedHost:  # The host can only send the whole list at once.
+            return cluster.call(host, whole_list_request)
 
     return cluster.first(ask, hosts)
 
@@ -81,19 +85,21 @@ def word_stream(cluster: JobHosts, host: Host, request: StreamTop) -> Iterator[W
 
     Raises HostError if the command fails, or if any of its output is missing.
     """
-
-    def groups() -> Iterator[Group]:
-        received = 0
-        for line in cast(Iterator[WordGroup], stream.parts):
-            received += len(line["words"])
-            yield line["count"], line["words"]
-
-        if received != stream.rows:
-            reason = f"Expected {stream.rows:,} words, but received {received:,}. Try again."
-            raise HostError(host.name, reason)
-
     with _read_header(host, cluster.follow(host, request)) as stream:
-        yield WordStream(stream.header, stream.rows, groups())
+        groups = _decode_groups(host, stream.parts, expected=stream.rows)
+        yield WordStream(stream.header, stream.rows, groups)
+
+
+def _decode_groups(host: Host, lines: Iterable[WordGroup], expected: int) -> Iterator[Group]:
+    """Yield each group of words. Raises HostError unless the ``expected`` number arrives."""
+    received = 0
+    for line in lines:
+        received += len(line["words"])
+        yield line["count"], line["words"]
+
+    if received != expected:
+        reason = f"Expected {expected:,} words, but received {received:,}. Try again."
+        raise HostError(host.name, reason)
 
 
 @contextmanager
@@ -101,15 +107,15 @@ def tsv_stream(cluster: JobHosts, host: Host, request: StreamTsv) -> Iterator[Wo
     """Like `word_stream`, but receive chunks of TSV rows."""
     from wc.protocol import tsv_chunks  # noqa: PLC0415 - slow to import
 
-    def chunks() -> Iterator[bytes]:
+    def decode(parts: Iterator[bytes]) -> Iterator[bytes]:
         try:
-            yield from tsv_chunks.decode(stream.parts)
+            yield from tsv_chunks.decode(parts)
         except EOFError:
             raise HostError(host.name, "Some of the words did not arrive. Try again.") from None
 
     lines = cluster.follow(host, request, local=request.replace(raw=True))
     with _read_header(host, lines) as stream:
-        yield WordStream(stream.header, stream.rows, chunks())
+        yield WordStream(stream.header, stream.rows, decode(stream.parts))
 
 
 @contextmanager

@@ -110,16 +110,20 @@ def _median(values: Sequence[float]) -> float | None:
 
 
 def of_run(run: RunData) -> list[Worker]:
-    """Return worker statistics for a finished job from all reachable hosts."""
+    """Return a finished job's statistics for each worker, or [] if no work was logged."""
     workers = []
     for host, reply in run.work.items():
-        totals = reply["work"]
-        memory = reply["memory"]
+        totals_by_worker = reply["work"]
+        memory_by_worker = reply["memory"]
+        names = totals_by_worker.keys() | memory_by_worker.keys()
+
         # Sort by length first, so that worker-10 comes after worker-9.
-        names = sorted(totals.keys() | memory.keys(), key=lambda name: (len(name), name))
-        for name in names:
-            batches = [Batch(*totals[name])] if name in totals else []
-            workers.append(_averages(host, name, batches, memory.get(name), run.faults(host, name)))
+        for name in sorted(names, key=lambda name: (len(name), name)):
+            batches = []
+            if name in totals_by_worker:  # The host has added up the worker's batches into one.
+                batches.append(Batch(*totals_by_worker[name]))
+            memory = memory_by_worker.get(name)
+            workers.append(_averages(host, name, batches, memory, run.faults(host, name)))
 
     # The logs may no longer cover an old job.
     has_statistics = any(worker["splits"] for worker in workers)
