@@ -13,6 +13,7 @@ LEVEL = DELETED = "weak"
 OPTIONS = {"quorum": 1}
 STATE = SimpleNamespace(quorum=1, mutex=threading.Lock())
 UNSET = object()
+PLACEHOLDER = None
 DB = redis.Redis(db=1)
 LOCK = DB.lock(str(uuid4()))
 

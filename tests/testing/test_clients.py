@@ -218,6 +218,7 @@ def visible_values():
         "closure": settings.closure(),
         "cached": settings.run_id(),
         "sentinel": settings.is_unset(),
+        "ellipsis": settings.PLACEHOLDER is ...,
         "unpicklable object": settings.STORE.table,
         "unpicklable namespace": settings.STATE.quorum,
         "library object": settings.LOCK.name,
@@ -237,6 +238,7 @@ def reports_values(history, host):
 def test_clients_see_the_same_values_as_the_test(cluster, monkeypatch, level):
     """The values are random or patched, so a client cannot get them by importing the modules."""
     settings.OPTIONS["quorum"] = settings.STATE.quorum = 2
+    settings.PLACEHOLDER = ...
     settings.run_id()
     monkeypatch.setattr(settings, "LEVEL", level)
     monkeypatch.delattr(settings, "DELETED")

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from faultline.testing.clients.introspection import Key, attributes, origin_of
+from faultline.testing.clients.introspection import MISSING, Key, attributes, origin_of
 
 
 class _Patch(NamedTuple):
@@ -73,6 +73,6 @@ def _keys_changed_by(patcher: Any) -> set[Key]:
 
     keys = set(patcher.values)
     for key in {*original, *current}:
-        if original.get(key, ...) is not current.get(key, ...):
+        if original.get(key, MISSING) is not current.get(key, MISSING):
             keys.add(key)
     return keys

@@ -257,5 +257,5 @@ def _belongs_to_library(name: str, value: object) -> bool:
 def _library_exports(module: ModuleType | None, name: str, value: object) -> bool:
     """Return True if a module is not the user's, and has this very value under this name."""
     module_globals = attributes(module)
-    has_same_global = module_globals.get(name, ...) is value
+    has_same_global = name in module_globals and module_globals[name] is value
     return has_same_global and not _is_user_code(module_globals.get("__file__"))
