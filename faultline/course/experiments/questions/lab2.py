@@ -132,22 +132,25 @@ def duplicate_commits(lab: LabCluster) -> Arms:
 
     pause = "pause-worker --host h1 --worker 0 --for 60"
     return {
-        "no straggler": partial(_run_without_straggler, lab, text),
-        "one stands still until others are done": partial(_count_duplicates, lab, text, pause),
+        "no straggler": partial(_duplicates_without_straggler, lab, text),
+        "one stands still until others are done": partial(
+            _duplicates_with_straggler, lab, text, pause
+        ),
     }
 
 
-def _run_without_straggler(lab: LabCluster, text: str) -> float:
-    """Run the same job as `_count_duplicates` without a fault. This counts as no duplicates."""
+def _duplicates_without_straggler(lab: LabCluster, text: str) -> float:
+    """Run a job without faults, and return how many duplicate commits the replicas ignored."""
     lab.cluster(slow=True)
     name = lab.start(text)
     lab.follow(name)
-    lab.fab("resume-worker")
+
+    duplicates = _read_duplicates(lab, name)
     lab.end(name)
-    return 0
+    return duplicates
 
 
-def _count_duplicates(lab: LabCluster, text: str, pause: str) -> float:
+def _duplicates_with_straggler(lab: LabCluster, text: str, pause: str) -> float:
     """Run a job, and return how many duplicate commits the replicas ignored.
 
     ``pause`` is a fault that pauses a worker until the job has finished.
@@ -158,18 +161,13 @@ def _count_duplicates(lab: LabCluster, text: str, pause: str) -> float:
     lab.follow(name)
     lab.fab("resume-worker")
 
-    duplicates = _await_duplicates(lab, name)
+    duplicates = wait_until(partial(_read_duplicates, lab, name), LATE_SECONDS, every=0)
     lab.end(name)
     if not duplicates:
         lab.missed(pause)
     return duplicates
 
 
-def _await_duplicates(lab: LabCluster, job: str) -> float:
-    """Wait up to LATE_SECONDS for a job to have duplicate commits, and return their number."""
-
-    def duplicates() -> float:
-        status = lab.fab("status", "--job", job)
-        return float(status["job"]["stats"]["duplicates"])
-
-    return wait_until(duplicates, LATE_SECONDS, every=0)
+def _read_duplicates(lab: LabCluster, job: str) -> float:
+    status = lab.fab("status", "--job", job)
+    return float(status["job"]["stats"]["duplicates"])
