@@ -82,11 +82,13 @@ def _report_remaining_faults(
 ) -> None:
     """Point out the other faults on a host that keep the targets from returning to normal."""
     # A user who heals a fault that stops programs expects those programs to be running afterward.
-    has_programs_to_start = kind.effect == "stops" and bool(scope.process_names or ending["ended"])
+    names_processes = bool(scope.process_names)
+    has_healed_fault = bool(ending["ended"])
+    expects_running_programs = kind.effect == "stops" and (names_processes or has_healed_fault)
 
     for fault in ending["left"]:
         is_power_cut = fault["keeps_down"] == ALL_PROGRAMS
-        if has_programs_to_start and is_power_cut:
+        if expects_running_programs and is_power_cut:
             report.fail(host_name, NoEffectError("The host is powered off. Run `fab power-on`."))
         elif scope.includes(fault):
             report.warn(
@@ -105,6 +107,7 @@ def report_vanished_faults(
             entry = Disappeared(id=fault["id"], host=host_name, reason=reason)
             report.answer.setdefault("vanished", []).append(entry)
 
+            # The end time of a vanished fault is when its host last saw it in place.
             last_seen = fault["ended"] or fault["began"]
             seconds_active = max(0, last_seen - fault["began"])
             report.warn(

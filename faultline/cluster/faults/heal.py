@@ -124,6 +124,19 @@ def _check_connectivity(report: HealReport, endings: Endings) -> None:
         stopped_hosts = _hosts_with_stopped_redis(endings)
         matrix = reachability.await_connectivity(report.hosts, ports, stopped_hosts)
 
+    _report_matrix(report, matrix)
+
+    if remaining_partitions:
+        report.say(f"Still active: {', '.join(remaining_partitions)}")
+    elif _firewall_is_suspect(report, endings, matrix):
+        report.say("No partition remains. Check whether a firewall blocks these links.")
+
+    if report.answer["reachable"]:
+        report.say("All hosts can reach each other.")
+
+
+def _report_matrix(report: HealReport, matrix: reachability.Matrix) -> None:
+    """Show the reachability matrix, and add it to the result along with an error per failure."""
     report.fail_each(matrix.errors)
     report.answer["reachability"] = reachability.reached_by_host(matrix.rows)
     for line in reachability.matrix_lines(matrix.rows):
@@ -132,13 +145,6 @@ def _check_connectivity(report: HealReport, endings: Endings) -> None:
     for link in matrix.broken_links:
         report.fail(link.source, NoEffectError(f"Cannot reach {link.destination}: {link.reason}"))
     report.answer["reachable"] = not matrix.broken_links and not matrix.errors
-
-    if remaining_partitions:
-        report.say(f"Still active: {', '.join(remaining_partitions)}")
-    elif _firewall_is_suspect(report, endings, matrix):
-        report.say("No partition remains. Check whether a firewall blocks these links.")
-    if report.answer["reachable"]:
-        report.say("All hosts can reach each other.")
 
 
 def _ports_to_check(inventory: Inventory, endings: Endings) -> list[int]:

@@ -81,12 +81,15 @@ class Injection(FaultReport[S]):
         if first_target.is_client and not kind.targets_clients:
             raise UsageError(f"`{kind.name}` cannot target a client. Use `pause` or `kill`.")
 
-        # If word counting is disabled, a program named redis belongs to the user.
+        # Variants such as `kill-redis` are for the word count's own programs. Without a word count,
+        # a program named redis belongs to the user.
         if call.inventory.has_word_count:
-            kind = kind.variant_for(first_target.program)
-        self.kind = kind
-        #: The ID of a fault that affects whole hosts, which is the same on all of them.
-        self.shared_id = kind.id(new_tag())
+            self.kind = kind.variant_for(first_target.program)
+        else:
+            self.kind = kind
+
+        #: The ID that all hosts use if the fault affects whole hosts.
+        self.shared_id = self.kind.id(new_tag())
 
         self.connect(call.inventory)
         if seed is not None:
@@ -169,12 +172,14 @@ class TimedInjection(Injection[StartedFault]):
         requests = {
             target: self.build_request(target, plan, self.seconds) for target, plan in plans.items()
         }
-        if not self.dry_run:
-            self.active = self.send(requests)
-
-        for target, request in requests.items():
-            if self.dry_run or target in self.active:
+        if self.dry_run:
+            for target, request in requests.items():
                 self._report_fault(target, request)
+            return
+
+        self.active = self.send(requests)
+        for target in self.active:
+            self._report_fault(target, requests[target])
 
     def _report_fault(self, target: Target, request: StartFault) -> None:
         self.answer["faults"].append(result_entry(request, target.host))

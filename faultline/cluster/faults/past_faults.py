@@ -138,7 +138,7 @@ def history(connector: Connector, folder: str, since: float) -> list[PastFault]:
 
 
 def checked_history(connector: Connector, folder: str, since: float) -> list[PastFault]:
-    """Like `history`, but first have the host confirm that its active faults are in place.
+    """List a host's faults as `history` does, and check that the active ones are still in place.
 
     All times are on the controller's clock, so that they can be compared with a client's history.
     """
@@ -146,7 +146,8 @@ def checked_history(connector: Connector, folder: str, since: float) -> list[Pas
     since_on_host = since + clock_offset
 
     host_faults = history(connector, folder, since_on_host)
-    if any(not fault["ended"] for fault in host_faults):
+    has_active_faults = any(not fault["ended"] for fault in host_faults)
+    if has_active_faults:
         host_faults = _history_after_check(connector, folder, since_on_host)
 
     for fault in host_faults:
@@ -165,10 +166,11 @@ def _history_after_check(connector: Connector, folder: str, since: float) -> lis
     """
     from provision.agent.faults.engine import CheckFaults  # noqa: PLC0415 - jobs do not need it
 
-    reply = None
+    counters_by_id = {}
     with agent.ignore_unprovisioned():
         reply = agent.call(connector, folder, CheckFaults())
-    counters_by_id = reply or {}  # older hosts reply with None
+        if reply:  # older hosts reply with None
+            counters_by_id = reply
 
     host_faults = history(connector, folder, since)
     return [counters_by_id.get(fault["id"], {}) | fault for fault in host_faults]
@@ -181,22 +183,25 @@ def exits(connector: Connector, folder: str, since: float) -> HostExits:
     """
     clock_offset = seconds_ahead(connector)
     since_on_host = since + clock_offset
-    host_exits = HostExits(unexpected=[], while_full=[])
 
     log = _read_log(connector, folder, "exits")
     recent_entries = [entry for entry in parse(log) if entry["at"] >= since_on_host]
     if not recent_entries:
-        return host_exits
+        return HostExits(unexpected=[], while_full=[])
 
     host_faults = history(connector, folder, since_on_host - FULL_DISK_MARGIN_SECONDS)
+    unexpected = []
+    while_full = []
     for entry in recent_entries:
+        time_on_host = entry["at"]
         program_exit = cast(Exit, {"host": connector.host.name} | entry)
-        program_exit["at"] -= clock_offset
-        if any(_kept_disk_full(fault, at=entry["at"]) for fault in host_faults):
-            host_exits.while_full.append(program_exit)
+        program_exit["at"] = time_on_host - clock_offset
+
+        if any(_kept_disk_full(fault, at=time_on_host) for fault in host_faults):
+            while_full.append(program_exit)
         else:
-            host_exits.unexpected.append(program_exit)
-    return host_exits
+            unexpected.append(program_exit)
+    return HostExits(unexpected, while_full)
 
 
 def _kept_disk_full(fault: PastFault, at: float) -> bool:

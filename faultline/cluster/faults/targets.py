@@ -131,7 +131,8 @@ def _first_on_each_host(targets: list[Target]) -> list[Target]:
 def _candidates(call: FaultCall, program: str, *, with_extra: bool) -> list[Target]:
     """Return every target that matches the fault's `program`, --process, --host and --worker."""
     inventory = call.inventory
-    # These refer to the word count's processes, even if a user's program has the same name.
+    # A fault for Redis or workers, and the --worker option, always mean the word count's processes,
+    # even if a user's program has the same name.
     needs_word_count = program in ("redis", "worker") or call.worker is not None
     if needs_word_count and not inventory.has_word_count:
         require_counting(inventory)  # raises a UsageError that says why there is no word count
@@ -168,12 +169,9 @@ def _matching_processes(call: FaultCall, name: str, *, with_extra: bool) -> list
     if call.worker is not None and name != "worker":
         raise UsageError(f"--worker cannot be combined with --process {name}. Use one of them.")
 
-    program, _, number_in_name = name.partition("-")  # as in "worker-1"
-    if program == "worker" and inventory.has_word_count:
-        worker_number = number_in_name or call.worker
-        if worker_number is None:
-            return _all_workers(call, with_extra=with_extra)
-        return _workers_with_number(call, str(worker_number))
+    is_worker_name = name == "worker" or name.startswith("worker-")
+    if is_worker_name and inventory.has_word_count:
+        return _matching_workers(call, name, with_extra=with_extra)
 
     hosts_by_process = _hosts_by_process(inventory)
     if name in hosts_by_process:
@@ -194,6 +192,16 @@ def _hosts_by_process(inventory: Inventory) -> dict[str, list[Host]]:
             _group, _, name = supervisor_name.rpartition(":")  # as in "workers:worker-0"
             hosts_by_process.setdefault(name, []).append(host)
     return hosts_by_process
+
+
+def _matching_workers(call: FaultCall, name: str, *, with_extra: bool) -> list[Target]:
+    """Return the workers that --worker or a name like "worker-1" selects, or all by default."""
+    _, _, number_in_name = name.partition("-")
+    if number_in_name:
+        return _workers_with_number(call, number_in_name)
+    if call.worker is not None:
+        return _workers_with_number(call, str(call.worker))
+    return _all_workers(call, with_extra=with_extra)
 
 
 def _all_workers(call: FaultCall, *, with_extra: bool) -> list[Target]:
@@ -232,12 +240,13 @@ def _running_clients(call: FaultCall, name: str) -> list[Target]:
     hosts_without_client = []
     for host in named_hosts(call.inventory, "--host", call.host):
         clients = _clients_on_host(call.inventory, host, name)
-        targets += clients
-        if not clients:
+        if clients:
+            targets += clients
+        else:
             hosts_without_client.append(host.name)
 
-    named_host_lacks_client = call.host is not None and hosts_without_client
-    if not targets or named_host_lacks_client:
+    every_host_needs_client = call.host is not None
+    if not targets or (every_host_needs_client and hosts_without_client):
         raise UsageError(
             f"No {name} is running on {format_list(hosts_without_client, 'or')}. Clients only exist"
             " inside a `with cluster.clients(...)` block, and are named client-1, client-2 and so"

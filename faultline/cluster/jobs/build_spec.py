@@ -20,6 +20,9 @@ NON_ATOMIC_COMMITS = ("pipeline", "per-word")
 #: Map-reduce jobs do not use the tokenizer, so they ask for the rules that every host has.
 OLDEST_RULES = 1
 
+#: The value of `JobSpec.publish` that sets no limit on the number of published words.
+PUBLISH_EVERY_WORD = 0
+
 MIB = 1 << 20
 
 #: The size of "auto" splits is chosen to give each worker about this many splits.
@@ -78,8 +81,8 @@ def build_spec(inventory: Inventory, request: JobRequest, files: FilesByHost) ->
         split_bytes=split_bytes,
         batch=_batch_size(request, files, sizes, split_bytes),
         speculate=_may_speculate(request),
-        # How the counts are stored. Without deltas, every word is published, which 0 stands for.
-        publish=request["publish"] if request.has_deltas else 0,
+        # How the counts are stored. A job without deltas publishes every word.
+        publish=request["publish"] if request.has_deltas else PUBLISH_EVERY_WORD,
         compressed=_is_worth_compressing(inventory, request, sum(sizes)),
         manual_repair=request["repair"] == "manual",
         # What a host must be able to read (see wc/jobs/old_formats.py).
@@ -113,13 +116,14 @@ def _split_size(request: JobRequest, input_bytes: int, worker_count: int) -> int
     if isinstance(requested_size, int):
         return requested_size
 
-    even_size = math.ceil(input_bytes / (worker_count * SPLITS_PER_WORKER))
-    size = max(SMALLEST_SPLIT, min(LARGEST_SPLIT, even_size))
+    split_count = worker_count * SPLITS_PER_WORKER
+    ideal_size = math.ceil(input_bytes / split_count)
+    size = max(SMALLEST_SPLIT, min(LARGEST_SPLIT, ideal_size))
+    if request.tasks or request.stream:
+        return size
 
-    is_ordinary_job = not (request.tasks or request.stream)
-    if is_ordinary_job and size >= DOUBLED_SPLIT:
-        return 2 * size
-    return size
+    # Doubling a large split saves work, because a word in both halves is then stored only once.
+    return 2 * size if size >= DOUBLED_SPLIT else size
 
 
 def _batch_size(

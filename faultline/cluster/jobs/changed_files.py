@@ -135,10 +135,13 @@ def _watches_folder(spec: JobSpec) -> bool:
 
 
 def _list_current_files(cluster: JobHosts, spec: JobSpec, findings: Findings) -> FilesByHost:
-    """List the files that match a job's input now."""
-    # Hosts that were added later, or that did not watch the directory, cannot add their own files.
+    """List the files that match a job's input now.
+
+    Only the job's origins can add files, so any hosts that joined the cluster later are not asked.
+    """
     origins = cluster.origins(spec)
     if _watches_folder(spec) and not spec.shared:
+        # The first origin is the one that watched the directory, so only its files count.
         origins = origins[:1]
 
     return list_files(
@@ -170,12 +173,15 @@ class _RevisionPlanner:
         # What each origin has counted.
         self._rows_by_path: dict[str, dict[str, Row]] = {}
         self._maybe_replaced: dict[str, set[str]] = {}
-        self._origin_by_shared_path: dict[str, str] = {}
         for origin, reply in counted.items():
             self._rows_by_path[origin] = {row[PATH]: row for row in reply["files"]}
             self._maybe_replaced[origin] = set(reply.get("replaced", ()))
-            if spec.shared:
-                self._origin_by_shared_path |= dict.fromkeys(self._rows_by_path[origin], origin)
+
+        # Which origin has counted each file, if all hosts see the same files.
+        self._origin_by_shared_path: dict[str, str] = {}
+        if spec.shared:
+            for origin, paths in self._rows_by_path.items():
+                self._origin_by_shared_path.update(dict.fromkeys(paths, origin))
 
         # What the comparison has found so far.
         self._still_present: dict[str, set[str]] = {origin: set() for origin in counted}
@@ -202,7 +208,7 @@ class _RevisionPlanner:
     def _compare(self, host: str, row: Row) -> None:
         """Plan to count a file that ``host`` has listed, if the file is new or has changed."""
         path = row[PATH]
-        # With shared files, a single listing covers all origins.
+        # A shared file is listed by one host, but another origin may have counted it.
         origin = self._origin_by_shared_path.get(path, host)
         counted_row = self._rows_by_path[origin].get(path)
         if counted_row is None:
@@ -237,11 +243,12 @@ class _RevisionPlanner:
 
     def _assign_new_shared_files(self) -> None:
         """Divide the new files that every host can see among the origins."""
-        origins: Sequence[str] = sorted(self._counted)
         if _watches_folder(self._spec):
-            # Give new files to the host that watched the directory, because it reports them as
-            # skipped until it has counted them.
-            origins = self._spec.origins[:1]
+            # The first origin watched the directory. It must get all of the new files, because it
+            # reports them as skipped until it has counted them.
+            origins = list(self._spec.origins[:1])
+        else:
+            origins = sorted(self._counted)
 
         largest_first = sorted(self._unassigned, key=lambda row: (-row[SIZE], row[PATH]))
         for origin, rows in assign_files(largest_first, origins).items():

@@ -107,7 +107,7 @@ def count_on_engine(
 
 
 def _pop_target(options: OptionValues) -> Target:
-    """Remove the options that say where the job runs from ``options``, and return them.
+    """Return the engine and the locations that a job uses, and remove them from ``options``.
 
     Raises UsageError if --output is missing, or if an option needs a faultline cluster.
     """
@@ -116,9 +116,9 @@ def _pop_target(options: OptionValues) -> Target:
     output = str(options.pop("output", ""))
     folder = str(options.pop("folder", ""))
 
-    unsupported = [name for name in options if name in CLUSTER_OPTIONS]
+    unsupported = sorted(name for name in options if name in CLUSTER_OPTIONS)
     if unsupported:
-        name = min(unsupported)
+        name = unsupported[0]
         raise UsageError(
             f"{option_name(name)} cannot be used with --engine {engine}, because "
             f"{CLUSTER_OPTIONS[name]}."
@@ -134,7 +134,7 @@ def _pop_target(options: OptionValues) -> Target:
 def _run(
     request: JobRequest, target: Target, reduces: int | None, top: int, listener: Listener
 ) -> JobResult:
-    """Plan a job, run it and publish its output. Without ``reduces``, the input size decides."""
+    """Plan a job, run it, publish its output and return the result of the command."""
     started_at = time.monotonic()
     findings = Findings(listed=time.time())
     reading = request.reading
@@ -142,30 +142,26 @@ def _run(
 
     files = _list_files(request.input, reading, findings, listener)
     input_bytes = sum(file.size for file in files)
-    if request["split_size"] == "auto":
-        batches = map_tasks(files, reading)
-    else:
-        batches = map_tasks(files, reading, task_bytes=request["split_size"])
-    job = WordCountJob(batches, reduces or reduce_tasks(files), target.new_folder(), reading, top)
+    job = _plan_job(request, target, files, reduces, top)
 
     listener.say(
         f"counting on {target.engine}: {plural(len(files), 'file')}, {format_size(input_bytes)}, "
-        f"{plural(len(batches), 'map task')}, {plural(job.reduces, 'reduce task')}"
+        f"{plural(len(job.splits), 'map task')}, {plural(job.reduces, 'reduce task')}"
     )
     notes = input_notes.report(findings, listener)
     _provide_extension(listener)
 
     with ExitStack() as cleanup:
-        with running(job, target, cleanup) as (engine, job):
-            counters = _run_tasks(engine, job, input_bytes, listener)
+        with running(job, target, cleanup) as (engine, adapted_job):
+            counters = _run_tasks(engine, adapted_job, input_bytes, listener)
         record_notes = _record_notes(counters)
         input_notes.require_field(reading, findings, record_notes)
 
         # Describe the output and its input, so that `fab verify` can check it later.
-        contents.record(job.output, escapes=False, quoted=True)
-        CountedInput(files, reading, request.input, findings.listed).save(job.output)
+        contents.record(adapted_job.output, escapes=False, quoted=True)
+        CountedInput(files, reading, request.input, findings.listed).save(adapted_job.output)
         output = absolute(target.output)
-        publish(job, output)
+        publish(adapted_job, output)
 
     notes |= input_notes.report_records(reading, record_notes, listener)
     return cast("JobResult", notes) | {
@@ -176,12 +172,26 @@ def _run(
         "distinct": counters["distinct"],
         "tokens": counters["tokens"],
         "bytes": input_bytes,
-        "maps": len(batches),
+        "maps": len(job.splits),
         "reduces": job.reduces,
         "shuffled": counters["shuffled"],
         "seconds": time.monotonic() - started_at,
         "warnings": sorted(_with_prefix(counters, WARNING_PREFIX)),
     }
+
+
+def _plan_job(
+    request: JobRequest, target: Target, files: list[InputFile], reduces: int | None, top: int
+) -> WordCountJob:
+    """Divide the files into tasks. If ``reduces`` is None, it is chosen from the input size."""
+    reading = request.reading
+    if request["split_size"] == "auto":
+        batches = map_tasks(files, reading)
+    else:
+        batches = map_tasks(files, reading, task_bytes=request["split_size"])
+
+    reduce_count = reduces or reduce_tasks(files)
+    return WordCountJob(batches, reduce_count, target.new_folder(), reading, top)
 
 
 def _list_files(

@@ -37,7 +37,9 @@ def _write_files(folder: Path, file_sizes: Sequence[int]) -> None:
     lines = _block_lines()
     block = b"".join(lines)
     line_offsets = list(accumulate((len(line) for line in lines), initial=0))
-    # With two copies of the block, any rotation of it is a slice, which needs no copying.
+
+    # A file repeats the block from some line onward, wrapping around at the end. With two blocks
+    # in a row, such a rotation is just a slice, which needs no copying.
     two_blocks = memoryview(block + block)
 
     folder.mkdir()
@@ -45,11 +47,15 @@ def _write_files(folder: Path, file_sizes: Sequence[int]) -> None:
         # Start each file on a different line, so that counting the wrong file is detected.
         start = line_offsets[number % BLOCK_LINES]
         rotated_block = two_blocks[start : start + len(block)]
+        _write_repeatedly(folder / f"{number:07}.txt", rotated_block, size)
 
-        with (folder / f"{number:07}.txt").open("wb") as file:
-            remaining = size
-            while remaining > 0:
-                remaining -= file.write(rotated_block[:remaining])
+
+def _write_repeatedly(path: Path, block: memoryview, size: int) -> None:
+    """Create a file of exactly ``size`` bytes by repeating a block, cutting the last copy short."""
+    with path.open("wb") as file:
+        remaining = size
+        while remaining > 0:
+            remaining -= file.write(block[:remaining])
 
 
 def _block_lines() -> list[bytes]:

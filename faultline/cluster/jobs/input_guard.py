@@ -35,7 +35,9 @@ def require_not_input(
 
     ``hosts`` are the replicas from which the jobs are being exported.
     """
-    if not output.exists() or _first_bytes(output).startswith(STATE_FILE_START):
+    if not output.exists():
+        return
+    if _first_bytes(output).startswith(STATE_FILE_START):  # No job can count a state file.
         return
 
     for job in jobs:
@@ -58,10 +60,14 @@ def _require_uncounted(
             f"Cannot write to {output}, because it is an input of job {job}. Choose another file."
         )
 
-    # A host may be down or gone, and hosts cannot list the files of every kind of stream.
-    # In that case, only overwrite a file that looks like an earlier export.
-    has_missing_replies = len(replies) < len(origins)
-    if has_missing_replies and not _first_bytes(output).startswith(EXPORT_STARTS):
+    every_origin_replied = len(replies) >= len(origins)
+    if every_origin_replied:
+        return
+
+    # A host may be down or gone, and hosts cannot list the files of every kind of stream. Without
+    # all of the replies, only a file that looks like an earlier export is safe to overwrite.
+    looks_like_export = _first_bytes(output).startswith(EXPORT_STARTS)
+    if not looks_like_export:
         raise UsageError(
             f"Cannot write to {output}, because it matches the input of job {job} and may have "
             "been counted. Choose another file."

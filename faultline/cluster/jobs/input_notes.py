@@ -213,15 +213,17 @@ def is_field_unseen(findings: Findings) -> bool:
 def require_field(reading: Reading, findings: Findings, counted: RecordNotes | None = None) -> None:
     """Raise UsageError if no record has the chosen field.
 
-    Planning only searches part of a large input, so call this again once it has been ``counted``.
+    Planning only searches part of a large input. Call this function again when the job has
+    finished, and pass its notes as ``counted``.
     """
     if not is_field_unseen(findings):
         return
 
-    if counted:
-        is_absent = counted.records > 0 and counted.missing == counted.records
-    else:
+    if counted is None:
+        # The field may still occur in the parts of the files that were not searched.
         is_absent = not findings.may_have_field
+    else:
+        is_absent = counted.records > 0 and counted.missing == counted.records
 
     if is_absent:
         raise UsageError(

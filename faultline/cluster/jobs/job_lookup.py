@@ -88,15 +88,17 @@ def find(cluster: JobHosts, name: str = "") -> JobSpec | None:
 
 
 def look_up(cluster: JobHosts, name: str) -> Lookup:
-    """Look up a job as `find` does, for a caller that needs the other names if there is none."""
-    if spec := _read_spec(cluster, name):
+    """Return the job that `find` would return, along with any job names that were searched."""
+    spec = _read_spec(cluster, name)
+    if spec is not None:
         return Lookup(spec)
 
+    # If a deleted job's name was reused, the newer jobs are stored as "name.2", "name.3" and so on.
     names = list_names(cluster)
     successors = [job for job in names.jobs if is_named(job, name)]
     if name in names.deleted and successors:
-        latest = successors[-1]
-        return Lookup(_read_spec(cluster, latest), names)
+        latest_spec = _read_spec(cluster, successors[-1])
+        return Lookup(latest_spec, names)
     return Lookup(None, names)
 
 
@@ -124,7 +126,9 @@ def list_names(cluster: JobHosts) -> JobNames:
         stored += reply["jobs"]
         deleted.update(reply["deleted"])
 
-    jobs = [name for name in dict.fromkeys(stored) if name not in deleted]
+    # Several hosts may list the same job. Drop the duplicates, but keep the order.
+    distinct_names = dict.fromkeys(stored)
+    jobs = [name for name in distinct_names if name not in deleted]
     return JobNames(jobs, deleted, unreachable=tuple(errors))
 
 
@@ -134,10 +138,12 @@ def is_named(job: str, name: str) -> bool:
 
 
 def _not_found_message(name: str, names: JobNames) -> str:
-    """Build the error message for a job that does not exist."""
-    where = "on this cluster"
+    """Return the error message for a job that does not exist. An empty name means any job."""
     if names.unreachable:
         where = f"on the reachable hosts ({format_list(names.unreachable)} did not respond)"
+    else:
+        where = "on this cluster"
+
     if not name:
         return f"There are no jobs {where}. {HOW_TO_START}"
 
@@ -153,8 +159,9 @@ def _suggestion(name: str, jobs: list[str]) -> str:
         return HOW_TO_START
 
     newest_first = list(reversed(jobs))
-    similar = difflib.get_close_matches(name, jobs, MAX_SUGGESTIONS)
-    similar += [job for job in newest_first if name in job and job not in similar]
+    close_matches = difflib.get_close_matches(name, jobs, MAX_SUGGESTIONS)
+    containing_name = [job for job in newest_first if name in job]
+    similar = close_matches + [job for job in containing_name if job not in close_matches]
     if similar:
         return f"Did you mean {format_list(similar[:MAX_SUGGESTIONS], 'or')}?"
     return f"Recent jobs: {', '.join(newest_first[:MAX_SUGGESTIONS])}."

@@ -161,23 +161,23 @@ def stream_request(
     sending_options = {key: value for key, value in options.items() if key not in JOB_OPTIONS}
 
     stream = stream_options(**sending_options)
-    if bool(inputs) == bool(stream.watch):  # both or neither
+    if (inputs and stream.watch) or (not inputs and not stream.watch):
         raise UsageError(
             "Specify the files to send with either --input '/path/*.txt' or --watch /path."
         )
-    if stream.watch:
-        inputs = [f"{escape(stream.watch)}/*"]
+    globs = [f"{escape(stream.watch)}/*"] if stream.watch else inputs
 
-    request = job_request(inventory, inputs, name=name, **counting_options)
+    request = job_request(inventory, globs, name=name, **counting_options)
     if stream.policy == "scale":
         _require_spare_workers(inventory)
 
-    if request.reading.is_csv:
-        # For CSV files, --batch counts tweets, and each batch of tweets is sent as one input.
-        tweets_per_batch = stream.schedule.batch
-        request = replace(request, records_per_input=tweets_per_batch)
-        stream = stream.rescheduled(batch=1)
-    return replace(request, stream=stream)
+    if not request.reading.is_csv:
+        return replace(request, stream=stream)
+
+    # For CSV files, --batch counts tweets. Each batch of tweets becomes one input, so the stream
+    # sends its inputs one at a time.
+    tweets_per_batch = stream.schedule.batch
+    return replace(request, records_per_input=tweets_per_batch, stream=stream.rescheduled(batch=1))
 
 
 def _without_empty_choices(options: RawOptions) -> RawOptions:

@@ -54,7 +54,7 @@ def crash_worker(
     if once and probability is not None:
         raise UsageError("--once and --probability cannot be used together.")
     chance = share().optional("--probability", probability, 1.0)
-    crashes_once = probability is None
+    crashes_once = probability is None  # --once only spells out the default
 
     return inject_timed(
         call, CRASH_WORKER, lambda target: _plan(target, point, chance, once=crashes_once)

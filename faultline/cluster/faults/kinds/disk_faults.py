@@ -115,10 +115,10 @@ class _PowerCutInjection(TimedInjection):
             raise
 
     def _choose_moment(self) -> float | None:
-        """Pick a Unix time for the power cut, late enough for every host to receive the request.
+        """Return the Unix time at which to cut the power, or None if the cut must be cancelled.
 
-        When several hosts are targeted, their disks are checked first. Return None if a check
-        fails.
+        Several hosts need a moment that is late enough for all of them to receive the request.
+        Their disks are checked first, and the cut is cancelled if a check fails.
         """
         if len(self.targets) == 1 or self.dry_run:
             return IMMEDIATELY
@@ -154,7 +154,9 @@ class _PowerCutInjection(TimedInjection):
         for target, losses in losses_by_target.items():
             self._report_losses(target.host.name, losses)
 
-        if self.stays_off:  # a host whose cut failed must not be left frozen until the deadline
+        if self.stays_off:
+            # The hosts stay off until the deadline, except for those where the cut has failed.
+            # They would otherwise be left frozen.
             failed_targets = [target for target in self.active if target not in losses_by_target]
             self._restore_power(failed_targets)
         else:

@@ -77,7 +77,9 @@ def _validate_options(call: FaultCall, *, primary: bool, every: QuantityOption, 
     if off:
         if repeats or call.for_ is not None or call.random:
             raise UsageError("--off can only be combined with --host.")
-    elif primary and (repeats or call.host or call.random):
+        return
+
+    if primary and (repeats or call.host or call.random):
         raise UsageError("--primary cannot be combined with --host, --random or --every.")
 
 

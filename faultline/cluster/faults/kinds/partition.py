@@ -50,23 +50,24 @@ def partition(
     report = _start_report(call, parsed, fault_id=PARTITION.id(tag))
 
     with report.connect(call.inventory):
-        spec = parsed.spec
-        if spec.delay:
-            spec = delay.choose_backend(spec, report)
+        spec = delay.choose_backend(parsed.spec, report) if parsed.spec.delay else parsed.spec
         requests = _plan_requests(spec, tag, report)
-
         if call.dry_run:
             _show_dry_run(requests, report)
-        if call.dry_run or report.errors:
+            return report.result()
+        if report.errors:
             return report.result()
 
-        if not unmeasured:
+        should_measure = not unmeasured
+        if should_measure:
             _prepare_measurement(spec, requests, report)
+
         deadline = Deadline(call.seconds)
-        if not _apply_on_all_hosts(requests, report):
+        was_applied = _apply_on_all_hosts(requests, report)
+        if not was_applied:
             return report.result()
 
-        if not unmeasured:
+        if should_measure:
             _measure_effect(spec, report, deadline)
         _show_divergence_hint(spec, report)
 
@@ -189,14 +190,15 @@ def _apply_on_all_hosts(requests: dict[Host, StartFault], report: PartitionRepor
 def _prepare_measurement(
     spec: PartitionSpec, requests: dict[Host, StartFault], report: PartitionReport
 ) -> None:
-    """Take the steps that a measurement needs before the partition is applied."""
-    # Each host counts the packets that its rules affect, and must not include our probes.
+    """Add the number of probe packets to the requests, and warn about ports that are closed."""
+    # Each host counts the packets that its rules affect, and subtracts our probes from the total.
     for host, request in requests.items():
         fault = request.fault
         if isinstance(fault, Partition) and fault.rules:
-            fault.rules[0]["probes"] = _count_probe_packets(spec, host)
+            first_rule = fault.rules[0]
+            first_rule["probes"] = _count_probe_packets(spec, host)
 
-    will_probe = spec.blocks_all_packets or spec.delay
+    will_probe = spec.blocks_all_packets or spec.delay > 0
     if will_probe and spec.ports:
         blocked_links.warn_about_closed_ports(spec, report)
 

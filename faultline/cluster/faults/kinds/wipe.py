@@ -39,15 +39,15 @@ def wipe_redis(call: FaultCall, *, yes: bool, force: bool = False) -> Result[Wip
     with Injection(call, WIPE_REDIS, WipeResult(wiped=[], dry_run=call.dry_run)) as injection:
         wiped_hosts = set(hosts_of(injection.targets))
         names_every_host = bool(call.host) and wiped_hosts == set(call.inventory.hosts)
-        force = force or names_every_host
+        may_lose_results = force or names_every_host
 
         if call.dry_run:
-            _show_dry_run(injection, force=force)
+            _show_dry_run(injection, force=may_lose_results)
             return injection.result()
-        if not yes:  # ask before taking the lock, because the answer may take a while
-            _confirm(injection, force=force)
+        if not yes:  # ask before `guarding` takes its lock, because the answer may take a while
+            _confirm(injection, force=may_lose_results)
 
-        with guarding(injection.hosts, force=force, warn=injection.say) as guard:
+        with guarding(injection.hosts, force=may_lose_results, warn=injection.say) as guard:
             removal = _find_last_copies(injection, dry_run=False)
             guard.check(removal.risks, NOTHING_WIPED)
             killed_pids = injection.for_each(partial(_wipe, injection, removal), injection.targets)
@@ -85,8 +85,10 @@ def _show_dry_run(injection: WipeInjection, *, force: bool) -> None:
 
 
 def _confirm(injection: WipeInjection, *, force: bool) -> None:
-    """Ask the user to confirm the wipe, unless the guard is going to refuse it anyway."""
+    """Tell the user what the wipe will delete, and ask for confirmation."""
     risks = _find_last_copies(injection, dry_run=True).risks
+
+    # If the guard is going to refuse the wipe, let it raise now, before the user has to answer.
     with guarding(injection.hosts, force=force, warn=lambda _: None, dry_run=True) as guard:
         guard.check(risks, NOTHING_WIPED)
 
@@ -126,10 +128,14 @@ def _report_restarts(injection: WipeInjection, killed_pids: dict[Target, int]) -
 
 
 def _await_restart(injection: WipeInjection, target: Target) -> None:
-    """Wait for a wiped Redis to respond, and reload its functions."""
-    # In `wait` and `raft` mode, an empty server depends on the others, which may be down.
+    """Wait for a wiped Redis to respond, and reload its functions.
+
+    In `wait` and `raft` mode, an empty server depends on the surviving servers, which may be down.
+    A failure then only causes a message. In all other cases, it raises an error.
+    """
     mode = target.inventory.redis.replication
-    depends_on_others = mode in ("wait", "raft") and bool(_surviving_servers(injection.targets))
+    has_survivors = bool(_surviving_servers(injection.targets))
+    depends_on_others = has_survivors and mode in ("wait", "raft")
 
     admin = f"{target.folder}/env/bin/python -I -m {server_commands.admin(target.inventory)}"
     command = f"{admin} load --config {target.folder}/etc/wc.json --wait {READY_SECONDS}"
@@ -154,7 +160,8 @@ def _explain_recovery(targets: list[Target]) -> str:
         return f"The data will be restored from the primary ({format_list(survivors, 'or')})."
 
     other_replicas = [host.name for host in inventory.replicas if host not in wiped_hosts]
-    if other_replicas and set(wiped_hosts) <= set(inventory.replicas):
+    wipes_only_replicas = all(host in inventory.replicas for host in wiped_hosts)
+    if other_replicas and wipes_only_replicas:
         return (
             f"The data will be restored from {format_list(other_replicas)}.\n"
             "Any splits that have no other copy will be recounted.\n"

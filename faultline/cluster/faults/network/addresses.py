@@ -48,20 +48,26 @@ class Coverage:
         return list(dict.fromkeys(covered))
 
     def devices(self, host: Host, peers: Sequence[Host]) -> list[str]:
-        """Return the devices on `host` that need a queue to slow down its packets to `peers`."""
+        """Return the devices on `host` that need a queue to slow down its packets to `peers`.
+
+        The device with the inventory address is always included. Any other device that sends
+        packets is included too, unless it already has a queue.
+        """
         covered = []
         for name, device in self._devices(host).items():
-            has_inventory_address = host.address in device["addresses"]
-            if not has_inventory_address and not device["sends"]:
+            if host.address in device["addresses"]:
+                covered.append(name)
+                continue
+            if not device["sends"]:
                 continue
 
             has_queue = name in self.interfaces[host.name]["shaped"]
-            if has_inventory_address or not has_queue:
-                covered.append(name)
-            else:
+            if has_queue:
                 reason = f"{name} already has a tc queue. Remove the queue, or use --loss."
                 for peer in peers:
                     self._leave_open(host, peer, f"through {name}", reason)
+            else:
+                covered.append(name)
         return covered
 
     def ssh_ports(self, host: Host) -> set[int]:

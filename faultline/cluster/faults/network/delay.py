@@ -32,7 +32,7 @@ RoundTrips = dict[str, float | None]
 
 
 def choose_backend(spec: PartitionSpec, report: FaultReport[PartitionResult]) -> PartitionSpec:
-    """Choose how to delay packets: netem if it works on all sending hosts, otherwise NFQUEUE.
+    """Return `spec` if netem can apply its delay, or else a copy that uses NFQUEUE.
 
     If NFQUEUE is needed, report an error for each receiving host that does not support it.
     Unreachable hosts are reported later, when the partition is applied.
@@ -42,37 +42,51 @@ def choose_backend(spec: PartitionSpec, report: FaultReport[PartitionResult]) ->
             f"--jitter above {NETEM_MAX_JITTER_SECONDS:g} s needs NFQUEUE on this host. Use less"
             " jitter, or try `modprobe xt_NFQUEUE` as root."
         )
-    elif senders_without_netem := _hosts_lacking(NETEM, report.hosts, spec.senders):
+        return _switch_to_nfqueue(spec, report, message_if_unsupported=message)
+
+    if senders_without_netem := _hosts_lacking(NETEM, report.hosts, spec.senders):
         message = (
             f"--delay needs NFQUEUE on this host or netem on {format_list(senders_without_netem)}."
             f" {DELAY_REMEDY} --loss and --rate need neither."
         )
-    else:
-        return spec
+        return _switch_to_nfqueue(spec, report, message_if_unsupported=message)
 
+    return spec
+
+
+def _switch_to_nfqueue(
+    spec: PartitionSpec, report: FaultReport[PartitionResult], message_if_unsupported: str
+) -> PartitionSpec:
+    """Return a copy of `spec` that uses NFQUEUE, and report the receivers that lack NFQUEUE."""
     for host_name in _hosts_lacking(NFQUEUE, report.hosts, spec.receivers):
-        report.fail(host_name, NoEffectError(message))
+        report.fail(host_name, NoEffectError(message_if_unsupported))
     return replace(spec, by_nfqueue=True)
 
 
 def _hosts_lacking(feature_check: str, hosts: Hosts, host_names: set[str]) -> list[str]:
-    """Return the names of the hosts on which a shell command that tests the kernel fails.
+    """Return the names of the hosts that lack a kernel feature, leaving out unreachable hosts.
 
-    Unreachable hosts are left out.
+    `feature_check` is a shell command that fails if the feature is missing.
     """
+    names = sorted(host_names)
+    if not capabilities(hosts.inventory).is_local:
+        return _hosts_where_command_fails(feature_check, hosts, names)
 
-    def check_fails(host: Host) -> bool:
-        return hosts.connector(host).run(feature_check, check=False).exit_code != 0
+    # Local hosts share a kernel, so the first one can answer for all of them.
+    if _hosts_where_command_fails(feature_check, hosts, names[:1]):
+        return names
+    return []
 
-    def failing_among(names: list[str]) -> list[str]:
-        has_failed, _ = split_results(hosts.each(check_fails, map(hosts.inventory.host, names)))
-        return [name for name in names if has_failed.get(name)]
 
-    sorted_names = sorted(host_names)
-    if capabilities(hosts.inventory).is_local:
-        # Local hosts share a kernel, so the first one can answer for all of them.
-        return sorted_names if failing_among(sorted_names[:1]) else []
-    return failing_among(sorted_names)
+def _hosts_where_command_fails(command: str, hosts: Hosts, names: list[str]) -> list[str]:
+    """Run a shell command on the named hosts, and return those where it exits with an error."""
+
+    def run_command(host: Host) -> int:
+        return hosts.connector(host).run(command, check=False).exit_code
+
+    named_hosts = [hosts.inventory.host(name) for name in names]
+    exit_codes, _ = split_results(hosts.each(run_command, named_hosts))
+    return [name for name, exit_code in exit_codes.items() if exit_code != 0]
 
 
 def measure(spec: PartitionSpec, report: FaultReport[PartitionResult], deadline: Deadline) -> None:
@@ -147,8 +161,9 @@ def _check_round_trips(
     shortest_delay_ms = 1000 * (spec.delay - spec.jitter)
 
     for source, peer, port in product(rows, inventory.hosts, ports):
-        both_directions = {(source, peer.name), (peer.name, source)}
-        expected_ms = shortest_delay_ms * len(both_directions & spec.cuts)
+        # A round trip is delayed once for each of its directions that the partition affects.
+        delayed_directions = spec.cuts.intersection({(source, peer.name), (peer.name, source)})
+        expected_ms = shortest_delay_ms * len(delayed_directions)
 
         destination = reachability.column_name(inventory, peer.name, port)
         measured_ms = rows[source][destination]

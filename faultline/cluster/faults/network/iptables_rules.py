@@ -38,12 +38,12 @@ HIGHEST_PORT = 65535
 #: discovery (IPv6's equivalent of ARP) and multicast listener discovery. The last is matched by its
 #: destination, because nft 1.0.6 cannot load a ruleset that it saved with those types.
 ESSENTIAL_ICMPV6 = (
-    "--icmpv6-type 2",
-    "--icmpv6-type 133",
-    "--icmpv6-type 134",
-    "--icmpv6-type 135",
-    "--icmpv6-type 136",
-    "-d ff00::/8",
+    "-p ipv6-icmp --icmpv6-type 2",
+    "-p ipv6-icmp --icmpv6-type 133",
+    "-p ipv6-icmp --icmpv6-type 134",
+    "-p ipv6-icmp --icmpv6-type 135",
+    "-p ipv6-icmp --icmpv6-type 136",
+    "-p ipv6-icmp -d ff00::/8",
 )
 RESET = "-j REJECT --reject-with tcp-reset"
 IS_RESET = "-p tcp --tcp-flags RST RST"
@@ -60,7 +60,14 @@ RESET_EXEMPTIONS = (
     Match("INPUT", "-p ipv6-icmp --icmpv6-type destination-unreachable", ipv6=True),
 )
 #: The bit of the connection mark with which --links remembers the connections of other users.
-OTHER_USER_MARK = "0x2000"
+OTHER_USER_BIT = "0x2000"
+#: The actions that set and clear that bit, and the condition that tests it. Each takes VALUE/MASK.
+MARK_CONNECTION = f"-j CONNMARK --set-xmark {OTHER_USER_BIT}/{OTHER_USER_BIT}"
+UNMARK_CONNECTION = f"-j CONNMARK --set-xmark 0/{OTHER_USER_BIT}"
+IS_MARKED = f"-m connmark --mark {OTHER_USER_BIT}/{OTHER_USER_BIT}"
+IS_NOT_SYN = "--tcp-flags SYN NONE"
+#: The ranges of user IDs on a rootless host, which has only one user.
+SINGLE_USER_RANGES = ["0-0"]
 BYTES_PER_SECOND = {"kbit": 125, "mbit": 125_000, "gbit": 125_000_000}
 #: A rate limit may send this much time's worth of data at once, to catch up after a late timer.
 BURST_SECONDS = 0.01
@@ -117,8 +124,10 @@ class _HostPlanner:
     def finish(self) -> FaultPlan:
         """Return the plan for all the effects that have been added."""
         if self.blocked_peers and self.spec.blocks_all_packets:
-            # This is stored in a rule, because older hosts would reject another argument.
-            self.ruleset.rules[0]["blocks"] = [peer.address for peer in self.blocked_peers]
+            # Older hosts would reject a new argument to `Partition`, so the blocked addresses are
+            # sent as an extra key of the first rule.
+            first_rule = self.ruleset.rules[0]
+            first_rule["blocks"] = [peer.address for peer in self.blocked_peers]
 
         fault = Partition(
             cluster=self.inventory.cluster.name,
@@ -138,7 +147,7 @@ class _HostPlanner:
             return
 
         conditions = _port_conditions(self.ports)
-        for match in self._match_traffic("filter", "INPUT", self.senders, conditions):
+        for match in self._prepare_matches("filter", "INPUT", self.senders, conditions):
             self.ruleset.drop(match, self.spec.loss)
         self.blocked_peers = self.senders
 
@@ -151,7 +160,7 @@ class _HostPlanner:
             return
 
         conditions = _port_conditions(self.ports)
-        for match in self._match_traffic("mangle", "INPUT", self.senders, conditions):
+        for match in self._prepare_matches("mangle", "INPUT", self.senders, conditions):
             self.ruleset.apply("mangle", match, "-j NFQUEUE")
         self.hold = Hold(
             senders={peer.name: peer.address for peer in self.senders},
@@ -171,7 +180,7 @@ class _HostPlanner:
         # A dry run may not know the devices, so it shows a placeholder.
         devices = self.coverage.devices(self.host, self.receivers) or ["DEVICE"]
         conditions = _port_conditions(self.ports)
-        matches = self._match_traffic("mangle", "OUTPUT", self.receivers, conditions)
+        matches = self._prepare_matches("mangle", "OUTPUT", self.receivers, conditions)
 
         # Each device gets its own handle, so that a packet that passes through two devices, such as
         # a VLAN and its parent, is only slowed down once.
@@ -190,32 +199,27 @@ class _HostPlanner:
         """Reset TCP in both directions, even if a cut is one-way, and reject other protocols."""
         peers = self._hosts_named({peer.name for peer in self.senders + self.receivers})
         self.reset_addresses = self.coverage.addresses(self.host, peers)
-        for exemption in RESET_EXEMPTIONS:
-            # Skip an IP version that none of the peers uses.
-            if any(is_ipv6(address) == exemption.ipv6 for address in self.reset_addresses):
-                self.ruleset.exempt("filter", exemption)
+        for exemption in _reset_exemptions(self.reset_addresses):
+            self.ruleset.exempt("filter", exemption)
 
-        if self.ports:
-            tcp = _port_conditions(self.ports, ["tcp"])
-            other_protocols = _port_conditions(self.ports, ["udp"])
-        else:
-            tcp = ["-p tcp"]
-            other_protocols = ["! -p tcp"]
-
+        tcp = _port_conditions(self.ports, ["tcp"]) if self.ports else ["-p tcp"]
         for hook in ("INPUT", "OUTPUT"):
-            for match in self._match_traffic("filter", hook, peers, tcp):
+            for match in self._prepare_matches("filter", hook, peers, tcp):
                 self.ruleset.apply("filter", match, RESET)
-        for match in self._match_traffic("filter", "INPUT", self.senders, other_protocols):
+
+        other_protocols = _port_conditions(self.ports, ["udp"]) if self.ports else ["! -p tcp"]
+        for match in self._prepare_matches("filter", "INPUT", self.senders, other_protocols):
             self.ruleset.apply("filter", match, "-j REJECT")
 
         connections = _on_ports("connections", self.ports)
         self.descriptions.append(f"resetting {connections} with {_join_names(peers)}")
 
     def cut_redis_links(self) -> None:
-        """Drop or reset everything that is sent to Redis, unless another user is known to send it.
+        """Drop or reset the packets that this host's workers send to Redis.
 
-        Matching the workers' user is not enough. The kernel keeps sending a socket's queued data
-        after it is closed, and those packets have no owner.
+        The rules match all packets to Redis, and exempt those of other users. Matching the workers'
+        user would not be enough, because the kernel keeps sending a socket's queued data after it
+        is closed, and those packets have no owner.
         """
         redis_hosts = self._hosts_named(self.spec.redis_hosts_cut_from(self.host))
         port = self.inventory.redis.port
@@ -242,36 +246,35 @@ class _HostPlanner:
     def _exempt_other_users(self, match: Match) -> None:
         """Exempt the matching packets of everyone but the workers.
 
-        A closed socket's packets have no owner, so other users' connections are marked while they
-        are open, and marked connections are exempt too.
+        A closed socket's packets have no owner. To recognize them, the rules mark other users'
+        connections while they are open, and exempt the marked connections too.
         """
         uid_ranges = self.coverage.uid_ranges(self.host)
-        if uid_ranges == ["0-0"]:  # a rootless host has no other users
+        if uid_ranges == SINGLE_USER_RANGES:
             return
 
-        is_worker = f"--uid-owner {self.inventory.worker_user}"
-        mark = f"{OTHER_USER_MARK}/{OTHER_USER_MARK}"  # a value and its mask
-        set_mark = f"-j CONNMARK --set-xmark {mark}"
-        clear_mark = f"-j CONNMARK --set-xmark 0/{OTHER_USER_MARK}"
-
         # A worker may reuse the port of an earlier connection, and so inherit its mark.
-        self.ruleset.add("filter", match.narrowed(f"-m owner {is_worker}"), clear_mark)
+        is_worker = f"-m owner --uid-owner {self.inventory.worker_user}"
+        self.ruleset.add("filter", match.narrowed(is_worker), UNMARK_CONNECTION)
 
+        is_not_worker = f"-m owner ! --uid-owner {self.inventory.worker_user}"
         for uid_range in uid_ranges:
-            # The negation alone would also match the packets that have no owner.
-            other_users = match.narrowed(f"-m owner --uid-owner {uid_range} -m owner ! {is_worker}")
-            # SYNs do not set the mark: with --reset, root sends them on the workers' connections.
-            self.ruleset.add("filter", other_users, f"--tcp-flags SYN NONE {set_mark}")
+            # On its own, `is_not_worker` would also match the packets that have no owner.
+            has_owner = f"-m owner --uid-owner {uid_range}"
+            other_users = match.narrowed(f"{has_owner} {is_not_worker}")
+
+            # With --reset, root sends SYNs on the workers' connections, which must stay unmarked.
+            self.ruleset.add("filter", other_users, f"{IS_NOT_SYN} {MARK_CONNECTION}")
             self.ruleset.exempt("filter", other_users)
 
-        self.ruleset.exempt("filter", match.narrowed(f"-m connmark --mark {mark}"))
+        self.ruleset.exempt("filter", match.narrowed(IS_MARKED))
 
-    def _match_traffic(
+    def _prepare_matches(
         self, table: str, hook: str, peers: list[Host], conditions: list[str]
     ) -> list[Match]:
-        """Return a match for each combination of a peer's address and one of the `conditions`.
+        """Exempt the essential traffic with `peers`, and return the matches for a fault's rules.
 
-        This first adds the rules that exempt what must always pass: SSH and essential ICMPv6.
+        There is one match for each combination of a peer's address and one of the `conditions`.
         """
         ssh_conditions = self._ssh_conditions(hook, peers)
         address_option = "-s" if hook == "INPUT" else "-d"
@@ -279,11 +282,9 @@ class _HostPlanner:
         matches = []
         for address in self.coverage.addresses(self.host, peers):
             ipv6 = is_ipv6(address)
-            for condition in ssh_conditions:
+            essential_conditions = [*ssh_conditions, *ESSENTIAL_ICMPV6] if ipv6 else ssh_conditions
+            for condition in essential_conditions:
                 self.ruleset.exempt(table, Match(hook, condition, ipv6))
-            if ipv6:
-                for condition in ESSENTIAL_ICMPV6:
-                    self.ruleset.exempt(table, Match(hook, f"-p ipv6-icmp {condition}", ipv6))
 
             peer_traffic = Match(hook, f"{address_option} {address}", ipv6)
             matches += [peer_traffic.narrowed(condition) for condition in conditions]
@@ -309,6 +310,15 @@ class _HostPlanner:
     def _hosts_named(self, names: Container[str]) -> list[Host]:
         """Return the hosts with these names in inventory order, which fixes the rules' order."""
         return [host for host in self.inventory.hosts if host.name in names]
+
+
+def _reset_exemptions(addresses: Sequence[str]) -> list[Match]:
+    """Return the packets that --reset lets through, for the IP versions that `addresses` use."""
+    return [
+        exemption
+        for exemption in RESET_EXEMPTIONS
+        if any(is_ipv6(address) == exemption.ipv6 for address in addresses)
+    ]
 
 
 def _queue_handle(tag: str, device_number: int) -> str:
@@ -337,17 +347,21 @@ def _bytes_per_second(rate: str) -> int:
 def _port_conditions(ports: Sequence[int], protocols: Sequence[str] = ("tcp", "udp")) -> list[str]:
     """Return iptables match conditions for traffic to or from a sorted list of ports.
 
-    The conditions never overlap, because a packet that matched twice would be more likely to be
-    dropped.
+    No packet meets more than one of the conditions. Otherwise, --loss would get two chances to drop
+    it.
     """
     if not ports:
         return [""]  # a single condition that matches everything
 
-    conditions = [f"--dport {port}" for port in ports]
-    other_ports = _ranges_excluding(ports)
-    for port in ports:
-        conditions += [f"--sport {port} --dport {port_range}" for port_range in other_ports]
+    to_ports = [f"--dport {port}" for port in ports]
 
+    # A packet that also goes to one of the ports is already covered by `to_ports`.
+    other_ports = _ranges_excluding(ports)
+    from_ports = []
+    for port in ports:
+        from_ports += [f"--sport {port} --dport {port_range}" for port_range in other_ports]
+
+    conditions = to_ports + from_ports
     return [f"-p {protocol} {condition}" for protocol in protocols for condition in conditions]
 
 

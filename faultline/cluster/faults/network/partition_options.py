@@ -75,11 +75,12 @@ def refusal(inventory: Inventory) -> str:
     if len(inventory.hosts) > 1:
         return ""
 
-    reason = "A cluster with only one host cannot be partitioned."
-    if inventory.cluster.counting:
-        name = inventory.hosts[0].name
-        reason += f" Use --links {name}:{name} to disconnect its workers from its Redis."
-    return reason
+    problem = "A cluster with only one host cannot be partitioned."
+    if not inventory.cluster.counting:
+        return problem
+
+    name = inventory.hosts[0].name
+    return f"{problem} Use --links {name}:{name} to disconnect its workers from its Redis."
 
 
 def parse_partition(inventory: Inventory, options: PartitionOptions) -> ParsedPartition:
@@ -109,12 +110,15 @@ def _require_support(inventory: Inventory, options: PartitionOptions) -> None:
     """Raise UsageError if the cluster cannot apply this type of partition."""
     has_packet_options = options.reset or options.degrades or options.port is not None
     only_links = bool(options.links)
-    reason = stalls.refusal(inventory, packet_options=has_packet_options, only_links=only_links)
-    if reason:
-        raise UsageError(reason)
+    firewall_problem = stalls.refusal(
+        inventory, packet_options=has_packet_options, only_links=only_links
+    )
+    if firewall_problem:
+        raise UsageError(firewall_problem)
 
-    # --links works even if the cluster has only one host.
-    if not only_links and (reason := refusal(inventory)):
+    if only_links:  # --links works even if the cluster has only one host
+        return
+    if reason := refusal(inventory):
         raise UsageError(reason)
 
 
@@ -144,25 +148,33 @@ def _parse_named_hosts(inventory: Inventory, options: PartitionOptions) -> Parse
 
     separator = "|" if options.groups else ","
     items = listed(value, separator)
+    if options.between:
+        items = _join_bare_pair(items)
+    arguments = f"{option} '{separator.join(items)}'"
 
-    cuts: Cuts = frozenset()
-    links: Cuts = frozenset()
     if options.links:
         links = _parse_pairs(option, items, host_names)
         _validate_links(inventory, links)
-    elif options.between:
-        items = _join_bare_pair(items)
-        cuts = topology.both_ways(_parse_cuts(option, items, host_names))
-    elif options.one_way:
-        cuts = _parse_cuts(option, items, host_names)
-    elif options.groups:
-        cuts = _parse_groups(items, host_names)
+        spec = _build_spec(options, links=links)
     else:
-        _require_known_hosts(option, items, host_names)
-        cuts = topology.isolate(host_names, items)
+        cuts = _selected_cuts(options, option, items, host_names)
+        spec = _build_spec(options, cuts=cuts)
+    return ParsedPartition(spec, arguments)
 
-    spec = _build_spec(options, cuts=cuts, links=links)
-    return ParsedPartition(spec, f"{option} '{separator.join(items)}'")
+
+def _selected_cuts(
+    options: PartitionOptions, option_name: str, items: list[str], host_names: list[str]
+) -> Cuts:
+    """Return the cuts that the items of --between, --one-way, --groups or --isolate select."""
+    if options.between:
+        return topology.both_ways(_parse_cuts(option_name, items, host_names))
+    if options.one_way:
+        return _parse_cuts(option_name, items, host_names)
+    if options.groups:
+        return _parse_groups(items, host_names)
+
+    _require_known_hosts(option_name, items, host_names)
+    return topology.isolate(host_names, items)
 
 
 def _require_known_hosts(option: str, names: list[str], host_names: list[str]) -> None:
@@ -245,7 +257,9 @@ def _validate_links(inventory: Inventory, links: Cuts) -> None:
             )
 
 
-def _build_spec(options: PartitionOptions, cuts: Cuts, links: Cuts = frozenset()) -> PartitionSpec:
+def _build_spec(
+    options: PartitionOptions, cuts: Cuts = frozenset(), links: Cuts = frozenset()
+) -> PartitionSpec:
     """Combine the selected cuts or links with the options that say how to affect them."""
     _validate_effect_options(options, has_links=bool(links))
     return PartitionSpec(

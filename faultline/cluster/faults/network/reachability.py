@@ -11,8 +11,8 @@ the links that such a fault covers.
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Container, Iterable, Mapping, Sequence
+from typing import NamedTuple, TypeVar
 
 from faultline_common.waiting import Deadline
 from provision.agent.faults.engine import ActiveFault, ListFaults
@@ -21,6 +21,8 @@ from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts, split_results
 from provision.host.layout import cuts_folder
 from provision.inventory.schema import Host, Inventory
+
+T = TypeVar("T")
 
 #: Long enough for the kernel to retransmit a lost SYN, which it does after 1 s.
 ANSWER_SECONDS = 1.5
@@ -125,7 +127,12 @@ def _default_ports(inventory: Inventory, host: Host) -> list[int]:
     for program in inventory.programs_of(host):
         if port_check := PORT_CHECK.match(program.on(host.name).ready):
             ports.append(int(port_check["port"]))
-    return list(dict.fromkeys(ports))
+    return _without_duplicates(ports)
+
+
+def _without_duplicates(items: Iterable[T]) -> list[T]:
+    """Return the first occurrence of each item, in the original order."""
+    return list(dict.fromkeys(items))
 
 
 def column_name(inventory: Inventory, host_name: str, port: int) -> str:
@@ -142,6 +149,8 @@ def row_from_probe(
     """Convert a host's probe results and active faults into a row of the reachability matrix.
 
     `answers` maps each ADDRESS:PORT to the name of an error, or to "" if the connection succeeded.
+    If the probe was for specific `ports`, each port has its own column. Otherwise, each peer has a
+    single column, and an answer on any of its ports is enough.
     """
     hosts_by_address = {host.address: host for host in inventory.hosts}
     row: Row = {}
@@ -149,15 +158,15 @@ def row_from_probe(
         address, _, port = endpoint.rpartition(":")
         peer = hosts_by_address[address]
 
-        # A peer's default ports share one column, and an answer on any of them is enough.
         column = column_name(inventory, peer.name, int(port)) if ports else peer.name
-        if row.get(column) == REACHABLE:
+        if row.get(column) == REACHABLE:  # the peer has already answered on another port
             continue
 
         if error_name == "ECONNREFUSED" and is_reset(endpoint, faults):
             row[column] = RESET
         else:
-            expects_redis = column == peer.name and peer in inventory.redis_hosts
+            is_redis_column = column == column_name(inventory, peer.name, inventory.redis.port)
+            expects_redis = is_redis_column and peer in inventory.redis_hosts
             row[column] = _outcome(error_name, expects_redis=expects_redis)
     return row
 
@@ -186,19 +195,25 @@ def has_unexplained_silence(
 ) -> bool:
     """Return True if a host's probe got no answer on a link that no partition blocks.
 
-    Such a link may only be slow, or have lost a packet. `faults` has each host's active faults.
+    Such a link may just be slow, or have lost a packet. `faults` has each host's active faults.
     """
-    if not capabilities(inventory).has_firewall:  # nothing but a partition can silence these hosts
+    # On hosts without a firewall, a simulated partition is the only possible cause of silence.
+    if not capabilities(inventory).has_firewall:
         return False
 
-    def blocks(host: Host, peer: Host) -> bool:
-        return any(
-            peer.address in fault.get("blocks", ()) and _covers_port(fault, inventory.redis.port)
-            for fault in faults.get(host.name, ())
-        )
-
+    port = inventory.redis.port
     silent_peers = [peer for peer in inventory.hosts if row.get(peer.name) == NO_ANSWER]
-    return any(not blocks(source, peer) and not blocks(peer, source) for peer in silent_peers)
+    for peer in silent_peers:
+        source_blocks_peer = _blocks(faults.get(source.name, ()), peer.address, port)
+        is_blocked = source_blocks_peer or _blocks(faults.get(peer.name, ()), source.address, port)
+        if not is_blocked:
+            return True
+    return False
+
+
+def _blocks(faults: Sequence[ActiveFault], address: str, port: int) -> bool:
+    """Return True if one of a host's faults blocks its connections with `address` on `port`."""
+    return any(address in fault.get("blocks", ()) and _covers_port(fault, port) for fault in faults)
 
 
 def _covers_port(fault: ActiveFault, port: int) -> bool:
@@ -234,15 +249,21 @@ def table_lines(cells: dict[str, dict[str, str]]) -> list[str]:
     if not cells:
         return []
 
-    destinations = list(dict.fromkeys(name for row in cells.values() for name in row))
-    # Every host is a destination, so this also finds the hosts that have no row.
+    destinations = _without_duplicates(name for row in cells.values() for name in row)
+
+    # The hosts that did not respond are missing from `cells`, but they do appear as destinations.
     destination_hosts = [destination.partition(":")[0] for destination in destinations]
-    sources = dict.fromkeys([*destination_hosts, *cells])
+    sources = _without_duplicates([*destination_hosts, *cells])
 
     table = [["from", *destinations]]
     for source in sources:
         row = cells.get(source, {})
-        table.append([source, *(row.get(destination, "?") for destination in destinations)])
+        texts = [row.get(destination, "?") for destination in destinations]
+        table.append([source, *texts])
+    return _align_columns(table)
 
+
+def _align_columns(table: list[list[str]]) -> list[str]:
+    """Return a line for each row of a table, with all cells padded to the same width."""
     width = max(len(cell) for line in table for cell in line)
     return ["  ".join(cell.ljust(width) for cell in line).rstrip() for line in table]

@@ -18,7 +18,7 @@ NOTE = "These hosts have no firewall, so only faultline's own Redis clients are 
 
 
 def refusal(inventory: Inventory, *, packet_options: bool = False, only_links: bool = False) -> str:
-    """Return an error message if the partition needs a firewall and the hosts have none.
+    """Return an error message if the partition needs a firewall that the hosts lack, or else "".
 
     Set `packet_options` if the command uses --reset, --loss, --rate, --delay or --port. Set
     `only_links` if it uses --links.
@@ -26,17 +26,18 @@ def refusal(inventory: Inventory, *, packet_options: bool = False, only_links: b
     if capabilities(inventory).has_firewall:
         return ""
 
-    mode = inventory.redis.replication
+    reason = f"because these hosts are plain processes with no firewall. {REMEDY}"
     if packet_options:
-        action = "apply --reset, --loss, --rate, --delay or --port"
-    elif inventory.programs and not only_links:
+        return f"Cannot apply --reset, --loss, --rate, --delay or --port, {reason}"
+
+    if inventory.programs and not only_links:
         program_names = ", ".join(program.name for program in inventory.programs)
-        action = f"partition your programs ({program_names})"
-    elif mode in ("wait", "raft"):
-        action = f'partition Redis servers with replication = "{mode}"'
-    else:
-        return ""
-    return f"Cannot {action}, because these hosts are plain processes with no firewall. {REMEDY}"
+        return f"Cannot partition your programs ({program_names}), {reason}"
+
+    mode = inventory.redis.replication
+    if mode in ("wait", "raft"):
+        return f'Cannot partition Redis servers with replication = "{mode}", {reason}'
+    return ""
 
 
 def plan(inventory: Inventory, host: Host, spec: PartitionSpec, fault_id: str) -> FaultPlan:

@@ -56,21 +56,24 @@ def ring(hosts: Sequence[str]) -> Cuts:
     At least three hosts are needed. With exactly three, the second host is a bridge between the
     other two.
     """
-    # A host needs this many peers for a majority. Half of them are on each side of it.
-    peers_needed = len(hosts) // 2
-    neighbors_per_side = peers_needed // 2
+    host_count = len(hosts)
+    peers_for_majority = host_count // 2
+    neighbors_per_side = peers_for_majority // 2
+    needs_one_more_peer = 2 * neighbors_per_side < peers_for_majority
 
-    def link(position: int, distance: int) -> tuple[str, str]:
-        return hosts[position], hosts[(position + distance) % len(hosts)]
+    kept_links = []
+    for position, host in enumerate(hosts):
+        for distance in range(1, neighbors_per_side + 1):
+            neighbor = hosts[(position + distance) % host_count]
+            kept_links.append((host, neighbor))
 
-    kept_links = [
-        link(position, distance)
-        for position in range(len(hosts))
-        for distance in range(1, neighbors_per_side + 1)
-    ]
-    if peers_needed % 2 == 1:
-        halfway_around = len(hosts) // 2
-        kept_links += [link(position, halfway_around) for position in range(halfway_around + 1)]
+    if needs_one_more_peer:
+        # A link serves both of its ends, so going halfway around the ring covers every host.
+        halfway = host_count // 2
+        for position in range(halfway + 1):
+            opposite = hosts[(position + halfway) % host_count]
+            kept_links.append((hosts[position], opposite))
+
     return groups(hosts, kept_links)
 
 
