@@ -168,20 +168,22 @@ class Command:
         context = Commands(inventory, listener)
         run_body = partial(self.body, context, **options, **self.preset)
 
-        if not self.applies_to_solution(inventory):
-            result = run_body()
-        elif Command.run_on_solution:
-            result = Command.run_on_solution(
-                self.name, context._open(), options, listener, run_body
-            )
+        if self.applies_to_solution(inventory):
+            run_on_solution = self._require_solution_runner()
+            result = run_on_solution(self.name, context._open(), options, listener, run_body)
         else:
+            result = run_body()
+
+        result_copies.save(self.name, result.answer)
+        return result
+
+    def _require_solution_runner(self) -> SolutionRunner:
+        if Command.run_on_solution is None:
             raise CommandError(
                 f"{self.name} cannot run on a solution, because the course is not loaded. Import"
                 " faultline.all_commands first."
             )
-
-        result_copies.save(self.name, result.answer)
-        return result
+        return Command.run_on_solution
 
     def reply(self, inventory: str | None, options: Options) -> Reply:
         """Run the command in this process and return its result or error as a `Reply`.
@@ -206,7 +208,8 @@ def _unpack_group(group_parameter: Parameter) -> list[Parameter]:
 
     parameters = []
     for name, annotation in get_type_hints(group, include_extras=True).items():
-        default = False if annotation.__origin__ is bool else None
+        value_type = annotation.__origin__  # the T in Annotated[T, ...]
+        default = False if value_type is bool else None
         parameters.append(
             Parameter(name, Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
         )

@@ -41,8 +41,11 @@ def command(
     @wraps(body)
     def method(self: Group, /, *args: P.args, **kwargs: P.kwargs) -> Data:
         __tracebackhide__ = True  # pytest then shows the caller's line
-        inspect.signature(body).bind_partial(self, *args)  # rejects extra positional arguments
 
+        # Raise TypeError if there are too many positional arguments, as a normal call would.
+        inspect.signature(body).bind_partial(self, *args)
+
+        # Commands only take options by name.
         positional_options = dict(zip(declaration.parameters, args, strict=False))
         return cast(Data, self._call(declaration, positional_options | kwargs))
 

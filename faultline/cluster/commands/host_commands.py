@@ -274,16 +274,15 @@ class HostCommands(Commands):
             hosts = named_hosts(inventory, "--host", host)
             return logs.of_tasks(inventory, hosts, job, line_count, self._listener)
 
-        if process is None:
-            process = _only_program(inventory)
+        program = _only_program(inventory) if process is None else process
         if host is None:
-            hosts = logs.hosts_of(inventory, process)
+            hosts = logs.hosts_of(inventory, program)
         else:
             hosts = named_hosts(inventory, "--host", host)
 
         if follow:
-            return logs.follow(inventory, hosts, process, line_count, self._listener)
-        return logs.of_program(inventory, hosts, process, line_count, self._listener)
+            return logs.follow(inventory, hosts, program, line_count, self._listener)
+        return logs.of_program(inventory, hosts, program, line_count, self._listener)
 
     @for_solutions
     @command

@@ -142,10 +142,15 @@ class InjectedFault(dict[Key, Any]):
         vanished = answer.get("vanished", ())
         self._vanish_reasons = {_PartId.of(part): part["reason"] for part in vanished}
 
-        # If the caller ends the fault inside its block, the block must still exit without an error.
-        healed = {_PartId.of(part) for part in answer["healed"]}
-        self._ended_by_caller += [part for part in self._parts if _PartId.of(part) in healed]
-        return [part for part in self._parts if _PartId.of(part) not in healed]
+        healed_ids = {_PartId.of(part) for part in answer["healed"]}
+        already_ended = []
+        for part in self._parts:
+            if _PartId.of(part) in healed_ids:
+                # `__exit__` calls this method again, and must not report this part as ended early.
+                self._ended_by_caller.append(part)
+            else:
+                already_ended.append(part)
+        return already_ended
 
     def _heal(self) -> ResultData:
         """Run `heal` for this fault alone, and return the command's data."""
@@ -155,10 +160,10 @@ class InjectedFault(dict[Key, Any]):
         except Error as error:
             # `heal` also fails if links are down for other reasons, such as the partition of an
             # outer block. That is not a problem, as long as this fault has been healed.
-            answer = error.answer
-            is_healed = "healed" in answer and "not_healed" not in answer
-            if error.exit_code != FAILED or not is_healed:
-                raise
+            healed_every_part = "healed" in error.answer and "not_healed" not in error.answer
+            if error.exit_code == FAILED and healed_every_part:
+                return error.answer
+            raise
         return answer
 
 
@@ -248,6 +253,7 @@ def lasting_command(
     def inject(self: Group, /, *args: P.args, **options: P.kwargs) -> InjectedFault:
         held_slots = _held_slots()
         if held_slots and not options.get("dry_run"):
+            # Find out which targets the fault would hit, before injecting anything.
             plan = run_command(self, *args, **{**options, "dry_run": True})
             _refuse_to_replace(held_slots, self, plan.get("faults", ()))
             if "seed" in plan:
@@ -258,7 +264,7 @@ def lasting_command(
             answer = run_command(self, *args, **options)
         except Error as error:
             partial_fault = InjectedFault(self, error.answer, began)
-            partial_fault.end()
+            partial_fault.end()  # roll back the targets where the injection succeeded
             raise
         return InjectedFault(self, answer, began)
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Unpack
+from typing import TYPE_CHECKING, Annotated, NamedTuple, Unpack
 
 from faultline.cluster.commands.command import Commands, Options
 from faultline.cluster.commands.decorators import command, for_solutions, own_process
@@ -148,49 +148,15 @@ class JobCommands(Commands):
             raise UsageError("--force requires --update or --replace.")
 
         engine_only = {"output": output, "address": address, "reduces": reduces, "folder": folder}
-        if ENGINE.optional("--engine", engine, default="cluster") != "cluster":
+        engine_name = ENGINE.optional("--engine", engine, default="cluster")
+        if engine_name != "cluster":
             cluster_only = {"name": name, "update": update, "replace": replace, "no_wait": no_wait}
             all_options = {"engine": engine, **engine_only, **cluster_only, **options}
             return _count_on_engine(self, input, top, all_options)
+
         _refuse_engine_options(engine_only)
-
-        from faultline.cluster.jobs import revise_job, start_job
-        from faultline.cluster.jobs.job_request import job_request
-
-        inventory = self._open()
-        listener = self._listener
-        wait = not no_wait
-        word_limit = _word_limit(inventory, top)
-        patterns = listed(input, separator=None)
-        _warn_of_unused(self, inventory, top=top, no_wait=no_wait, repair=options.get("repair"))
-
-        # A Python caller's glob may have matched nothing, which must not start the sample job.
-        if input == [] and not name:
-            raise UsageError("`input` is an empty list. Specify the files to count.")
-
-        refers_to_job = name is not None or replace or update
-        if not patterns and not refers_to_job:
-            if inventory.job.input:
-                patterns = _input_from_inventory(inventory, listener)
-            elif NOT_FOR_SAMPLE.isdisjoint(options):
-                return _start_sample(self, inventory, options, top=top, wait=wait)
-
-        request = job_request(inventory, patterns, name=name, update=update, **options)
-        if replace:
-            _check_replacement(name, patterns, update=update)
-
-        if update:
-            change = partial(revise_job.update, request=request, warn=listener.warn, force=force)
-            return start_job.revise(inventory, change, listener, top=word_limit, wait=wait)
-        return start_job.start_job(
-            inventory,
-            request,
-            listener,
-            top=word_limit,
-            wait=wait,
-            from_scratch=replace,
-            force=force,
-        )
+        job = _JobChoice(input=input, name=name, update=update, replace=replace, force=force)
+        return _count_on_cluster(self, job, options, top=top, wait=not no_wait)
 
     @for_solutions
     @command
@@ -216,22 +182,21 @@ class JobCommands(Commands):
         inventory = self._open()
         word_limit = _word_limit(inventory, top)
         request = stream_request(inventory, listed(input, separator=None), name, options)
+        repair = options.get("repair")
 
-        finds_highest_rate = options.get("rate") == "max"
-        returns_early = no_wait and not finds_highest_rate
-        _warn_of_unused(
-            self, inventory, top=top, no_wait=returns_early, repair=options.get("repair")
-        )
-
-        if finds_highest_rate:
+        if options.get("rate") == "max":
+            # Measuring the rate always waits for the result, even with --no-wait.
+            _warn_of_unused(self, inventory, top=top, no_wait=False, repair=repair)
             self._warn_ignored(
                 "with --rate max, which runs temporary streams and reports only their rate",
                 name=name,
-                top=top if word_limit else None,
+                top=top if word_limit else None,  # --top 0 asks for no words anyway
                 no_wait=no_wait,
                 window=options.get("window"),
             )
             return run_stream.highest_rate(inventory, request, self._listener)
+
+        _warn_of_unused(self, inventory, top=top, no_wait=no_wait, repair=repair)
         return run_stream.stream(
             inventory, request, self._listener, top=word_limit, wait=not no_wait
         )
@@ -383,7 +348,8 @@ class JobCommands(Commands):
 
         inventory = self._open()
         selectors = [value for value in (job, older_than, all_but) if value is not None]
-        if len(selectors) != 1 or job == "":
+        has_empty_name = job == ""
+        if len(selectors) != 1 or has_empty_name:
             raise UsageError(
                 "Specify the jobs to delete with exactly one of --job, --older-than or --all-but."
             )
@@ -426,6 +392,67 @@ def _warn_of_unused(
 
     if repair == "manual" and len(inventory.replicas) == 1:
         context._warn_ignored("because this cluster has no replicas to reconcile", repair=repair)
+
+
+class _JobChoice(NamedTuple):
+    """The options of `start-job` that say which job to start, attach to, update or replace."""
+
+    input: Globs
+    name: Text
+    update: bool
+    replace: bool
+    force: bool
+
+
+def _count_on_cluster(
+    context: Commands, job: _JobChoice, options: JobOptions, *, top: Number, wait: bool
+) -> "Result[JobResult]":
+    """Run `start-job` on the cluster's hosts."""
+    from faultline.cluster.jobs import revise_job
+    from faultline.cluster.jobs.job_request import job_request
+    from faultline.cluster.jobs.start_job import revise, start_job
+
+    inventory = context._open()
+    listener = context._listener
+    word_limit = _word_limit(inventory, top)
+    patterns = listed(job.input, separator=None)
+    _warn_of_unused(context, inventory, top=top, no_wait=not wait, repair=options.get("repair"))
+
+    if _needs_default_input(job, patterns):
+        if inventory.job.input:
+            patterns = _input_from_inventory(inventory, listener)
+        elif NOT_FOR_SAMPLE.isdisjoint(options):
+            return _start_sample(context, inventory, options, top=top, wait=wait)
+
+    request = job_request(inventory, patterns, name=job.name, update=job.update, **options)
+    if job.replace:
+        _check_replacement(job.name, patterns, update=job.update)
+
+    if job.update:
+        change = partial(revise_job.update, request=request, warn=listener.warn, force=job.force)
+        return revise(inventory, change, listener, top=word_limit, wait=wait)
+    return start_job(
+        inventory,
+        request,
+        listener,
+        top=word_limit,
+        wait=wait,
+        from_scratch=job.replace,
+        force=job.force,
+    )
+
+
+def _needs_default_input(job: _JobChoice, patterns: list[str]) -> bool:
+    """Return True if the user has specified neither files to count nor an existing job.
+
+    Raises UsageError for an empty list of files without a job name. A Python caller's glob may have
+    matched nothing, which must not start the sample job.
+    """
+    if job.input == [] and not job.name:
+        raise UsageError("`input` is an empty list. Specify the files to count.")
+
+    refers_to_job = job.name is not None or job.replace or job.update
+    return not patterns and not refers_to_job
 
 
 def _count_on_engine(
@@ -476,7 +503,8 @@ def _start_sample(
     result = start_sample(inventory, request, context._listener, top=word_limit, wait=wait)
 
     expects_words = wait and word_limit > 0
-    if expects_words and result.answer.get("sample"):
+    was_just_started = result.answer.get("sample", False)
+    if expects_words and was_just_started:
         context._warn_ignored("because the sample job runs in the background", top=top)
     return result
 

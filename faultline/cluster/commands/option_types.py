@@ -120,14 +120,20 @@ def normalize(parameter: Parameter, value: object) -> bool | str | float | list[
 def _normalize_collection(
     parameter: Parameter, collection: Iterable[object]
 ) -> str | float | list[str]:
-    """Return a list of strings if the option takes several values, or else the only value."""
+    """Normalize a collection that was passed as an option's value.
+
+    Return a list of strings if the option takes several values. For any other option, the
+    collection must have exactly one item, which is returned.
+    """
     values = [_normalize_single(parameter, value) for value in collection]
     if not values and not is_repeatable(parameter):
         raise UsageError(f"{parameter.name} is an empty list. Specify at least one value.")
 
     if kind_of(parameter).several:
         texts = [str(value) for value in values]
-        return sorted(texts) if isinstance(collection, Set) else texts
+        if isinstance(collection, Set):
+            texts.sort()  # a set's own order would differ from run to run
+        return texts
 
     if len(values) > 1:
         raise UsageError(f"{parameter.name} takes one value, got {len(values)}.")
@@ -143,12 +149,18 @@ def _normalize_single(parameter: Parameter, value: object) -> str | float:
         return value
     if _is_collection(value) and kind.separator:
         return kind.separator.join(str(part) for part in value)
+    return _as_text(parameter, value)
 
+
+def _as_text(parameter: Parameter, value: object) -> str:
+    """Convert a value to a string. Raises UsageError if that would give nonsense, like "None"."""
     if _is_collection(value) or isinstance(value, bool | timedelta | None):
         raise UsageError(f"{value!r} is not a valid value for {parameter.name}.")
 
     text = os.fsdecode(value) if isinstance(value, bytes | os.PathLike) else str(value)
-    return os.path.expanduser(text) if kind.name == "PATH" else text
+    if kind_of(parameter).name == "PATH":
+        return os.path.expanduser(text)
+    return text
 
 
 def _is_collection(value: object) -> TypeGuard[Iterable[object]]:

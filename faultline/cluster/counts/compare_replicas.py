@@ -49,33 +49,45 @@ class ReplicaComparison:
 
     def run(self) -> dict[str, ComparisonReply | HostError]:
         """Return the comparison or the error for each replica, by host name."""
-        first, *unconfirmed = self._replicas
+        first = self._replicas[0]
 
         def compare_first_and_digest_others(host: Host) -> ComparisonReply | str:
-            return self._compare(host) if host == first else self._digest(host, as_stored=True)
+            if host == first:
+                return self._compare(host)
+            return self._digest(host, as_stored=True)
 
         replies = self._cluster.on_all(compare_first_and_digest_others, self._replicas)
         first_result = cast(ComparisonReply | HostError, replies[first.name])
+        unconfirmed = self._unconfirmed_replicas(first_result, stored_digests=replies)
+        individual_results = self._cluster.on_all(self._compare, unconfirmed)
+
+        # Every other replica is identical to the first, so it shares that result.
+        return {name: individual_results.get(name, first_result) for name in replies}
+
+    def _unconfirmed_replicas(
+        self, first_result: ComparisonReply | HostError, stored_digests: Mapping[str, object]
+    ) -> list[Host]:
+        """Return the replicas after the first that still have to be compared word by word."""
+        first, *others = self._replicas
+        if not others:
+            return []
 
         # A comparison only includes a digest if the replica is correct.
-        if unconfirmed and not isinstance(first_result, HostError) and "digest" in first_result:
-            unconfirmed = self._with_different_bytes(unconfirmed, replies, correct_replica=first)
-            unconfirmed = self._with_different_counts(unconfirmed, first_result["digest"])
+        if isinstance(first_result, HostError) or "digest" not in first_result:
+            return others
 
-        # The confirmed replicas are identical to the first, so they share its result.
-        results = dict.fromkeys(replies, first_result)
-        results.update(self._cluster.on_all(self._compare, unconfirmed))
-        return results
+        stored_differently = self._with_different_bytes(others, stored_digests, first)
+        return self._with_different_counts(stored_differently, first_result["digest"])
 
     def _with_different_bytes(
         self, hosts: list[Host], stored_digests: Mapping[str, object], correct_replica: Host
     ) -> list[Host]:
-        """Return the hosts that are not known to store the same bytes as a correct replica."""
-        # This digest is read after the comparison. An earlier one could describe a fault that was
-        # repaired before the comparison saw it.
+        """Return the hosts whose raw data may differ from that of ``correct_replica``."""
+        # Ask for this digest only now that the replica has been found correct. An earlier digest
+        # could be that of damaged data, which was repaired before the comparison read it.
         try:
             correct_digest = self._digest(correct_replica, as_stored=True)
-        except HostError:  # an outdated host can only add up its counts
+        except HostError:  # for example, an outdated host has no digest of its raw data
             return hosts
 
         return [host for host in hosts if stored_digests[host.name] != correct_digest]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from faultline.cluster.counts.export_formats import BY_EXTENSION, CSV, SPREADSHEET_ROWS, TSV, Format
@@ -113,9 +113,9 @@ def _require_word_count(cluster: JobHosts, hosts: Sequence[Host], job: str) -> N
 def _open_rows(
     cluster: JobHosts, host: Host, request: StreamTop, file_format: Format, cleanup: ExitStack
 ) -> WordStream[bytes]:
-    """Start receiving a host's words as formatted rows, until ``cleanup`` is closed."""
+    """Return a stream of a host's words as formatted rows. ``cleanup`` closes the stream."""
+    # A host can format TSV itself. For other formats and outdated hosts, the rows are made here.
     if file_format is TSV:
-        # The host can format these rows itself, unless it is outdated.
         tsv_request = StreamTsv(
             job=request.job, limit=request.limit, repair=request.repair, tsv=True
         )
@@ -141,21 +141,27 @@ def _file_content(
 
 
 def _write(output: str, chunks: Iterable[bytes]) -> None:
-    """Write to a file or to standard output. If that fails, say what has become of the output."""
+    """Write the chunks to the file named ``output``, or to standard output."""
     if output == STDOUT:
-        name = "standard output"
-        consequence = "The output is incomplete."
+        # Open the descriptor, because a spinner replaces sys.stdout.
+        with (
+            _explaining_errors("standard output", consequence="The output is incomplete."),
+            open(STDOUT_DESCRIPTOR, "wb", closefd=False) as stdout,
+        ):
+            stdout.writelines(chunks)
     else:
-        name = output
-        consequence = f"Nothing was written to {output}."
-
-    try:
-        if output == STDOUT:
-            # Open the descriptor, because a spinner replaces sys.stdout.
-            with open(STDOUT_DESCRIPTOR, "wb", closefd=False) as stdout:
-                stdout.writelines(chunks)
-        else:
+        with _explaining_errors(output, consequence=f"Nothing was written to {output}."):
             user_files.write(Path(output), chunks)
+
+
+@contextmanager
+def _explaining_errors(name: str, consequence: str) -> Iterator[None]:
+    """Reword the errors of an export to the destination ``name``, and exit on a broken pipe.
+
+    ``consequence`` tells the user what has become of the output if the host fails partway.
+    """
+    try:
+        yield
     except HostError as error:
         raise HostError(error.host, f"{sentence(error.reason)} {consequence}") from error
     except BrokenPipeError:
@@ -169,13 +175,18 @@ def _write(output: str, chunks: Iterable[bytes]) -> None:
 def _summarize(
     job: str, states: Mapping[str, HostState], stream: WordStream[bytes], output: str
 ) -> Counts:
-    """Return the result of an export, given the job's ``states`` from before it was read."""
-    answer = with_job_state(stream.header, job_state(job, states))
-    answer |= {"output": output, "rows": stream.rows}
+    """Return the `--json` data of an export.
 
-    # The job may have been updated, or the replica rolled back, since the states were read.
-    known_digests = {facts["digest"] for facts in facts_of(job, states).values()}
-    if stream.header["digest"] not in known_digests:
+    ``states`` holds the job's state on each host. It was read separately from the words, so the
+    export only counts as complete if the words have the same digest as one of those states.
+    """
+    answer = with_job_state(stream.header, job_state(job, states))
+    answer["output"] = output
+    answer["rows"] = stream.rows
+
+    digests_in_states = {facts["digest"] for facts in facts_of(job, states).values()}
+    exported_digest = stream.header["digest"]
+    if exported_digest not in digests_in_states:  # the job was updated, or the replica rolled back
         answer["complete"] = False
     return answer
 
@@ -199,6 +210,8 @@ def _why_not_final(answer: Counts) -> str:
     job = answer["job"]
     if answer["complete"]:
         return ""
+
+    # The job is complete, but the exported words are from a different version of it.
     if answer["state"] == "complete":
         return f"Job {job} changed during the export, so the counts may be partial. Try again."
     if answer["state"] == "incomplete":

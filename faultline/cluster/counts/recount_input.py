@@ -127,10 +127,14 @@ class InputRecount:
         self.report(f"recounting the input: {progress} read")
 
     def explain_lost_input(self) -> str:
-        """Return an explanation if the readers may never have had some of the input, or else ""."""
+        """Explain that some input was only on a host that is lost, or return "" if none was."""
+        all_hosts_see_all_files = self.spec.shared or self._are_hosts_local
+        if all_hosts_see_all_files:
+            return ""
+
         reader_names = {reader.name for reader in self.readers}
         lost_origins = set(self.spec.origins) - reader_names
-        if not lost_origins or self.spec.shared or self._are_hosts_local:
+        if not lost_origins:
             return ""
 
         origin = min(lost_origins)

@@ -32,11 +32,19 @@ class UncountedFiles(TypedDict):
 
 
 def ask(cluster: JobHosts, spec: JobSpec, hosts: Sequence[Host]) -> UncountedFiles:
-    """Expand a job's patterns again on ``hosts``. Raises HostError if one of them cannot."""
-    request = FindUncounted(job=spec.tasks.maps if spec.tasks else spec.name)
+    """Ask ``hosts`` which files match a job's input but were not counted.
+
+    Raises HostError if one of the hosts cannot list the input.
+    """
+    # The input of a map-reduce job belongs to its map phase.
+    job = spec.tasks.maps if spec.tasks else spec.name
+    request = FindUncounted(job=job)
+
     # A shared file is only uncounted if every host says so, so one empty list settles it.
-    if spec.shared and not cluster.call(hosts[0], request)["files"]:
-        return grouped({})
+    if spec.shared:
+        first_reply = cluster.call(hosts[0], request)
+        if not first_reply["files"]:
+            return grouped({})
 
     hosts_with_files = [host for host in hosts if spec.shared or host.name in spec.origins]
     replies = results_or_raise(cluster.call_each(hosts_with_files, request))
@@ -56,8 +64,9 @@ def _combine(
     for listing in listings:
         for path, kind in listing.items():
             is_visible_to_all = is_input_shared or is_remote(path)
-            if not is_visible_to_all or all(path in other for other in listings):
-                files.setdefault(path, kind)
+            was_counted = is_visible_to_all and any(path not in other for other in listings)
+            if not was_counted:
+                files.setdefault(path, kind)  # the first host to list a file decides its kind
     return files
 
 

@@ -162,9 +162,11 @@ def _why_not_ready(job: str, host_states: Mapping[str, HostState]) -> str:
         errors = {name: host.get("error", "Job not found.") for name, host in host_states.items()}
         return reasons(errors)
 
-    if state.ended and state.dead:
+    has_failed_splits = bool(state.dead)
+    has_unreachable_hosts = bool(state.silent)
+    if state.ended and has_failed_splits:
         return _explain_failed_splits(state)
-    if state.silent:
+    if has_unreachable_hosts:
         return _explain_unreachable_hosts(state)
     if not state.ended:
         return _explain_remaining_steps(state)
@@ -223,14 +225,18 @@ def _undecided(
 def _choose_readers(
     inventory: Inventory, spec: JobSpec, replicas: list[Host], without: Sequence[str]
 ) -> list[Host]:
-    """Return the hosts that will read the job's input."""
-    if spec.tasks:
+    """Return the hosts that will read the job's input, starting with the replicas."""
+    is_map_reduce = bool(spec.tasks)
+    if is_map_reduce:
         return replicas
 
-    # After a change of mode, a host can have input files but no replica.
-    origins = set(spec.origins) - set(without)
-    hosts_with_files = [host for host in inventory.hosts if host.name in origins]
-    return replicas + [host for host in hosts_with_files if host not in replicas]
+    # After a change of replication mode, a host can have input files but no replica.
+    readers = list(replicas)
+    for host in inventory.hosts:
+        has_input_files = host.name in spec.origins and host.name not in without
+        if has_input_files and host not in replicas:
+            readers.append(host)
+    return readers
 
 
 def _input_bytes(spec: JobSpec, outcomes: Mapping[str, Outcome]) -> int | None:
@@ -343,7 +349,7 @@ class _JobChecks:
         )
 
     def require_all_files(self, answer: Verification) -> Verification:
-        """Check that a job whose counts match has not missed any files."""
+        """Return the verdict for a job whose counts match, after looking for missed files."""
         if self.spec.stream:  # a stream need not send all of its files
             return answer
 
@@ -351,22 +357,22 @@ class _JobChecks:
         try:
             files = uncounted_files.ask(self.cluster, self.spec, self.readers)
         except OutdatedHost:
-            return with_uncounted(answer, None)
+            return with_uncounted(answer, files=None)  # an outdated host cannot tell
         except HostError as error:
             reason = f"The counts match, but the input could not be listed again. {error}"
             return answer | {"verdict": UNKNOWN, "reason": reason}
         return with_uncounted(answer, files)
 
     def require_saved(self, answer: Verification) -> Verification:
-        """Save a valid job's result on the replicas. If none can, change the verdict to unknown."""
+        """Save a valid job's result on disk. The verdict becomes unknown if every replica fails."""
         if self.cluster.inventory.redis.durability == "none":
             return answer
 
         self.report("saving the result")
         revision = answer["revision"] or 0
         errors = self.cluster.on_all(lambda host: self._try_saving(host, revision), self.replicas)
-        is_saved = any(not error for error in errors.values())
-        if is_saved:
+        hosts_that_saved = [host for host, error in errors.items() if not error]
+        if hosts_that_saved:
             return answer
 
         reason = (
@@ -379,17 +385,24 @@ class _JobChecks:
         """Save a revision of the job on a host's disk. Return the error, or "" on success."""
         try:
             holdings = self.cluster.call(host, ListResults(save=True, job=self.spec.name))
-        except OutdatedHost:  # it cannot save a single job, so rely on Redis to save everything
-            if self.cluster.inventory.redis.durability == "log":
-                return ""
-            return self.cluster.call(host, TakeCheckpoint())["error"]
+        except OutdatedHost:
+            return self._try_saving_all_jobs(host)
 
-        complete_version = [revision, 0]  # this revision, with no failed splits
-        if holdings["saved"].get(self.spec.name, []) >= complete_version:
+        # A version is the list [revision, -failed splits], so better results compare as greater.
+        saved_version = holdings["saved"].get(self.spec.name, [])
+        required_version = [revision, 0]
+        if saved_version >= required_version:
             return ""
 
         errors = " ".join(holdings["errors"])
         return errors or "The result has changed, or the host does not save it."
+
+    def _try_saving_all_jobs(self, host: Host) -> str:
+        """Rely on Redis to save an outdated host's data. Return the error, or "" on success."""
+        logs_every_write = self.cluster.inventory.redis.durability == "log"
+        if logs_every_write:
+            return ""
+        return self.cluster.call(host, TakeCheckpoint())["error"]
 
 
 def _with_comparisons(answer: Verification, replies: Mapping[str, ComparisonReply]) -> Verification:

@@ -48,19 +48,28 @@ def verify_output(location: str, limit: int, listener: Listener) -> Result[Verif
             report("looking for files that were not counted")
             uncounted_input = _find_uncounted(counted_input, output)
     except MalformedOutput as error:
-        answer |= {"verdict": INVALID, "reason": str(error)}
-        return result_of(answer, [f"invalid: {error}"])
+        return result_of(answer | {"verdict": INVALID, "reason": str(error)}, [f"invalid: {error}"])
     except (OSError, ValueError) as error:
-        answer["reason"] = _explain(error)
-        return result_of(answer, [f"unknown: {name} could not be verified. {answer['reason']}"])
+        reason = _explain(error)
+        message = f"unknown: {name} could not be verified. {reason}"
+        return result_of(answer | {"reason": reason}, [message])
 
-    answer |= {"words": comparison.words, "tokens": comparison.tokens, "parts": len(parts)}
-    answer["differences"] = [list(difference) for difference in comparison.differences]
+    compared = _with_comparison(answer, comparison, part_count=len(parts))
     if comparison.different:
-        return result_of(answer | {"verdict": INVALID}, _mismatch_lines(name, comparison))
+        return result_of(compared | {"verdict": INVALID}, _mismatch_lines(name, comparison))
 
-    answer = with_uncounted(answer, uncounted_input)
-    return result_of(answer, _match_lines(name, answer, seconds=time.monotonic() - started))
+    decided = with_uncounted(compared, uncounted_input)
+    return result_of(decided, _match_lines(name, decided, seconds=time.monotonic() - started))
+
+
+def _with_comparison(answer: Verification, comparison: Comparison, part_count: int) -> Verification:
+    """Return a copy of the result with the comparison's totals and first differences."""
+    return answer | {
+        "words": comparison.words,
+        "tokens": comparison.tokens,
+        "parts": part_count,
+        "differences": [list(difference) for difference in comparison.differences],
+    }
 
 
 def _list_parts(output: str) -> list[str]:

@@ -117,19 +117,24 @@ def _top_of_each(
 ) -> dict[str, ReplicaWords]:
     """Return each replica's counts of the words that are among the most frequent on any of them.
 
-    With no limit, this needs much more time and memory while the replicas differ.
+    If the replicas differ and ``limit`` is 0 (all words), this needs a lot of time and memory.
     """
     replies = cluster.on_all(lambda host: ask_top(cluster, job, limit, [host]), hosts)
     top_lists = [reply["words"] for reply in replies.values() if not isinstance(reply, HostError)]
-    if all(_are_equal(words, top_lists[0]) for words in top_lists[1:]):
+    replicas_agree = all(_are_equal(words, top_lists[0]) for words in top_lists[1:])
+    if replicas_agree:
         return _by_replica(replies)
 
-    # The lists differ, so look up the words from all of them on every replica.
-    highest_counts: Counter[str] = Counter()
-    for words in top_lists:
-        highest_counts |= Counter(dict(words))
-    request = CountWords(job=job, words=[word for word, _ in highest_counts.most_common()])
+    request = CountWords(job=job, words=_words_in_any(top_lists))
     return _by_replica(cluster.call_each(hosts, request))
+
+
+def _words_in_any(word_lists: Sequence[list[tuple[str, int]]]) -> list[str]:
+    """Return every word in the lists once, ordered by its highest count in any of them."""
+    highest_counts: Counter[str] = Counter()
+    for words in word_lists:
+        highest_counts |= Counter(dict(words))  # a union of Counters keeps the higher count
+    return [word for word, _ in highest_counts.most_common()]
 
 
 def _are_equal(words: list[tuple[str, int]], other_words: list[tuple[str, int]]) -> bool:
@@ -168,14 +173,21 @@ def host_states(cluster: JobHosts, job: str) -> tuple[str, dict[str, HostState]]
 def with_job_state(words: Words, state: JobState | None) -> Counts:
     """Combine one replica's words with the state of the job across all replicas."""
     replica_fields = {key: value for key, value in words.items() if key != "digest"}
-    if state is None:
-        unknown = {"state": "unknown", "complete": False, "waits_for": [], "unreachable": {}}
-        return cast(Counts, {**replica_fields, **unknown})
+    return cast(Counts, {**replica_fields, **_state_fields(words, state)})
 
-    if state.complete and not words["complete"]:  # the replica changed after the state was read
-        reason = f"{words['host']} to catch up"
-        state = replace(state, state="converging", waits_for=(reason,))
-    return cast(Counts, {**replica_fields, **state.figures()})
+
+def _state_fields(words: Words, state: JobState | None) -> Mapping[str, object]:
+    """Return the fields of `Counts` that describe the job as a whole."""
+    if state is None:
+        return {"state": "unknown", "complete": False, "waits_for": [], "unreachable": {}}
+
+    # The words are read after the state, and the replica may have changed in between.
+    has_fallen_behind = state.complete and not words["complete"]
+    if has_fallen_behind:
+        pending_step = f"{words['host']} to catch up"
+        converging = replace(state, state="converging", waits_for=(pending_step,))
+        return converging.figures()
+    return state.figures()
 
 
 def _result(answer: Counts) -> Result[Counts]:
@@ -259,10 +271,12 @@ def replica_lines(replicas: Mapping[str, ReplicaWords]) -> Iterator[str]:
 def _replica_table(replicas: Mapping[str, ReplicaWords]) -> Iterator[str]:
     """Format the counts of replicas that list the same words in the same order."""
     widths = {host: _column_width(host, replica) for host, replica in replicas.items()}
-    row_template = "".join(f"{{:>{width},}}  " for width in widths.values())
-    splits = [replica["applied"] for replica in replicas.values()]
     yield "  ".join(host.rjust(width) for host, width in widths.items())
-    yield row_template.format(*splits) + "(splits)"
+
+    # For two columns of widths 5 and 3, the template is "{:>5,}  {:>3,}  ".
+    row_template = "".join("{:>" + str(width) + ",}  " for width in widths.values())
+    split_counts = [replica["applied"] for replica in replicas.values()]
+    yield row_template.format(*split_counts) + "(splits)"
 
     word_lists = [replica["words"] for replica in replicas.values()]
     for counts, words in _group_by_counts(word_lists):
@@ -277,15 +291,16 @@ def _column_width(host: str, replica: ReplicaWords) -> int:
 def _group_by_counts(
     word_lists: Sequence[list[tuple[str, int]]],
 ) -> Iterator[tuple[tuple[int, ...], list[str]]]:
-    """Yield each run of consecutive words with the same counts, as (count in each list, words).
+    """Yield (counts, words) for each run of consecutive words that have the same counts.
 
+    The lists must have the same words in the same order, and ``counts`` has one number per list.
     A table can have millions of rows, so it pays to format the counts only once for each run.
     """
     count_columns = [map(itemgetter(1), words) for words in word_lists]
-    count_rows = zip(*count_columns, strict=True)
+    remaining_counts = zip(*count_columns, strict=True)
 
+    # Start from the runs in the first list, and split them wherever another list's count changes.
     for _, words in groups_of(word_lists[0]):
-        # This takes only as many rows of counts as there are words in the group.
-        rows = zip(words, count_rows, strict=False)
+        rows = zip(words, remaining_counts, strict=False)  # consumes one tuple of counts per word
         for counts, run in groupby(rows, key=itemgetter(1)):
             yield counts, [word for word, _ in run]

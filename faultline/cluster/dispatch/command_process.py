@@ -139,8 +139,8 @@ def _launch_server() -> socket.socket:
     """Start a fork server, and return its control socket."""
     control, server_end = socket.socketpair()
     with server_end:
-        # This returns quickly. The server detaches immediately, in case this process waits for all
-        # its children.
+        # This does not block, because the server moves itself to the background. It must not remain
+        # our child, or a caller that waits for all its children would hang.
         subprocess.run(
             [*PYTHON, "-c", SERVER, str(server_end.fileno()), server_label()],
             stdin=subprocess.DEVNULL,
@@ -160,14 +160,17 @@ def _request_child(control: socket.socket) -> socket.socket | None:
     connection, child_end = socket.socketpair()
     connection.settimeout(None)  # override any default socket timeout
 
-    with suppress(OSError):
+    try:
         with child_end:
             socket.send_fds(control, [PING], [child_end.fileno()])
-        if connection.recv(len(PING)):
-            return connection
+        greeting = connection.recv(len(PING))
+    except OSError:
+        greeting = b""
 
-    connection.close()
-    return None
+    if not greeting:
+        connection.close()
+        return None
+    return connection
 
 
 class _Server:
@@ -188,9 +191,11 @@ class _Server:
         """Connect to a newly forked child of the server. Raises CommandError on failure."""
         for _attempt in range(2):  # the server may have been killed
             control = self.start()
-            if connection := _request_child(control):
+            connection = _request_child(control)
+            if connection is not None:
                 return connection
 
+            # Forget the dead server, so that the next attempt starts a new one.
             with self._lock:
                 if self._control is control:  # otherwise, another thread has already replaced it
                     self._control = None

@@ -13,7 +13,7 @@ import signal
 import socket
 import sys
 from collections.abc import Iterator, Mapping
-from functools import partial
+from functools import cache, partial
 from importlib import import_module
 
 from faultline.cluster.commands.command import Command, Reply
@@ -47,7 +47,7 @@ def main(control_descriptor: int, commands: Mapping[str, Command]) -> None:
     if os.fork():
         os._exit(0)  # detach, so that the caller does not end up with an unexpected child
 
-    # This preloads all fault commands, which must be fast.
+    # Faults must start without delay, so preload them. This module imports every kind of fault.
     import_module("faultline.cluster.faults.heal")
     agent_fork.enable()
 
@@ -64,20 +64,25 @@ def main(control_descriptor: int, commands: Mapping[str, Command]) -> None:
 
 def _receive_connections(control: socket.socket) -> Iterator[socket.socket]:
     """Yield connections received on the control socket until the calling program exits."""
-    has_preloaded = False
     while True:
         _ping, descriptors, _flags, _address = socket.recv_fds(control, len(PING), maxfds=1)
         if not descriptors:
             return
 
-        os.set_inheritable(descriptors[0], False)  # the client waits until every copy is closed
-        yield socket.socket(fileno=descriptors[0])
+        # The caller waits until the connection is closed everywhere, so programs that the command
+        # starts must not inherit it.
+        descriptor = descriptors[0]
+        os.set_inheritable(descriptor, False)
+        yield socket.socket(fileno=descriptor)
 
-        # Preload while the first command runs, so that it does not have to wait.
-        if not has_preloaded:
-            for module in OPERATIONS:
-                import_module(f"faultline.cluster.{module}")
-            has_preloaded = True
+        # The command is now running in a child, so these imports do not delay it.
+        _preload_operations()
+
+
+@cache
+def _preload_operations() -> None:
+    for module in OPERATIONS:
+        import_module(f"faultline.cluster.{module}")
 
 
 def _serve_request(commands: Mapping[str, Command], _ping: bytes) -> int:

@@ -64,7 +64,8 @@ class Connection(fabric.Connection):  # type: ignore[misc]
     ) -> None:
         host = _find_host(inventory, name)
 
-        # A lazy Config skips ssh_config, where this name might refer to a different machine.
+        # Fabric's constructor would look the name up in ssh_config, where it might refer to a
+        # different machine. Give it a lazy Config, which skips that file, and then the real one.
         super().__init__(name, user="root", config=fabric.Config(lazy=True))
         self.config = config or fabric.Config(overrides={"load_ssh_configs": False})
         self.config.runners.remote = _make_runner

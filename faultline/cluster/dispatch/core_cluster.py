@@ -70,19 +70,23 @@ class CoreCluster(HostCommands, JobCommands, ResultCommands, FaultCommands):
         codes: Sequence[int] = (DONE,),
         timeout: float | None = None,
     ) -> ResultData:
+        """Run a command and return its data. Raises Error unless its exit code is in ``codes``."""
         __tracebackhide__ = True
         inventory_option = options.pop("inventory", None)
         inventory = os.path.expanduser(inventory_option) if inventory_option else self._path
 
         try:
-            reply = self._execute(command, inventory, command.validate_options(options), timeout)
+            valid_options = command.validate_options(options)
+            reply = self._execute(command, inventory, valid_options, timeout)
+            accepted_codes = codes
         except CommandError as error:
+            # The command was killed or never started, which is an error whatever ``codes`` says.
             reply = Reply.of_error(error)
-            codes = ()  # always raise, because the command was killed or never started
+            accepted_codes = ()
 
         note_command(self, command.name, reply.answer)
         _warn_of_open_links(command.name, reply.answer)
-        return _answer_or_raise(command.name, reply, codes)
+        return _answer_or_raise(command.name, reply, accepted_codes)
 
     def _execute(
         self, command: Command, inventory: str | None, options: Options, timeout: float | None
@@ -131,8 +135,9 @@ def _needs_subprocess(command: Command, inventory: str | None, options: Options)
     if "engine" in options:
         return True
 
-    # A program that only imports the cluster cannot run a solution, but the fork server can.
-    if Command.run_on_solution is None and command.applies_to_solution(inventory):
+    # A student's solution needs the course's code, which the fork server always has loaded.
+    is_course_loaded = Command.run_on_solution is not None
+    if not is_course_loaded and command.applies_to_solution(inventory):
         return True
 
     return _changes_user(inventory)

@@ -63,11 +63,11 @@ class FabProgram(Fab):  # type: ignore[misc]
     def parse_tasks(self) -> None:
         with self._reporting_usage_errors():
             self._add_user_tasks()
-            our_words = {"help", "--help", *self.commands}
-            if our_words.isdisjoint(self.core.unparsed):
-                super().parse_tasks()
-            else:
+            faultline_words = {"help", "--help", *self.commands}
+            if any(word in faultline_words for word in self.core.unparsed):
                 self._parse_commands()
+            else:
+                super().parse_tasks()
 
         if "--json" in self.argv and len(self.tasks) > 1:
             names = " and ".join(str(task.name) for task in self.tasks)
@@ -88,6 +88,7 @@ class FabProgram(Fab):  # type: ignore[misc]
         if self.core.remainder and any(self._is_command(call) for call in calls):
             raise _report_usage_error("Unexpected arguments after '--'.", as_json=False)
 
+        # Commands and user tasks need different executors, but must run in the order given.
         for are_commands, consecutive_calls in groupby(calls, key=self._is_command):
             if are_commands:
                 self._execute_commands(list(consecutive_calls))
@@ -129,22 +130,26 @@ class FabProgram(Fab):  # type: ignore[misc]
         words = escape_values(self._words_from_first_task(), self.parser.contexts.values())
 
         help_topic = _help_topic(words)
-        if help_topic is not None:
+        if help_topic is None:
+            self.tasks = self.parser.parse_argv(words)
+        else:
             self.args.help.set_value(help_topic, cast=False)
-            words = []
-
-        self.tasks = self.parser.parse_argv(words)
+            self.tasks = self.parser.parse_argv([])  # a request for help runs no tasks
         self.core.remainder = self.tasks.remainder
 
-        # The first context holds the Fabric options that came after a task's name.
-        fabric_options = self.tasks.pop(0).args
-        for name in ("help", "H"):
-            if fabric_options[name].value is not None:
-                self.args[name].set_value(fabric_options[name].value, cast=False)
+        # The parser's first result is not a task, but the Fabric options that followed a task.
+        self._adopt_trailing_options(self.tasks.pop(0))
 
         for task in self.tasks:
             if task.name in self.commands:
                 self._apply_fabric_options(task)
+
+    def _adopt_trailing_options(self, trailing_options: ParserContext) -> None:
+        """Treat a --help or -H that follows a task as if it had come before the first task."""
+        for name in ("help", "H"):
+            value = trailing_options.args[name].value
+            if value is not None:
+                self.args[name].set_value(value, cast=False)
 
     def _make_command_parser(self) -> Parser:
         """Return a parser that allows no Fabric options after a task, except --help and -H."""
@@ -173,9 +178,9 @@ class FabProgram(Fab):  # type: ignore[misc]
         return words[unparsed_start:]
 
     def _apply_fabric_options(self, task: ParserContext) -> None:
-        """Pass -H on to a faultline command, and make sure that no other option goes unnoticed.
+        """Pass -H on to a faultline command, and warn about the Fabric options that it ignores.
 
-        Raises ParseError for --dry, because the command would really run.
+        Raises ParseError for --dry, because ignoring it would run the command for real.
         """
         if self.args.dry.value:
             raise unknown_word_error("--dry", task)

@@ -44,12 +44,16 @@ def print_summaries(topics: Topics, user_task_summaries: Mapping[str, str]) -> N
         print(f"{heading}:")
         for command in commands:
             summary = command.doc.splitlines()[0]
-            print(f"  {command.name:<16}{with_program_name(summary)}")
+            _print_summary(command.name, with_program_name(summary))
 
     if user_task_summaries:
         print("Your own tasks:")
         for name, summary in sorted(user_task_summaries.items()):
-            print(f"  {name:<15} {summary}".rstrip())
+            _print_summary(name, summary)
+
+
+def _print_summary(name: str, summary: str) -> None:
+    print(f"  {name:<15} {summary}".rstrip())
 
 
 def print_description(program_name: str, command: Command) -> None:
@@ -68,18 +72,28 @@ def option_rows(command: Command, context: ParserContext) -> list[tuple[str, str
 
     Invoke's own rows would show STRING as the placeholder for every value.
     """
-    placeholders = {flag(option): kind_of(option).name for option in command.parameters.values()}
-    placeholders["--inventory"] = "PATH"
+    placeholders = _placeholders(command)
 
     rows = []
     for invoke_usage, help_text in context.help_tuples():
         option_flag, _, _ = invoke_usage.partition("=")
         if option_flag in placeholders and context.flags[option_flag].takes_value:
-            placeholder = placeholders[option_flag] or option_flag.removeprefix("--").upper()
-            rows.append((f"{option_flag}={placeholder}", help_text))
+            usage = f"{option_flag}={placeholders[option_flag]}"
         else:
-            rows.append((invoke_usage, help_text))
+            usage = invoke_usage
+        rows.append((usage, help_text))
     return rows
+
+
+def _placeholders(command: Command) -> dict[str, str]:
+    """Map each of a command's flags to the placeholder for its value, such as DURATION."""
+    placeholders = {}
+    for option in command.parameters.values():
+        default_placeholder = flag(option).removeprefix("--").upper()
+        placeholders[flag(option)] = kind_of(option).name or default_placeholder
+
+    placeholders["--inventory"] = "PATH"
+    return placeholders
 
 
 def _wrap(text: str, hanging_indent: str = "") -> str:

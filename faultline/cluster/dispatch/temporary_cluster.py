@@ -70,26 +70,35 @@ def temporary_cluster(name: str, **tables: Mapping[str, object]) -> Iterator[Tem
     Raises UsageError if the name is invalid or taken, or Error if provisioning fails.
     """
     enter_host_namespaces()
-    handle_hangup()  # the hosts would survive a logout
+    handle_hangup()  # clean up on logout too, or the hosts would keep running
 
     folder = Path(tempfile.mkdtemp(prefix="faultline-", dir="/var/tmp"))
     cluster = TemporaryCluster(folder / "inventory.toml")
-    is_new = False
     try:
         write_inventory(cluster.inventory, name, {"runs": {"folder": f"{folder}/runs"}, **tables})
         inventory = open_inventory(str(cluster.inventory), reaches_hosts=False)
-        is_new = is_absent(inventory)
-        if not is_new:
+        if not is_absent(inventory):
             raise UsageError(f"Cluster {name} already exists. Choose another name.")
+    except BaseException:
+        shutil.rmtree(folder)
+        raise
 
+    # The name was free, so any hosts that exist from here on are ours to destroy.
+    try:
         CoreCluster(cluster.inventory).provision()
         yield cluster
     finally:
-        if not cluster.keeps_hosts:
-            if is_new:
-                destroy(cluster.inventory, name)
-            if not cluster.keeps_files:
-                shutil.rmtree(folder)
+        _clean_up(cluster, name, folder)
+
+
+def _clean_up(cluster: TemporaryCluster, name: str, folder: Path) -> None:
+    """Remove a temporary cluster's hosts and files, except for what the caller wants to keep."""
+    if cluster.keeps_hosts:
+        return
+
+    destroy(cluster.inventory, name)
+    if not cluster.keeps_files:
+        shutil.rmtree(folder)
 
 
 def is_absent(inventory: Inventory) -> bool:
@@ -103,6 +112,7 @@ def is_absent(inventory: Inventory) -> bool:
 
 
 def _is_absent_locally(inventory: Inventory) -> bool:
+    """Return True if this machine has neither the cluster's directory nor any of its processes."""
     folder = Path(inventory.cluster_folder(inventory.hosts[0]))
     if os.geteuid() != 0 and folder.is_relative_to("/var/lib"):
         # The hosts of an ordinary user have a private /var/lib.
@@ -116,21 +126,24 @@ def _is_absent_locally(inventory: Inventory) -> bool:
 
 
 def _is_absent_remotely(inventory: Inventory) -> bool:
-    name = inventory.cluster.name
+    """Return True if every host confirms that it has no part of the cluster."""
     with Hosts(inventory, may_differ=True) as hosts:
+        outcomes = hosts.each(lambda host: _is_absent_from(host, hosts, inventory))
 
-        def is_absent_from(host: Host) -> bool:
-            has_no_folder = f"[ ! -e {inventory.cluster_folder(host)} ]"
-            # The users give away a cluster of this name that has a different `data` directory.
-            has_no_users = f"! id fl-{name} && ! id fl-{name}-redis"
+    # The outcome for an unreachable host is an exception, which must not count as True.
+    return all(outcome is True for outcome in outcomes.values())
 
-            script = f"{has_no_folder} && {has_no_users}"
-            result = hosts.connector(host).run(script, check=False, timeout=HOST_TIMEOUT_SECONDS)
-            return result.exit_code == 0
 
-        # The outcome for an unreachable host is an exception, which must not count as True.
-        outcomes = hosts.each(is_absent_from)
-        return all(outcome is True for outcome in outcomes.values())
+def _is_absent_from(host: Host, hosts: Hosts, inventory: Inventory) -> bool:
+    """Return True if a remote host has neither the cluster's directory nor its user accounts."""
+    name = inventory.cluster.name
+    has_no_folder = f"[ ! -e {inventory.cluster_folder(host)} ]"
+    # A cluster of the same name may use another `data` directory, but it has the same accounts.
+    has_no_accounts = f"! id fl-{name} && ! id fl-{name}-redis"
+
+    script = f"{has_no_folder} && {has_no_accounts}"
+    result = hosts.connector(host).run(script, check=False, timeout=HOST_TIMEOUT_SECONDS)
+    return result.exit_code == 0
 
 
 def destroy(inventory: Path, name: str) -> bool:

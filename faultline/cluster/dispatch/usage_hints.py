@@ -68,12 +68,14 @@ def explain(
     """
     context = error.context or ParserContext()
 
-    problem = str(error)
-    if match := MISSING_VALUE_MESSAGE.search(problem):
-        problem = f"--{match[1]} needs a value."
-    elif match := UNKNOWN_WORD_MESSAGE.search(problem):
-        word = _option_taken_as_argument(context) or match[1]
+    invoke_message = str(error)
+    if missing_value := MISSING_VALUE_MESSAGE.search(invoke_message):
+        problem = f"--{missing_value[1]} needs a value."
+    elif unknown_word := UNKNOWN_WORD_MESSAGE.search(invoke_message):
+        word = _option_taken_as_argument(context) or unknown_word[1]
         problem = _UnknownWord(word, argv, context, task_names, commands).explain()
+    else:
+        problem = invoke_message
 
     if context.name:
         advice = f"Run `fab --help {context.name}` for usage."
@@ -157,15 +159,23 @@ class _UnknownWord:
     def _explain_plain_word(self) -> str:
         """Explain a word that may be part of a list, a misspelled command or an option's value."""
         list_flag = self._flag_of_split_list()
-        if self._task and list_flag:
-            example = f"{list_flag} {LIST_EXAMPLES[list_flag]}"
-            return self._unexpected(f"Write the value without spaces, as in {example}.")
+        if list_flag:
+            return self._explain_split_list(list_flag)
 
-        similar_tasks = [] if list_flag else self._similar_names(self._task_names)
-        if similar_tasks or not self._task:
+        similar_tasks = self._similar_names(self._task_names)
+        is_meant_as_command = bool(similar_tasks) or not self._task
+        if is_meant_as_command:
             return f"No such command: {self._word}.{_did_you_mean(similar_tasks)}"
 
         return self._unexpected(self._suggest_missing_flag())
+
+    def _explain_split_list(self, list_flag: str) -> str:
+        """Explain a word that was meant as a further item in the value of ``list_flag``."""
+        if not self._task:
+            return f"No such command: {self._word}."
+
+        example = f"{list_flag} {LIST_EXAMPLES[list_flag]}"
+        return self._unexpected(f"Write the value without spaces, as in {example}.")
 
     def _suggest_main_option(self) -> str:
         is_partition_duration = self._task == "partition" and self._is_number
@@ -174,19 +184,22 @@ class _UnknownWord:
 
     def _suggest_missing_flag(self) -> str:
         """Suggest the option of this task that the word was most likely meant for."""
-        candidates: list[str] = []
-        if self._is_number:
-            candidates += NUMERIC_OPTIONS
-            if self._command and self._command.limit_selects_hosts:
-                candidates.remove("--limit")
-        elif self._task in MAIN_OPTIONS:
-            candidates.append(MAIN_OPTIONS[self._task])
-        candidates += TARGET_OPTIONS
-
-        for flag in candidates:
+        for flag in [*self._likely_flags(), *TARGET_OPTIONS]:
             if flag in self._long_flags:
                 return f"Did you mean {flag} {self._word}?"
         return f"{self._task} only accepts options."
+
+    def _likely_flags(self) -> list[str]:
+        """Return the flags whose value the word could be, most likely first."""
+        if self._is_number:
+            flags = list(NUMERIC_OPTIONS)
+            if self._command and self._command.limit_selects_hosts:
+                flags.remove("--limit")  # this command's --limit does not take a number
+            return flags
+
+        if self._task in MAIN_OPTIONS:
+            return [MAIN_OPTIONS[self._task]]
+        return []
 
     def _unexpected(self, hint: str) -> str:
         return f"Unexpected argument {self._word!r}. {hint}"

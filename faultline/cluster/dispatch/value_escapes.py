@@ -57,13 +57,12 @@ def _escape_exec(words: list[str], value_flags: set[str]) -> list[str]:
     """
     program_start = _end_of_options(words, value_flags)
     exec_words = words[:program_start]
-    program_words = words[program_start:]
-
-    if program_words[:1] == ["--"]:
-        program_words = program_words[1:]
-    elif program_words and _is_quoted_command_line(program_words[0]):
+    remaining_words = words[program_start:]
+    if not remaining_words or _is_quoted_command_line(remaining_words[0]):
         return words
 
+    has_separator = remaining_words[0] == "--"
+    program_words = remaining_words[1:] if has_separator else remaining_words
     if not program_words:
         return exec_words
     return [*exec_words, f"--command={ESCAPE}{_shell_line(program_words)}"]

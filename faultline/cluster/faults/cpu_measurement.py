@@ -6,6 +6,9 @@ process is idle. All shares and limits are in percent of one core.
 
 from __future__ import annotations
 
+from functools import partial
+from typing import cast
+
 from faultline.cluster.faults.fault_report import NoEffectError
 from faultline.cluster.faults.fault_results import Measured
 from faultline.cluster.faults.injection import TimedInjection
@@ -47,24 +50,18 @@ def check_limits(injection: TimedInjection, deadline: Deadline) -> None:
 
     Record an error if a limit has no effect, unless it expired during the measurement.
     """
-
-    def measure_and_check(target: Target) -> CpuShare:
-        measurement = measure(injection.hosts, target)
-        problem = _why_not_limited(target, measurement)
-        if problem and not deadline.has_passed:
-            raise NoEffectError(problem)
-        return measurement
+    measure_target = partial(_measure_under_limit, injection.hosts, deadline)
+    measurements = injection.for_each(measure_target, injection.active)
 
     suggested_limits = []
-    for target, measurement in injection.for_each(measure_and_check, injection.active).items():
-        limit = measurement["limit"]
-        # An unlimited target only gets here if the deadline had passed. See `measure_and_check`.
-        if limit is None or _why_not_limited(target, measurement):
+    for target, measurement in measurements.items():
+        if measurement is None:
             injection.say(
                 f"{target.label}: effect unknown (the limit expired during the measurement)"
             )
             continue
 
+        limit = cast(float, measurement["limit"])
         _report_share(injection, target, measurement, limit)
         if lower_limit := _suggest_lower_limit(measurement, limit):
             suggested_limits.append(lower_limit)
@@ -76,13 +73,29 @@ def check_limits(injection: TimedInjection, deadline: Deadline) -> None:
         )
 
 
+def _measure_under_limit(hosts: Hosts, deadline: Deadline, target: Target) -> CpuShare | None:
+    """Return a measurement that shows a target's limit at work, or None if the limit has expired.
+
+    Raises NoEffectError if the target is not limited even though `deadline` has not passed.
+    """
+    measurement = measure(hosts, target)
+    problem = _why_not_limited(target, measurement)
+    if not problem:
+        return measurement
+    if deadline.has_passed:
+        return None
+    raise NoEffectError(problem)
+
+
 def _why_not_limited(target: Target, measurement: CpuShare) -> str:
-    """Return an error message if a measurement shows that the target is not limited, or ""."""
+    """Explain how a measurement shows that the limit has failed, or return "" if it works."""
     limit = measurement["limit"]
     evidence = f"The process still gets {round(measurement['share'], 1):g}% of one core."
     if limit is None:
         return f"The CPU limit has no effect. {evidence}"
-    if measurement["share"] > limit * TOLERANCE_FACTOR + TOLERANCE_POINTS:
+
+    highest_expected_share = limit * TOLERANCE_FACTOR + TOLERANCE_POINTS
+    if measurement["share"] > highest_expected_share:
         return f"The {limit:g}% CPU limit has no effect. {evidence}"
 
     if escaped_processes := measurement["escaped"]:
