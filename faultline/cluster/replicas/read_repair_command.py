@@ -112,10 +112,8 @@ def _allow_adoption(cluster: JobHosts, hosts: Sequence[Host], repair: Repair) ->
 
 
 def _combine(replies: list[RepairResult]) -> Repair:
-    """Combine the results of the repairs that several hosts ran, in the order that they ran."""
-    # The verdict comes from the host that reached the most replicas, or the latest of several.
-    newest_first = replies[::-1]
-    best = min(newest_first, key=lambda reply: len(reply["unreachable"]))
+    """Combine the replies of several hosts, which are listed in the order that the hosts ran."""
+    best = _best_reply(replies)
     repair = cast(Repair, best.copy())
 
     for total in ("missing", "copied", "bytes", "rounds", "lost"):
@@ -123,17 +121,23 @@ def _combine(replies: list[RepairResult]) -> Repair:
     repair["seconds"] = sum(reply["seconds"] for reply in replies)
     repair["copies"] = [copy for reply in replies for copy in reply["copies"]]
 
-    # Show each replica as it was first seen, and then as the verdict describes it.
-    best_last = [*replies, best]
-    repair["before"] = _overlay(reply["before"] for reply in newest_first)
-    repair["dots_before"] = _overlay(reply["dots_before"] for reply in newest_first)
-    repair["after"] = _overlay(reply["after"] for reply in best_last)
-    repair["dots_after"] = _overlay(reply["dots_after"] for reply in best_last)
+    # For a replica's state before the repair, the earliest reply overrides the others.
+    repair["before"] = _overlay(reply["before"] for reply in reversed(replies))
+    repair["dots_before"] = _overlay(reply["dots_before"] for reply in reversed(replies))
 
-    reached = {name for reply in replies for name in reply["reached"]}
+    # For its state afterwards, the best reply overrides the others, to agree with the verdict.
+    repair["after"] = _overlay(reply["after"] for reply in [*replies, best])
+    repair["dots_after"] = _overlay(reply["dots_after"] for reply in [*replies, best])
+
+    reached_by_any_host = {name for reply in replies for name in reply["reached"]}
     repair["sides"] = _partition_sides(replies)
-    repair["silent"] = sorted(set(best["unreachable"]) - reached)
+    repair["silent"] = sorted(set(best["unreachable"]) - reached_by_any_host)
     return repair
+
+
+def _best_reply(replies: list[RepairResult]) -> RepairResult:
+    """Return the reply with the fewest unreachable replicas. In a tie, the latest reply wins."""
+    return min(reversed(replies), key=lambda reply: len(reply["unreachable"]))
 
 
 def _overlay(readings: Iterable[dict[str, dict[str, T]]]) -> dict[str, dict[str, T]]:

@@ -102,11 +102,12 @@ def unreachable_lines(repair: Repair, action: str) -> list[str]:
         groups = " | ".join(", ".join(side) for side in sides)
         lines.append(f"The network is partitioned ({groups}). Run `fab heal`, then {action} again.")
 
+    # If several hosts ran the repair, only list the replicas that none of them could reach.
     unreachable = repair.get("silent", repair["unreachable"])
     hosts = format_list(unreachable)
     if len(unreachable) == 1:
         lines.append(f"{hosts} is unreachable. Retry the {action} when it is back.")
-    elif unreachable:
+    elif len(unreachable) > 1:
         lines.append(f"{hosts} are unreachable. Retry the {action} when they are back.")
 
     if jobs := ", ".join(repair.get("adopting", ())):
@@ -142,14 +143,14 @@ def _damaged_split_lines(repair: Repair) -> list[str]:
 
 
 def _verdict(repair: Repair) -> str:
-    """Say whether the replicas are identical, in terms that agree with the tables.
-
-    Return an empty string if there is no way to tell.
-    """
+    """Say whether the replicas are identical, or return "" if there is no way to tell."""
     if not repair["converged"]:
-        return "" if repair["unreachable"] else _explain_difference(repair)
+        if repair["unreachable"]:
+            return ""
+        return _explain_difference(repair)
 
-    if _digests_differ(repair) or _sample_counts_differ(repair):
+    tables_show_difference = _digests_differ(repair) or _sample_counts_differ(repair)
+    if tables_show_difference:
         return (
             "The replicas were identical when they were compared, but the hosts run an older"
             " version that reads the table at other moments. Run `fab provision` to upgrade them."

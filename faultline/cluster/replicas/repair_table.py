@@ -4,7 +4,7 @@ Each row has a replica's number of splits, its count of a sample word, its diges
 its splits (see wc_client/split_rows.py).
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from faultline.cluster.wc_client import split_rows
 from faultline_common.reporting.formats import columns, printable, short_digest
@@ -39,7 +39,7 @@ class _Moment:
 
 
 def table_lines(repair: RepairResult, job: str, *, check: bool) -> list[str]:
-    """Format one job's table. If ``check`` is true, it shows only the current state."""
+    """Format one job's table. If ``check`` is true, the table shows only the current state."""
     moments = _moments_to_show(repair, job, check=check)
     visible_moments = [moment for moment in moments if moment.replicas]
     if not visible_moments:
@@ -47,38 +47,45 @@ def table_lines(repair: RepairResult, job: str, *, check: bool) -> list[str]:
 
     figures = _figures(job, visible_moments)
     figures_width = max(len(line) for line in columns(figures, FIGURES_ALIGNMENT))
-    boxes = _divide_into_boxes(job, moments, WIDTH - figures_width)
-    first_boxes = boxes[visible_moments[0].label]
-    last_boxes = boxes[visible_moments[-1].label]
+    boxes_by_moment = _divide_into_boxes(job, moments, WIDTH - figures_width)
+    lines = _lines_with_pictures(figures, visible_moments, boxes_by_moment)
 
-    box_rows = [
-        boxes[moment.label]["replicas"].get(replica, {})
-        for moment in visible_moments
-        for replica in moment.replicas
-    ]
-    pictures = [split_rows.heading(first_boxes), *map(split_rows.draw_row, box_rows)]
-    rows = [[*cells, picture] for cells, picture in zip(figures, pictures, strict=True)]
-
-    lines: list[str] = [Verbatim(line) for line in columns(rows, FIGURES_ALIGNMENT + "<")]
-    if legend := split_rows.legend(box_rows, first_boxes["per_box"]):
-        lines.append(legend)
+    first_boxes = boxes_by_moment[visible_moments[0].label]
+    last_boxes = boxes_by_moment[visible_moments[-1].label]
     return lines + _new_split_lines(first_boxes, last_boxes)
 
 
+def _lines_with_pictures(
+    figures: list[list[str]], moments: list[_Moment], boxes_by_moment: dict[str, split_rows.Rows]
+) -> list[str]:
+    """Format each row of figures with a picture of the replica's splits, and add a legend."""
+    box_rows = []
+    for moment in moments:
+        boxes_by_replica = boxes_by_moment[moment.label]["replicas"]
+        box_rows += [boxes_by_replica.get(replica, {}) for replica in moment.replicas]
+
+    # All moments have the same scale, so the first one provides the heading and the legend's unit.
+    first_boxes = boxes_by_moment[moments[0].label]
+    pictures = [split_rows.heading(first_boxes)]
+    pictures += [split_rows.draw_row(row) for row in box_rows]
+    table = [[*cells, picture] for cells, picture in zip(figures, pictures, strict=True)]
+
+    lines: list[str] = [Verbatim(line) for line in columns(table, FIGURES_ALIGNMENT + "<")]
+    if legend := split_rows.legend(box_rows, first_boxes["per_box"]):
+        lines.append(legend)
+    return lines
+
+
 def _moments_to_show(repair: RepairResult, job: str, *, check: bool) -> list[_Moment]:
-    summaries_before = repair["before"][job]
-    summaries_after = repair["after"][job]
-    bitmaps_before = repair["dots_before"].get(job, {})
-    bitmaps_after = repair["dots_after"].get(job, {})
+    """Return the moments before and after a repair, or a single moment that is labeled "now"."""
+    before = _Moment("before", repair["before"][job], repair["dots_before"].get(job, {}))
+    after = _Moment("after", repair["after"][job], repair["dots_after"].get(job, {}))
 
     if check:
-        return [_Moment("now", summaries_after, bitmaps_after)]
-    if not summaries_after:
-        return [_Moment("now", summaries_before, bitmaps_before)]
-    return [
-        _Moment("before", summaries_before, bitmaps_before),
-        _Moment("after", summaries_after, bitmaps_after),
-    ]
+        return [replace(after, label="now")]
+    if not after.replicas:
+        return [replace(before, label="now")]
+    return [before, after]
 
 
 def _figures(job: str, moments: list[_Moment]) -> list[list[str]]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, pairwise
 from typing import Any, NamedTuple, NotRequired, TypedDict
 
@@ -66,6 +66,14 @@ class _Digest(NamedTuple):
     value: str
 
 
+class _Agreement(NamedTuple):
+    """A moment at which the replicas of all ``hosts`` had the same digest."""
+
+    at: float
+    digest: str
+    hosts: list[str]
+
+
 def event(host: str, kind: str, text: str, at: float, until: float | None = None) -> Event:
     return Event(at=at, until=until, kind=kind, host=host, text=text)
 
@@ -81,24 +89,35 @@ def end_of(event: Event) -> float:
 
 
 def of_fault(fault: RecordedFault, end: float, left: int = 0) -> Event:
-    """Convert a recorded fault to an event. A fault that is still active lasts until ``end``."""
-    text = fault["text"]
-    # A partition has no separate target, and its text already lists the hosts.
-    if fault["target"] != fault["id"]:
-        text = f"{fault['target']} {text}"
-    if "vanished" in fault:
-        text += f" (ended early: {fault['vanished']['reason']})"
+    """Convert a recorded fault to an event.
 
+    A fault that is still active lasts until ``end``. ``left`` is the number of inputs that remained
+    to be counted when the fault started.
+    """
     is_instantaneous = fault["began"] == fault["ended"]
+    ended = fault["ended"] or end
     return Event(
         at=fault["began"],
-        until=None if is_instantaneous else (fault["ended"] or end),
+        until=None if is_instantaneous else ended,
         kind=fault["fault"],
         host=fault["host"],
-        text=text,
+        text=_fault_text(fault),
         id=fault["id"],
         left=left,
     )
+
+
+def _fault_text(fault: RecordedFault) -> str:
+    text: str = fault["text"]
+
+    # A partition uses its ID in place of a target, and its text already lists the hosts.
+    has_target = fault["target"] != fault["id"]
+    if has_target:
+        text = f"{fault['target']} {text}"
+
+    if "vanished" in fault:
+        text += f" (ended early: {fault['vanished']['reason']})"
+    return text
 
 
 def of_checkpoint(host: str, checkpoint: RecordedCheckpoint) -> Event:
@@ -191,9 +210,9 @@ def _backpressure(host: str, rows: Sequence[Row]) -> Iterator[Event]:
 
     for first, last in _periods(rows, has_waited):
         seconds = max(last["at"] - first["at"], 0.001)  # avoid dividing by zero
-        share = _increase(first, last, "waited") / seconds
-        share = min(max(share, 0.01), 1)  # between 1% and 100%
-        text = f"files held back {share:.0%} of the time"
+        share_waiting = _increase(first, last, "waited") / seconds
+        shown_share = min(max(share_waiting, 0.01), 1)  # between 1% and 100%
+        text = f"files held back {shown_share:.0%} of the time"
         yield event(host, "backpressure", text, first["at"], last["at"])
 
 
@@ -229,23 +248,32 @@ def of_digests(rows: Mapping[str, Sequence[Row]]) -> Iterator[Event]:
         digests += host_digests
         stable_values |= _stable_values(host_digests)
 
+    for agreement in _convergences(_agreements(digests), stable_values):
+        for host in agreement.hosts:
+            yield event(host, "alike", "identical digests", agreement.at)
+
+
+def _agreements(digests: Iterable[_Digest]) -> Iterator[_Agreement]:
+    """Yield each moment at which the latest digests of all hosts were equal, in order of time."""
     latest_by_host: dict[str, str] = {}
-    last_agreed_at = None
-    have_diverged = False
     for digest in sorted(digests):
         latest_by_host[digest.host] = digest.value
-        replicas_agree = len(set(latest_by_host.values())) == 1
-        if not replicas_agree:
-            continue
+        if all(value == digest.value for value in latest_by_host.values()):
+            yield _Agreement(digest.at, digest.value, hosts=list(latest_by_host))
 
-        if last_agreed_at is not None and digest.at - last_agreed_at > DIVERGED_SECONDS:
+
+def _convergences(
+    agreements: Iterable[_Agreement], stable_values: set[str]
+) -> Iterator[_Agreement]:
+    """Yield the first agreement on a stable digest after each long period without an agreement."""
+    have_diverged = False
+    for previous, agreement in pairwise(agreements):
+        if agreement.at - previous.at > DIVERGED_SECONDS:
             have_diverged = True
-        last_agreed_at = digest.at
 
-        if have_diverged and digest.value in stable_values:
+        if have_diverged and agreement.digest in stable_values:
+            yield agreement
             have_diverged = False
-            for host in latest_by_host:
-                yield event(host, "alike", "identical digests", digest.at)
 
 
 def _digests(host: str, rows: Sequence[Row]) -> list[_Digest]:

@@ -13,11 +13,10 @@ is a warning.
 
 from __future__ import annotations
 
-import math
 import re
 from bisect import bisect
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby, pairwise
 from operator import attrgetter
@@ -136,6 +135,10 @@ class _Log(NamedTuple):
     messages: list[_Message]
     note: str | None
 
+    @property
+    def line_count(self) -> int:
+        return sum(len(message) for message in self.messages)
+
 
 class _Candidate(NamedTuple):
     """A line that is worth showing. Candidates sort by cost, and then by position."""
@@ -153,48 +156,55 @@ def choose_lines(paths: Iterable[Path], window: Window, max_lines: int) -> Excer
     candidates = []
     for path, log in logs.items():
         candidates += _candidates(path, log.messages, window)
+    cheapest = sorted(candidates)[:max_lines]
+    lines = _lines_to_show(cheapest, logs)
 
-    chosen_repeats = defaultdict(list)
-    for candidate in sorted(candidates)[:max_lines]:
-        chosen_repeats[candidate.path, candidate.message_index].append(candidate.repeat_index)
+    lines_in_window = sum(log.line_count for log in logs.values())
+    notes = [log.note for log in logs.values() if log.note]
+    return Excerpt(lines, omitted=lines_in_window - len(lines), notes=notes)
+
+
+def _lines_to_show(chosen: Iterable[_Candidate], logs: Mapping[Path, _Log]) -> list[ChosenLine]:
+    """Turn the chosen candidates into a sorted list of lines."""
+    repeats_by_message = defaultdict(list)
+    for candidate in chosen:
+        repeats_by_message[candidate.path, candidate.message_index].append(candidate.repeat_index)
 
     lines: list[ChosenLine] = []
-    for (path, message_index), repeat_indexes in chosen_repeats.items():
+    for (path, message_index), repeat_indexes in repeats_by_message.items():
         message = logs[path].messages[message_index]
         lines += _summarize_message(path, message, sorted(repeat_indexes))
-
-    lines_in_window = sum(len(message) for log in logs.values() for message in log.messages)
-    notes = [log.note for log in logs.values() if log.note]
-    return Excerpt(sorted(lines), lines_in_window - len(lines), notes)
+    return sorted(lines)
 
 
 def _read_log(path: Path, window: Window) -> _Log:
     """Read the lines of a log that are within the window, and group them by message."""
-    entries = []
+    lines = list(_timed_lines(path))
+    times = [line.at for line in lines if line.at]
+    if not times:
+        return _Log(messages=[], note=_no_times_note(path, lines))
+
+    entries = _entries_in_window(lines, window, is_exit_log=path.name == EXITS)
+    note = _coverage_note(path, window, earliest=min(times), latest=max(times))
+    return _Log(_group_by_message(entries, window), note)
+
+
+def _entries_in_window(lines: Iterable[Line], window: Window, *, is_exit_log: bool) -> list[_Entry]:
+    """Return the lines within the window, and mark those that are normal start-up output."""
     start_up_patterns: set[str] = set()
-    opening_text = ""
-    earliest = math.inf
-    latest = -math.inf
-    for number, (at, text) in enumerate(_timed_lines(path)):
-        opening_text = opening_text or text
+    entries = []
+    for number, (at, text) in enumerate(lines):
         if not at:
             continue
-        earliest = min(earliest, at)
-        latest = max(latest, at)
 
-        if at < window.run_start and path.name != EXITS and not window.is_important(text):
+        is_before_run = at < window.run_start
+        if is_before_run and not is_exit_log and not window.is_important(text):
             start_up_patterns.add(_pattern(text))
+
         if text and window.start <= at <= window.end:
             is_start_up = _is_start_up(text, start_up_patterns, window)
             entries.append(_Entry(at, number, text, is_start_up))
-
-    note = None
-    has_times = math.isfinite(earliest)
-    if has_times:
-        note = _coverage_note(path, window, earliest, latest)
-    elif opening_text:
-        note = f"{path.name} has no usable times. It begins: {opening_text}"
-    return _Log(_group_by_message(entries, window), note)
+    return entries
 
 
 def _timed_lines(path: Path) -> Iterator[Line]:
@@ -212,6 +222,14 @@ def _is_start_up(text: str, start_up_patterns: set[str], window: Window) -> bool
     if not start_up_patterns:  # avoid the cost of computing the pattern
         return False
     return _pattern(text) in start_up_patterns and not window.is_important(text)
+
+
+def _no_times_note(path: Path, lines: Iterable[Line]) -> str | None:
+    """Return a warning about a log whose lines have no times, or None if the log is blank."""
+    for line in lines:
+        if line.text:
+            return f"{path.name} has no usable times. It begins: {line.text}"
+    return None
 
 
 def _coverage_note(path: Path, window: Window, earliest: float, latest: float) -> str | None:
@@ -235,19 +253,25 @@ def _group_by_message(entries: Iterable[_Entry], window: Window) -> list[_Messag
 
 def _candidates(path: Path, messages: Sequence[_Message], window: Window) -> list[_Candidate]:
     """Return the lines of one log that are worth showing, with their costs."""
-    hidden: set[int] = set()
-    if window.key_times:
-        start_up = [index for index, message in enumerate(messages) if message[0].is_start_up]
-        hidden.update(start_up[:-START_UP_MESSAGES])  # all but the last few
+    hidden_indexes = _surplus_start_up_messages(messages) if window.key_times else set()
 
     candidates = []
     for message_index, message in enumerate(messages):
-        if message_index in hidden:
+        if message_index in hidden_indexes:
             continue
         for repeat_index, cost in _costs_of_repeats(message, window).items():
             candidates.append(_Candidate(cost, path, message_index, repeat_index))
+    return _with_rising_costs(candidates, path)
 
-    # Each line costs a log more than the one before, so that no log crowds out the others.
+
+def _surplus_start_up_messages(messages: Sequence[_Message]) -> set[int]:
+    """Return the indexes of a log's start-up messages, except for the last few."""
+    indexes = [index for index, message in enumerate(messages) if message[0].is_start_up]
+    return set(indexes[:-START_UP_MESSAGES])
+
+
+def _with_rising_costs(candidates: Iterable[_Candidate], path: Path) -> list[_Candidate]:
+    """Make each further line from one log cost more, so that no log crowds out the others."""
     log_factor = EXIT_FACTOR if path.name == EXITS else 1
     return [
         candidate._replace(cost=candidate.cost * rank**2 * log_factor)
@@ -259,23 +283,38 @@ def _costs_of_repeats(message: _Message, window: Window) -> dict[int, float]:
     """Return the cost of each repeat of a message that is worth showing, by its index."""
     is_important = window.is_important(message[0].text)
     basic_cost = _basic_cost(message[0], is_important)
-    if not window.key_times:
-        # Offer only the last repeat. Its factor falls from 2 toward 1, the later it is in the log.
-        age_factor = 1 + 1 / (1 + message[-1].number)
-        return {len(message) - 1: basic_cost * age_factor}
+    if not window.key_times:  # the latest lines matter most
+        last_index = len(message) - 1
+        return {last_index: basic_cost * _age_factor(message[last_index])}
 
     distances = [window.distance_to_key_time(entry.at) for entry in message]
     if _is_routine(message, window, is_important):
-        basic_cost *= ROUTINE_FACTOR
-        indexes = _first_and_nearest(distances)
-    else:
-        nearest_first = sorted(_indexes_without_echoes(message), key=lambda index: distances[index])
-        indexes = nearest_first if is_important else nearest_first[:1]
+        samples = _first_and_nearest(distances)
+        return _costs_by_distance(message, samples, window, basic_cost * ROUTINE_FACTOR)
 
+    nearest_first = sorted(_indexes_without_echoes(message), key=lambda index: distances[index])
+    worth_showing = nearest_first if is_important else nearest_first[:1]
+    return _costs_by_distance(message, worth_showing, window, basic_cost)
+
+
+def _age_factor(entry: _Entry) -> float:
+    """Return a factor that is 2 for a log's first line, and falls toward 1 for later lines."""
+    return 1 + 1 / (1 + entry.number)
+
+
+def _costs_by_distance(
+    message: _Message, indexes: Sequence[int], window: Window, basic_cost: float
+) -> dict[int, float]:
+    """Return the cost of each of the given repeats of a message, by its index.
+
+    The cost grows with a repeat's distance from a key time, and with its position in ``indexes``.
+    """
     costs = {}
     for rank, index in enumerate(indexes, 1):
-        costs[index] = (distances[index] + BASE_DISTANCE_SECONDS) * basic_cost * rank
-        if message[index].at < window.run_start:
+        entry = message[index]
+        distance = window.distance_to_key_time(entry.at) + BASE_DISTANCE_SECONDS
+        costs[index] = distance * basic_cost * rank
+        if entry.at < window.run_start:
             costs[index] *= BEFORE_RUN_FACTOR
     return costs
 
@@ -318,16 +357,21 @@ def _indexes_without_echoes(message: _Message) -> Iterator[int]:
 def _summarize_message(
     path: Path, message: _Message, chosen_indexes: Sequence[int]
 ) -> Iterator[ChosenLine]:
-    """Yield the chosen repeats of a message, each with a count of the others that it stands for.
-
-    A line stands for the repeats up to the next chosen line. The first one also stands for any
-    repeats before it.
-    """
-    boundaries = [0, *chosen_indexes[1:], len(message)]
-    for index, (first, end) in zip(chosen_indexes, pairwise(boundaries), strict=True):
+    """Yield the chosen repeats of a message, each with a count of the repeats that it hides."""
+    hidden_counts = _count_hidden_repeats(chosen_indexes, total=len(message))
+    for index, hidden_count in zip(chosen_indexes, hidden_counts, strict=True):
         entry = message[index]
         text = shortened(display_text(Line(entry.at, entry.text)), MAX_LINE_LENGTH)
-        other_repeats = end - first - 1
-        if other_repeats > 0:
-            text += f"  [+{other_repeats:,} similar]"
+        if hidden_count > 0:
+            text += f"  [+{hidden_count:,} similar]"
         yield ChosenLine(entry.number, entry.at, path.stem, text, is_exit=path.name == EXITS)
+
+
+def _count_hidden_repeats(chosen_indexes: Sequence[int], total: int) -> list[int]:
+    """Return how many repeats are left out between each chosen repeat and the next, or the end.
+
+    The first count also includes the repeats before the first chosen one.
+    """
+    counts = [following - index - 1 for index, following in pairwise([*chosen_indexes, total])]
+    counts[0] += chosen_indexes[0]
+    return counts

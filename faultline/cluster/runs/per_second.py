@@ -54,15 +54,19 @@ def inputs_left(rows: Mapping[str, Sequence[Row]], at: float) -> int:
     """
     total = 0
     for host_rows in rows.values():
-        # Leaving out the first and last row keeps both neighbors within the list.
-        inner_times = [row["at"] for row in host_rows[1:-1]]
-        index_before = bisect_right(inner_times, at)
-        neighbors = host_rows[index_before : index_before + 2]
-
+        neighbors = _rows_around(host_rows, at)
         finished = max(row.get("committed", 0) + row.get("shed", 0) for row in neighbors)
         due_in_total = host_rows[-1].get("due", 0)
         total += max(0, due_in_total - finished)
     return total
+
+
+def _rows_around(rows: Sequence[Row], at: float) -> Sequence[Row]:
+    """Return the rows just before and after a time, or the nearest two if it is out of range."""
+    for earlier, later in pairwise(rows):
+        if at < later["at"]:
+            return [earlier, later]
+    return rows[-2:]
 
 
 class _HostSeries:
@@ -93,11 +97,10 @@ class _HostSeries:
 
         ``counters_of`` returns the part of a row that contains the counter.
         """
-        last_index = len(self._rows) - 1
-        index = min(bisect_left(self._times, at, lo=_FIRST_MEASUREMENT), last_index)
-        earlier = self._rows[index - 1]
-        later = self._rows[index]
-        if at >= later["at"]:
+        later_index = self._index_of_next_measurement(at)
+        earlier = self._rows[later_index - 1]
+        later = self._rows[later_index]
+        if at >= later["at"]:  # do not extrapolate beyond the last measurement
             fraction = 1.0
         else:
             fraction = (at - earlier["at"]) / (later["at"] - earlier["at"])
@@ -105,6 +108,11 @@ class _HostSeries:
         earlier_value = counters_of(earlier).get(name, 0)
         later_value = counters_of(later).get(name, 0)
         return float(earlier_value + fraction * (later_value - earlier_value))
+
+    def _index_of_next_measurement(self, at: float) -> int:
+        """Return the index of the first measurement at or after a time, or else of the last one."""
+        index = bisect_left(self._times, at, lo=_FIRST_MEASUREMENT)
+        return min(index, len(self._rows) - 1)
 
     def latest(self, at: float) -> Row:
         """Return the most recent row as of the given time, or else the first measurement.
@@ -258,8 +266,9 @@ def _missing_split_columns(hosts: Mapping[str, _HostSeries], at: float) -> Table
 
     columns: TableRow = {}
     for name, applied in applied_by_host.items():
+        has_replica = bool(applied)
         missing = sum(most_applied(origin) - splits for origin, splits in applied.items())
-        columns[f"lacks_{name}"] = round(missing) if applied else None
+        columns[f"lacks_{name}"] = round(missing) if has_replica else None
     return columns
 
 

@@ -6,6 +6,7 @@ import json
 import os
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple, TypedDict, cast
 
@@ -78,21 +79,35 @@ def record_history(
 ) -> Result[RecordedHistory]:
     """Check and record a history. The command succeeds regardless of the verdict."""
     operations = _read_operations(file)
-    log_files = _read_log_directory(logs) if logs else {}
+    supplied_logs = _read_log_directory(logs) if logs else {}
     period = _period_of(operations)
-    faults, missing = _faults_during(inventory, period, listener)
 
-    gaps = [f"the fault history could not be read from {format_list(missing)}"] if missing else []
-    clients = _clients_on_hosts(inventory, operations)
-    verdict = judge(operations, faults=faults, clients=clients, gaps=gaps)
+    faults, host_errors = _read_faults(inventory, period, listener)
+    verdict = _judge_history(inventory, operations, faults, unread_hosts=host_errors.keys())
 
+    host_logs = {}
     if verdict.verdict == INVALID and not _is_unprovisioned(inventory):
-        host_logs = _fetch_host_logs(inventory, period, supplied=log_files, missing=missing)
-        log_files = host_logs | log_files
+        host_logs = _fetch_host_logs(inventory, period, supplied_logs.keys(), host_errors)
 
-    path = keep_history(inventory, file.stem, operations, verdict, log_files, missing)
-    answer = cast(RecordedHistory, {"run": path.name, "missing": missing, **verdict.as_json()})
+    all_logs = host_logs | supplied_logs
+    path = keep_history(inventory, file.stem, operations, verdict, all_logs, host_errors)
+    answer = cast(RecordedHistory, {"run": path.name, "missing": host_errors, **verdict.as_json()})
     return Result(answer, _report(verdict, path))
+
+
+def _judge_history(
+    inventory: Inventory,
+    operations: Sequence[Operation],
+    faults: Sequence[RecordedFault],
+    unread_hosts: Collection[str],
+) -> Verdict:
+    """Check a history, and tell the checker which hosts' faults could not be read."""
+    gaps = []
+    if unread_hosts:
+        gaps.append(f"the fault history could not be read from {format_list(unread_hosts)}")
+
+    clients = _clients_on_hosts(inventory, operations)
+    return judge(operations, faults=faults, clients=clients, gaps=gaps)
 
 
 def _clients_on_hosts(inventory: Inventory, operations: Sequence[Operation]) -> list[str]:
@@ -200,39 +215,60 @@ def _read_log_directory(folder: Path) -> dict[str, str]:
 
 
 def _fetch_host_logs(
-    inventory: Inventory, period: _Period, supplied: Collection[str], missing: Mapping[str, str]
+    inventory: Inventory, period: _Period, supplied: Collection[str], host_errors: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the programs' logs and unexpected exits around a period, by file name.
 
-    The files that the user has ``supplied`` are skipped. ``missing`` has the error for each host
-    that has already failed to respond, and these hosts are not contacted again.
+    The files that the user has ``supplied`` are skipped. The hosts in ``host_errors`` have already
+    failed to respond, so they are not contacted again.
     """
     window = _Period(period.start - BEFORE_SECONDS, period.end + BEFORE_SECONDS)
-    logs: dict[str, str] = {}
-    exit_lines: list[Line] = []
+    with Hosts(inventory) as hosts:
+        collector = _LogCollector(hosts, window, supplied, host_errors)
+        _, new_errors = split_results(hosts.each(collector.collect_from))
 
-    def fetch_from(host: Host) -> None:
-        connector = hosts.connector(host)
+    logs = collector.logs
+    for host_name, error in new_errors.items():
+        logs[f"{host_name}-{EXITS}"] = unread_log(error)
+    logs[EXITS] = saved_log(sorted(collector.exit_lines), window.start, window.end)
+    return logs
+
+
+@dataclass
+class _LogCollector:
+    """Collects the hosts' logs and exits, and keeps what it has read if a host fails partway."""
+
+    hosts: Hosts
+    window: _Period
+    #: The names of the files that the user has supplied.
+    supplied: Collection[str]
+    #: The error for each host that has already failed to respond.
+    host_errors: Mapping[str, str]
+    logs: dict[str, str] = field(default_factory=dict)
+    exit_lines: list[Line] = field(default_factory=list)
+
+    def collect_from(self, host: Host) -> None:
+        connector = self.hosts.connector(host)
+        self._collect_program_logs(host, connector)
+        if host.name not in self.host_errors and EXITS not in self.supplied:
+            self._collect_exits(host, connector)
+
+    def _collect_program_logs(self, host: Host, connector: Connector) -> None:
+        inventory = self.hosts.inventory
         for program in inventory.programs_of(host):
             file_name = f"{host.name}-{program.name}.log"
-            if file_name in supplied:
+            if file_name in self.supplied:
                 continue
-            if host.name in missing:
-                logs[file_name] = unread_log(missing[host.name])
+
+            if host.name in self.host_errors:
+                self.logs[file_name] = unread_log(self.host_errors[host.name])
             else:
-                logs[file_name] = _fetch_log(connector, inventory, program.name, window)
+                self.logs[file_name] = _fetch_log(connector, inventory, program.name, self.window)
 
-        if host.name not in missing and EXITS not in supplied:
-            unexpected, while_disk_full = exits(connector, inventory.folder(host), window.start)
-            exit_lines.extend(map(exit_line, [*unexpected, *while_disk_full]))
-
-    with Hosts(inventory) as hosts:
-        _, errors = split_results(hosts.each(fetch_from))
-
-    for host_name, error in errors.items():
-        logs[f"{host_name}-{EXITS}"] = unread_log(error)
-    logs[EXITS] = saved_log(sorted(exit_lines), window.start, window.end)
-    return logs
+    def _collect_exits(self, host: Host, connector: Connector) -> None:
+        folder = self.hosts.inventory.folder(host)
+        unexpected, while_disk_full = exits(connector, folder, self.window.start)
+        self.exit_lines.extend(map(exit_line, [*unexpected, *while_disk_full]))
 
 
 def _fetch_log(connector: Connector, inventory: Inventory, program: str, period: _Period) -> str:
@@ -244,13 +280,10 @@ def _fetch_log(connector: Connector, inventory: Inventory, program: str, period:
     return saved_log(lines, period.start, period.end)
 
 
-def _faults_during(
+def _read_faults(
     inventory: Inventory, period: _Period, listener: Listener
 ) -> tuple[list[RecordedFault], dict[str, str]]:
-    """Return the faults during a period, and the error for each host that could not be read.
-
-    If there were none, the faults that came slightly too late are returned instead.
-    """
+    """Return the faults that belong to a period, and the error for each unreadable host."""
     if _is_unprovisioned(inventory):
         listener.warn(
             f"Checking the history without faults, because cluster {inventory.cluster.name} is not"
@@ -258,22 +291,30 @@ def _faults_during(
         )
         return [], {}
 
-    def read_faults(host: Host) -> Sequence[RecordedFault]:
+    def read_from(host: Host) -> Sequence[RecordedFault]:
         return checked_history(hosts.connector(host), inventory.folder(host), period.start)
 
     with Hosts(inventory) as hosts:
-        faults_by_host, errors = split_results(hosts.each(read_faults))
+        faults_by_host, errors = split_results(hosts.each(read_from))
 
-    missing = {host: str(error) for host, error in errors.items()}
-    for host, message in missing.items():
+    host_errors = {host: str(error) for host, error in errors.items()}
+    for host, message in host_errors.items():
         reason = message.removeprefix(f"{host}: ")
         listener.warn(f"Cannot read the fault history from {host}: {reason}")
 
     faults = [fault for host_faults in faults_by_host.values() for fault in host_faults]
-    if in_time := [fault for fault in faults if fault["began"] <= period.end]:
-        return in_time, missing
-    slightly_late = [fault for fault in faults if fault["began"] <= period.end + LATER_SECONDS]
-    return slightly_late, missing
+    return _without_later_faults(faults, period.end), host_errors
+
+
+def _without_later_faults(faults: Sequence[RecordedFault], end: float) -> list[RecordedFault]:
+    """Leave out the faults that started after the ``end`` of a history.
+
+    If no fault started in time, keep those that were only slightly late, so that the checker can
+    report that they missed the history.
+    """
+    in_time = [fault for fault in faults if fault["began"] <= end]
+    slightly_late = [fault for fault in faults if end < fault["began"] <= end + LATER_SECONDS]
+    return in_time or slightly_late
 
 
 def _is_unprovisioned(inventory: Inventory) -> bool:

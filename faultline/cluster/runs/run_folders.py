@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from itertools import count
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -252,10 +251,13 @@ class RunFolders:
         with self.as_owner():
             self.path.mkdir(parents=True, exist_ok=True)
 
-        # The run's directory may have a different owner. The lock keeps it from being pruned.
+        # The lock keeps the run from being pruned. Its directory may have an owner of its own.
         with self._lock(), RunFolders(path).as_owner():
-            if RUN in files:  # otherwise, this could recreate part of a pruned run
+            # Only a whole run creates the directory. Extra files must not revive a pruned run.
+            is_whole_run = RUN in files
+            if is_whole_run:
                 path.mkdir(exist_ok=True)
+
             for file_name, content in files.items():
                 data = content.encode() if isinstance(content, str) else content
                 temporary = path / f".{file_name}.{os.getpid()}"
@@ -281,15 +283,12 @@ class RunFolders:
         """
         with self.as_owner():
             self.path.mkdir(parents=True, exist_ok=True)
-            for number in count(1):
-                path = self.path / (name if number == 1 else f"{name}-{number}")
-                with suppress(FileExistsError):
-                    path.mkdir()
-                    break
 
-                existing_run = Run.load(path)
-                if existing_run and existing_run.start == start:
-                    break  # the same history is being recorded again
+            path = self.path / name
+            number = 1
+            while not _claim_directory(path, start):
+                number += 1
+                path = self.path / f"{name}-{number}"
         return path.name
 
     def remove(self, run: Run) -> None:
@@ -313,20 +312,11 @@ class RunFolders:
 
     @contextmanager
     def _lock(self, *, exclusive: bool = False) -> Iterator[bool]:
-        """Lock the directory. An exclusive lock does not wait, but yields False if it is busy.
-
-        On file systems that do not support locking, this always yields True.
-        """
+        """Lock the directory, and yield whether that succeeded. See `_acquire_lock`."""
         with self.as_owner():
             descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            is_acquired = True
-            with suppress(OSError):  # the file system does not support locking
-                if exclusive:
-                    is_acquired = file_locks.try_lock(descriptor)
-                else:
-                    file_locks.lock(descriptor, shared=True)
-            yield is_acquired
+            yield _acquire_lock(descriptor, exclusive=exclusive)
         finally:
             os.close(descriptor)
 
@@ -346,29 +336,58 @@ class RunFolders:
             self._link_latest()
 
     def _link_latest(self) -> None:
-        """Point `latest` at the newest run, repeating if another process changes the runs."""
+        """Point the `latest` symlink at the newest run."""
         link = self.path / LATEST
         if link.exists() and not link.is_symlink():
             return  # do not overwrite a user's file
 
-        temporary_link = self.path / f"{_TEMPORARY_LINK_PREFIX}{os.getpid()}"
-        newest_name = self._newest_name()
-        while True:
-            if newest_name is None:
-                link.unlink(missing_ok=True)
-            else:
-                temporary_link.symlink_to(newest_name)
-                temporary_link.replace(link)
+        linked_name = self._newest_name()
+        self._set_latest(linked_name)
 
+        # Another process may have added or deleted a run in the meantime.
+        while (newest_name := self._newest_name()) != linked_name:
+            self._set_latest(newest_name)
             linked_name = newest_name
-            newest_name = self._newest_name()
-            if newest_name == linked_name:
-                return
+
+    def _set_latest(self, run_name: str | None) -> None:
+        """Atomically point the `latest` symlink at a run, or remove it if there is no run."""
+        link = self.path / LATEST
+        if run_name is None:
+            link.unlink(missing_ok=True)
+            return
+
+        temporary_link = self.path / f"{_TEMPORARY_LINK_PREFIX}{os.getpid()}"
+        temporary_link.symlink_to(run_name)
+        temporary_link.replace(link)
 
     def _newest_name(self) -> str | None:
         """Return the name of the newest run, or None if there are no runs."""
         runs = self.all()
         return runs[0].name if runs else None
+
+
+def _claim_directory(path: Path, start: float) -> bool:
+    """Create the directory for a run that began at ``start``. Return False if the name is taken.
+
+    A run that is recorded again may reuse its own directory.
+    """
+    try:
+        path.mkdir()
+    except FileExistsError:
+        existing_run = Run.load(path)
+        return existing_run is not None and existing_run.start == start
+    return True
+
+
+def _acquire_lock(descriptor: int, *, exclusive: bool) -> bool:
+    """Wait for a shared lock, or try once for an exclusive lock. Return False if it is busy."""
+    try:
+        if exclusive:
+            return file_locks.try_lock(descriptor)
+        file_locks.lock(descriptor, shared=True)
+    except OSError:
+        pass  # the file system does not support locking, so go ahead without a lock
+    return True
 
 
 def find_run(name: str, open_inventory: Callable[[], Inventory]) -> Run:
@@ -380,19 +399,25 @@ def find_run(name: str, open_inventory: Callable[[], Inventory]) -> Run:
     trimmed = name.rstrip("/")
     is_path = "/" in trimmed or trimmed == "."
     if is_path:
-        if run := _run_at(name):
-            return run
-        raise RunError(
-            f"{name} is not a run directory. Specify a directory that contains a run.json file,"
-            " or a name from `fab runs`."
-        )
+        return _require_run_at(name)
 
     try:
         return RunFolders(open_inventory().runs.folder).find(name)
     except RunError:
-        if run := _run_at(name):
-            return run
-        raise
+        run_in_current_directory = _run_at(name)
+        if run_in_current_directory is None:
+            raise
+        return run_in_current_directory
+
+
+def _require_run_at(path: str) -> Run:
+    run = _run_at(path)
+    if run is None:
+        raise RunError(
+            f"{path} is not a run directory. Specify a directory that contains a run.json file,"
+            " or a name from `fab runs`."
+        )
+    return run
 
 
 def _run_at(name: str) -> Run | None:

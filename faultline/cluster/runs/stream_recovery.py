@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from itertools import zip_longest
+from itertools import groupby, pairwise, zip_longest
 from statistics import median
 from typing import Any, NamedTuple
 
@@ -52,7 +52,7 @@ class _Recovery(NamedTuple):
 def recoveries(
     table: Sequence[Mapping[str, float | None]], events: Sequence[Event], start: float
 ) -> list[dict[str, Any]]:
-    """Measure the recovery from each fault, given a table from `per_second.seconds`.
+    """Measure the recovery from each fault, given a table from `per_second_table`.
 
     Each result contains:
 
@@ -83,52 +83,83 @@ def _second_of(row: Mapping[str, float | None]) -> _Second:
 
 def _merged_faults(events: Sequence[Event], start: float) -> list[_Fault]:
     """Return a run's faults, merging those of the same kind that start at about the same time."""
-    faults: list[_Fault] = []
-    previous_kind = ""
-    previous_at = 0.0
-    for event in filter(is_fault, events):
-        at = event["at"] - start
-        until = end_of(event) - start
-        text = f"{event['host']} {event['text']}"
+    fault_events = filter(is_fault, events)
 
-        if faults and event["kind"] == previous_kind and at <= previous_at + MERGE_SECONDS:
-            earlier = faults[-1]
-            faults[-1] = _Fault(earlier.at, max(earlier.until, until), f"{earlier.text}, {text}")
+    merged = []
+    for _, events_of_one_kind in groupby(fault_events, key=lambda event: event["kind"]):
+        faults = [_fault_of(event, start) for event in events_of_one_kind]
+        merged += [_merge(burst) for burst in _bursts(faults)]
+    return merged
+
+
+def _fault_of(event: Event, start: float) -> _Fault:
+    text = f"{event['host']} {event['text']}"
+    return _Fault(at=event["at"] - start, until=end_of(event) - start, text=text)
+
+
+def _bursts(faults: Sequence[_Fault]) -> list[list[_Fault]]:
+    """Divide faults into groups in which each starts within MERGE_SECONDS of the one before."""
+    bursts = [[faults[0]]]
+    for previous, fault in pairwise(faults):
+        if fault.at <= previous.at + MERGE_SECONDS:
+            bursts[-1].append(fault)
         else:
-            faults.append(_Fault(at, until, text))
+            bursts.append([fault])
+    return bursts
 
-        previous_kind = event["kind"]
-        previous_at = at
-    return faults
+
+def _merge(faults: Sequence[_Fault]) -> _Fault:
+    return _Fault(
+        at=faults[0].at,
+        until=max(fault.until for fault in faults),
+        text=", ".join(fault.text for fault in faults),
+    )
 
 
 def _measure_recovery(
     fault: _Fault, seconds: Sequence[_Second], next_fault_at: float
 ) -> _Recovery | None:
-    """Measure a fault's effect on latency. Return None without measurements on both sides of it."""
-    latencies_before = [second.latency_ms for second in seconds if second.end <= fault.at]
-    baseline_latencies = latencies_before[-BASELINE_SECONDS:]
+    """Measure a fault's effect on latency.
+
+    Return None unless there are measurements from both before and after the fault started.
+    """
+    baseline_ms = _baseline_ms(seconds, fault.at)
     later_seconds = [second for second in seconds if second.end > fault.at]
-    has_baseline = any(baseline_latencies)  # latency is zero until the first file is in flight
-    if not has_baseline or not later_seconds:
+    if baseline_ms is None or not later_seconds:
         return None
 
-    baseline_ms = median(baseline_latencies)
-    affected = [second for second in later_seconds if second.end <= next_fault_at]
-    if not affected:  # the next fault started within the same second
+    until_next_fault = [second for second in later_seconds if second.end <= next_fault_at]
+    if not until_next_fault:  # the next fault started within the same second
         return _Recovery(baseline_ms, peak_ms=later_seconds[0].latency_ms, seconds=None)
+    return _recovery_within(until_next_fault, fault.until, baseline_ms)
 
-    recovery_seconds = None
-    quiet_index = _start_of_quiet_period(affected, fault.until, NORMAL_FACTOR * baseline_ms)
-    if quiet_index is not None:
-        # The quiet period starts when the second before it ends.
-        recovered_at = affected[quiet_index - 1].end if quiet_index > 0 else fault.until
-        recovery_seconds = max(0.0, recovered_at - fault.until)
-        # Do not blame this fault for peaks that occur after the recovery.
-        affected = affected[: quiet_index + QUIET_SECONDS]
 
-    peak_ms = max(second.latency_ms for second in affected)
-    return _Recovery(baseline_ms, peak_ms, recovery_seconds)
+def _baseline_ms(seconds: Sequence[_Second], fault_at: float) -> float | None:
+    """Return the median latency shortly before a fault, or None if no file was in flight."""
+    earlier_latencies = [second.latency_ms for second in seconds if second.end <= fault_at]
+    recent_latencies = earlier_latencies[-BASELINE_SECONDS:]
+    if all(latency == 0 for latency in recent_latencies):
+        return None
+    return median(recent_latencies)
+
+
+def _recovery_within(seconds: Sequence[_Second], healed_at: float, baseline_ms: float) -> _Recovery:
+    """Find the peak latency and the time to recover, given the seconds that follow a fault."""
+    quiet_index = _start_of_quiet_period(seconds, healed_at, NORMAL_FACTOR * baseline_ms)
+    if quiet_index is None:  # the stream did not recover
+        return _Recovery(baseline_ms, _peak_ms(seconds), seconds=None)
+
+    # The quiet period starts when the second before it ends.
+    recovered_at = seconds[quiet_index - 1].end if quiet_index > 0 else healed_at
+    seconds_to_recover = max(0.0, recovered_at - healed_at)
+
+    # Do not blame this fault for peaks that occur after the quiet period.
+    peak_ms = _peak_ms(seconds[: quiet_index + QUIET_SECONDS])
+    return _Recovery(baseline_ms, peak_ms, seconds_to_recover)
+
+
+def _peak_ms(seconds: Sequence[_Second]) -> float:
+    return max(second.latency_ms for second in seconds)
 
 
 def _start_of_quiet_period(

@@ -129,15 +129,20 @@ def _read_violation(run: Run) -> _Violation | None:
         return None
 
     faults = Evidence.of_json(verdict["evidence"]).faults if "evidence" in verdict else ()
-    if run.kind == "chaos":  # its history does not use Unix times, as the logs do
+    if run.kind == "chaos":
+        # A chaos run counts time from its start, so convert to the Unix times that the logs use.
         witness = [shifted(operation, run.start) for operation in witness]
         faults = [_shifted_fault(fault, run.start) for fault in faults]
 
     # The operations around an outage belong together, whatever their keys.
-    ends_in_error = witness[-1].error and len(witness) <= MAX_OPERATIONS
-    is_outage = AVAILABILITY in verdict or ends_in_error
+    is_outage = AVAILABILITY in verdict or _looks_like_outage(witness)
     guilty = witness if is_outage else _first_violation(witness)
-    return _Violation(guilty, len(witness) - len(guilty), faults)
+    return _Violation(guilty, omitted_operations=len(witness) - len(guilty), faults=faults)
+
+
+def _looks_like_outage(witness: Sequence[Operation]) -> bool:
+    """Return True if a witness is short enough to show in full, and ends with an error."""
+    return len(witness) <= MAX_OPERATIONS and bool(witness[-1].error)
 
 
 def shifted(operation: Operation, seconds: float) -> Operation:
@@ -168,18 +173,26 @@ def _faults_by_proximity(violation: _Violation) -> list[During]:
     """Return the faults around a violation, starting with the closest to a guilty operation."""
 
     def seconds_from_violation(fault: During) -> float:
-        fault_end = fault.ended or math.inf
-        return min(
-            max(0, operation.began - fault_end, fault.began - operation.ended)
-            for operation in violation.guilty
-        )
+        return min(_seconds_between(fault, operation) for operation in violation.guilty)
 
     overlapping = [
         fault
         for fault in violation.faults
-        if fault.began <= violation.end and (fault.ended or math.inf) >= violation.start
+        if fault.began <= violation.end and _end_of(fault) >= violation.start
     ]
     return sorted(overlapping, key=seconds_from_violation)
+
+
+def _seconds_between(fault: During, operation: Operation) -> float:
+    """Return the length of the gap between a fault and an operation, or 0 if they overlap."""
+    gap_after_fault = operation.began - _end_of(fault)
+    gap_before_fault = fault.began - operation.ended
+    return max(0, gap_after_fault, gap_before_fault)
+
+
+def _end_of(fault: During) -> float:
+    """Return when a fault ended, or infinity if it is still active."""
+    return fault.ended or math.inf
 
 
 def _key_rows(run: Run, violation: _Violation, faults: Sequence[During]) -> list[ListRow]:

@@ -73,11 +73,7 @@ class JobHosts(Hosts):
         if isinstance(request, Request):
             return super().call(host, request, **options)
 
-        # An older host may not understand the request, so fall back to the forms that it may know.
-        for version in old_hosts.versions_of(request):
-            result = self._run(host, version)
-            if result.exit_code != UNKNOWN_COMMAND:
-                break
+        result = self._run_with_fallbacks(host, request)
         if result.exit_code != 0:
             raise _command_error(host, result)
 
@@ -89,13 +85,16 @@ class JobHosts(Hosts):
         self, host: Host, request: WordCountRequest[T], report: Callable[[int, int], None]
     ) -> T:
         """Like `call`, but call ``report(done, total)`` during the request. The total may be 0."""
-        # The host sends any number of progress messages before its reply.
         streaming_request = cast(WordCountRequest[Iterator[Any]], request)
+
+        # The host sends any number of progress messages, and always ends with one reply.
+        reply: T
         for message in self.follow(host, streaming_request):
-            if "done" in message:
+            is_progress = "done" in message
+            if is_progress:
                 report(message["done"], message.get("of", 0))
             else:
-                reply: T = message
+                reply = message
         return reply
 
     def follow(
@@ -173,6 +172,15 @@ class JobHosts(Hosts):
             except HostError as error:
                 errors.append(error)
         raise errors[0]
+
+    def _run_with_fallbacks(self, host: Host, request: WordCountRequest[T]) -> ShellResult:
+        """Run a request, and fall back to its older forms if the host does not understand it."""
+        *newer_forms, oldest_form = old_hosts.versions_of(request)
+        for form in newer_forms:
+            result = self._run(host, form)
+            if result.exit_code != UNKNOWN_COMMAND:
+                return result
+        return self._run(host, oldest_form)
 
     def _run(self, host: Host, request: WordCountRequest[T]) -> ShellResult:
         """Run a request through the host's fork server if possible, or else through a shell."""

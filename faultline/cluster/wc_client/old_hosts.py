@@ -83,9 +83,10 @@ def _compatible_plan_request(request: WordCountRequest[T]) -> WordCountRequest[T
     # Versions 1 to 3 of a tokenizer are planned alike, and old hosts only know the plain name.
     tokenizer = re.sub("-[23]$", "", arguments["tokenizer"])
 
-    # Later versions are sent with --column, which makes those hosts ask for an upgrade.
-    is_later_version = tokenizer[-1].isdigit()
-    column = arguments["column"] if is_later_version else None
+    # Old hosts reject the --column option and ask for an upgrade. Send it only for version 4 or
+    # later of a tokenizer, which they cannot plan.
+    is_version_4_or_later = tokenizer[-1].isdigit()
+    column = arguments["column"] if is_version_4_or_later else None
     return request.replace(tokenizer=tokenizer, column=column)
 
 

@@ -67,7 +67,7 @@ def compare(origin: str, replicas: Mapping[str, Dots]) -> Comparison:
     On each replica, every known split is in exactly one of these states:
 
     - "held": the replica includes the split in its counts.
-    - "retracted": the replica knows that the split has been retracted (it is in N).
+    - "retracted": the replica knows that the split has been retracted.
     - "missing": only other replicas have the split.
     - "missing_retraction": the replica still includes a split that others have retracted.
     - "twice": the replica has counted the split more than once. Only a solution can do that.
@@ -97,27 +97,28 @@ def compare(origin: str, replicas: Mapping[str, Dots]) -> Comparison:
 def _classify_splits(
     origin: str, replica: Dots, current: _Splits, earlier: _Splits
 ) -> SplitsByState:
-    """Sort an origin's splits by their state on one replica.
+    """Return a bitmap for each state that an origin's splits can have on one replica.
 
     ``current`` has the splits that are on any replica now, and ``earlier`` has those that were on
     any replica a moment ago.
     """
     local = _Splits.decode(replica["dots"], origin)
     counted = bitmap.difference(local.known, local.retracted)
-    duplicates = _decode_bitmap(replica["dots"].get(f"{origin}/twice"))
+    counted_twice = _decode_bitmap(replica["dots"].get(f"{origin}/twice"))
+    wrongly_counted = bitmap.union([earlier.retracted, counted_twice])
 
-    # Only expect the earlier splits, so that commits in flight do not count as missing.
-    expected = earlier.known
-    if origin in replica.get("cut_off_from", ()):
-        expected = bitmap.union([earlier.known, current.known])
+    # The newest splits may still be on their way, unless the replica is cut off from the origin.
+    is_cut_off = origin in replica.get("cut_off_from", ())
+    due = bitmap.union([earlier.known, current.known]) if is_cut_off else earlier.known
+    not_yet_due = bitmap.difference(current.known, due)
 
     return {
-        "held": bitmap.difference(counted, bitmap.union([earlier.retracted, duplicates])),
-        "twice": duplicates,
+        "held": bitmap.difference(counted, wrongly_counted),
+        "twice": counted_twice,
         "retracted": local.retracted,
-        "missing": bitmap.difference(expected, local.known),
+        "missing": bitmap.difference(due, local.known),
         "missing_retraction": bitmap.intersection([counted, earlier.retracted]),
-        "arriving": bitmap.difference(current.known, bitmap.union([expected, local.known])),
+        "arriving": bitmap.difference(not_yet_due, local.known),
     }
 
 
@@ -214,8 +215,7 @@ def repair_texts(records: Iterable[HostRepair]) -> list[str]:
     """
     totals: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
     for record in records:
-        repairer = REPAIRERS.get(record["process"], f"{record['host']} {record['process']}")
-        splits_by_host = totals[record["action"], repairer]
+        splits_by_host = totals[record["action"], _repairer_name(record)]
         splits_by_host[record["replica"]] += record["splits"]
 
     lines = []
@@ -225,6 +225,12 @@ def repair_texts(records: Iterable[HostRepair]) -> list[str]:
         else:
             lines.append(f"{repairer} copied {_destinations_text(splits_by_host)}")
     return lines
+
+
+def _repairer_name(record: HostRepair) -> str:
+    """Return what to call the process that made a repair, such as `read repair` or `h1 driver`."""
+    process = record["process"]
+    return REPAIRERS.get(process, f"{record['host']} {process}")
 
 
 def _destinations_text(splits_by_replica: Mapping[str, int]) -> str:
@@ -247,27 +253,33 @@ def copies_text(copies: Iterable[CopiedSplits]) -> str:
     """Return a phrase like `84 splits from h1 to h3, and 45 from h3 to each of h1 and h2`."""
     clauses: list[str] = []
     for (source, count), replicas in _group_copies(copies).items():
-        amount = f"{count:,}" if clauses else plural(count, "split")
+        is_first_clause = not clauses
+        amount = plural(count, "split") if is_first_clause else f"{count:,}"
         recipients = format_list(replicas)
         if len(replicas) > 1:
             recipients = f"each of {recipients}"
         clauses.append(f"{amount} from {source} to {recipients}")
 
-    *earlier, last = clauses
-    return f"{', '.join(earlier)}, and {last}" if earlier else last
+    *other_clauses, last_clause = clauses
+    if not other_clauses:
+        return last_clause
+    return f"{', '.join(other_clauses)}, and {last_clause}"
 
 
 def _group_copies(copies: Iterable[CopiedSplits]) -> dict[tuple[str, int], list[str]]:
     """Group the replicas that received the same number of splits from the same source.
 
-    The keys are (source, number of splits), with the largest number first.
+    The keys are (source, number of splits). The largest number comes first, and equal numbers are
+    in alphabetical order of their sources.
     """
     splits_by_route: Counter[tuple[str, str]] = Counter()
     for copy in copies:
         source = copy["source"] or "an archive"
         splits_by_route[source, copy["replica"]] += copy["splits"]
 
-    routes = sorted(splits_by_route, key=lambda route: (-splits_by_route[route], route))
+    routes = sorted(splits_by_route)
+    routes.sort(key=lambda route: splits_by_route[route], reverse=True)
+
     groups = defaultdict(list)
     for source, replica in routes:
         count = splits_by_route[source, replica]

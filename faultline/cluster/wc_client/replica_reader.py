@@ -87,16 +87,18 @@ class ReplicaReader(JobHosts):
         return self.reader
 
     def _choose_reader(self) -> Host:
-        """Return the first host if it is healthy, and otherwise the best of all the hosts."""
+        """Return the host with the best view of the replica, preferring the first host."""
         first, *others = self.inventory.redis_hosts
         states = self._read_states([first])
-        if first.name in states and _reaches_majority(states[first.name]):
+        is_first_healthy = first.name in states and _reaches_majority(states[first.name])
+        if is_first_healthy:
             return first
 
         states |= self._read_states(others)
-        if not any(state["reachable"] for state in states.values()):
-            return first
-        return self.inventory.host(best_reader(states))
+        any_host_reaches_redis = any(state["reachable"] for state in states.values())
+        if any_host_reaches_redis:
+            return self.inventory.host(best_reader(states))
+        return first  # no other host would do better
 
     def _read_states(self, hosts: list[Host]) -> dict[str, HostState]:
         """Return the state of each of the hosts that responds."""

@@ -83,21 +83,26 @@ class SplitRows:
         self._holes: dict[tuple[str, str], bytes] = defaultdict(bytes)
 
     def of(self, job: str, totals: Mapping[str, int], replicas: Mapping[str, Dots]) -> Rows:
-        """Return a job's rows. ``totals`` has each origin's number of splits, or 0 if unknown."""
+        """Return a row of boxes for each replica of a job, and one for the union of the replicas.
+
+        ``totals`` has each origin's number of splits, or 0 if that is unknown.
+        """
         comparisons = {origin: compare(origin, replicas) for origin in totals}
         self._forget_old_holes(job, comparisons.values())
 
-        lengths = {
+        split_counts = {
             origin: max(totals[origin], _last_split(comparisons[origin])) for origin in totals
         }
-        per_box = self._splits_per_box(lengths)
+        per_box = self._splits_per_box(split_counts)
 
         rows = Rows(per_box=per_box, replicas={name: {} for name in replicas}, union={})
         for origin, comparison in comparisons.items():
-            rows["union"][origin] = _boxes(comparison.union, lengths[origin], per_box)
+            split_count = split_counts[origin]
+            rows["union"][origin] = _boxes(comparison.union, split_count, per_box)
+
             for replica, splits in comparison.replicas.items():
-                marked = self._mark_filled_holes(replica, origin, splits)
-                rows["replicas"][replica][origin] = _boxes(marked, lengths[origin], per_box)
+                marked_splits = self._mark_filled_holes(replica, origin, splits)
+                rows["replicas"][replica][origin] = _boxes(marked_splits, split_count, per_box)
         return rows
 
     def _forget_old_holes(self, job: str, comparisons: Iterable[Comparison]) -> None:
