@@ -34,17 +34,21 @@ def interval(values: Sequence[float]) -> Interval:
     such interval, the minimum and maximum are used.
     """
     size = len(values)
-    trimmed = 0  # how many values to leave out at each end
-    for candidate in range(size // 2):
-        if _confidence_level(size, candidate) >= CONFIDENCE:
-            trimmed = candidate
-
+    trimmed = _values_to_trim(size)
     ordered = sorted(values)
     return Interval(
         low=ordered[trimmed],
         high=ordered[size - 1 - trimmed],
         level=_confidence_level(size, trimmed),
     )
+
+
+def _values_to_trim(size: int) -> int:
+    """Return the most values that each end of a sample can lose and still reach CONFIDENCE."""
+    acceptable = [
+        trimmed for trimmed in range(size // 2) if _confidence_level(size, trimmed) >= CONFIDENCE
+    ]
+    return max(acceptable, default=0)
 
 
 def _confidence_level(size: int, trimmed: int) -> float:
@@ -74,16 +78,19 @@ def compare(result: ExperimentResult) -> list[Comparison]:
 
     comparisons = []
     for label, baseline in result.base.items():
-        ratios = _ratios_by_round(result.figures[label], result.figures[baseline])
-        are_valid = result.is_valid(label) and result.is_valid(baseline)
-        if label == baseline or not ratios or not are_valid:
-            continue
-
-        median = statistics.median(ratios)
-        confidence = interval(ratios)
-        finding = differs(result.yes, median, confidence)
-        comparisons.append(Comparison(label, baseline, median, confidence, finding))
+        have_both_run = result.figures[label] and result.figures[baseline]
+        are_both_valid = result.is_valid(label) and result.is_valid(baseline)
+        if label != baseline and have_both_run and are_both_valid:
+            comparisons.append(_compare_arm(result, label, baseline))
     return comparisons
+
+
+def _compare_arm(result: ExperimentResult, label: str, baseline: str) -> Comparison:
+    ratios = _ratios_by_round(result.figures[label], result.figures[baseline])
+    median = statistics.median(ratios)
+    confidence = interval(ratios)
+    finding = differs(direction=result.yes, ratio=median, confidence=confidence)
+    return Comparison(label, baseline, median, confidence, finding)
 
 
 def _ratios_by_round(values: Sequence[float], baseline_values: Sequence[float]) -> list[float]:
@@ -101,15 +108,21 @@ def _ratio(numerator: float, denominator: float) -> float:
 
 def differs(direction: str, ratio: float, confidence: Interval) -> Finding:
     """Decide whether a ratio is clearly above 1, or clearly below 1 if ``direction`` is "lower"."""
-    if direction == "lower":
-        # Swap the arm and its baseline, so that the same thresholds apply.
-        ratio = _ratio(1, ratio)
-        confidence = Interval(
-            low=_ratio(1, confidence.high), high=_ratio(1, confidence.low), level=confidence.level
-        )
+    if direction != "lower":
+        return _exceeds_one(ratio, confidence)
 
-    if not confidence.level:  # there was only one run
+    # A ratio is below 1 if its reciprocal is above 1.
+    reciprocal_confidence = Interval(
+        low=_ratio(1, confidence.high), high=_ratio(1, confidence.low), level=confidence.level
+    )
+    return _exceeds_one(_ratio(1, ratio), reciprocal_confidence)
+
+
+def _exceeds_one(ratio: float, confidence: Interval) -> Finding:
+    """Decide whether a ratio is far enough above 1 to count as a difference."""
+    if confidence.level == 0:  # there was only one run
         return "yes" if ratio >= MIN_RATIO else "no"
+
     if confidence.low > 1 and ratio >= MIN_CLEAR_RATIO:
         return "yes"
     if confidence.high < MIN_RATIO:
@@ -140,11 +153,13 @@ class Verdicts(NamedTuple):
 def verdicts_by_arm(result: ExperimentResult) -> dict[str, Verdicts]:
     """Tally the correct, incorrect and inconclusive runs for each arm of an experiment.
 
-    Return {} if the experiment does not test correctness. Experiments that measure the word counts
-    directly need no tally either, because their measurements already show the outcome and some of
-    their arms undercount on purpose.
+    Return {} if the experiment needs no tally.
     """
-    if result.yes != "right" or not result.compared or result.unit == WORDS_COUNTED:
+    tests_correctness = result.asks_about_correctness and result.compared
+    if not tests_correctness:
+        return {}
+    if result.unit == WORDS_COUNTED:
+        # The measurements already show the outcome, and some arms undercount on purpose.
         return {}
 
     verdicts = {}

@@ -169,21 +169,27 @@ def _background_seconds(before: _Reading, after: _Reading, cluster: str) -> floa
     """Return the CPU seconds that other programs used between two readings."""
     usage = _usage(before.processes, after.processes, cluster)
     stolen = after.stolen - before.stolen
-    not_used_by_us = after.capacity_since(before) - usage.ours
+    reports_idle_time = after.idle != 0  # some sandboxes show 0 for all times
 
     if after.sees_all:
         background = stolen + usage.others
-    elif after.idle:
-        idle = after.idle - before.idle
-        # Linux samples each core once per tick, and a throttled worker runs until a tick stops it.
-        # Work that alternates with idle time can therefore be overstated by up to 50%.
-        sampling_error = min(usage.ours, idle) / 2
-        unexplained = not_used_by_us - idle - usage.orphans - sampling_error
-        background = max(stolen, unexplained)
-    else:  # some sandboxes show 0 for all times
+    elif reports_idle_time:
+        background = max(stolen, _unexplained_seconds(before, after, usage))
+    else:
         background = 0
 
-    return max(0, min(background, not_used_by_us))
+    upper_limit = after.capacity_since(before) - usage.ours
+    return max(0, min(background, upper_limit))
+
+
+def _unexplained_seconds(before: _Reading, after: _Reading, usage: _Usage) -> float:
+    """Estimate the CPU seconds between two readings that were neither idle nor used by us."""
+    idle = after.idle - before.idle
+
+    # Linux samples each core once per tick, and a throttled worker runs until a tick stops it.
+    # Work that alternates with idle time can therefore be overstated by up to 50%.
+    sampling_error = min(usage.ours, idle) / 2
+    return after.capacity_since(before) - usage.ours - idle - usage.orphans - sampling_error
 
 
 def _usage(before: Processes, after: Processes, cluster: str) -> _Usage:
@@ -210,27 +216,40 @@ def _usage(before: Processes, after: Processes, cluster: str) -> _Usage:
 
 
 def _take_reading() -> _Reading:
+    """Take a snapshot of the CPU time that the processes and our cores have used so far."""
     processes = _visible_processes()
-
-    core_numbers = re.findall(r"cpu(\d+)", Path("/proc/stat").read_text())  # psutil omits them
-    times_by_core = dict(zip(map(int, core_numbers), psutil.cpu_times(percpu=True), strict=False))
-
-    # A container may list only its own cores, and may renumber them. Our affinity therefore only
-    # counts if it selects some of the listed cores.
-    allowed_cores = os.sched_getaffinity(0)
-    is_restricted = allowed_cores < set(times_by_core)
-    our_cores = allowed_cores if is_restricted else times_by_core.keys()
-
     sees_kernel = any(process.is_kernel for process in processes.values())
-    core_times = [times_by_core[core] for core in our_cores]
+
+    listed_cores = _listed_cores()
+    times_by_core = dict(zip(listed_cores, psutil.cpu_times(percpu=True), strict=False))
+    all_cores = set(times_by_core)
+    our_cores = _usable_cores(all_cores)
+    our_times = [times_by_core[core] for core in our_cores]
+
     return _Reading(
         at=time.monotonic(),
         cores=len(our_cores),
-        idle=sum(times.idle + times.iowait for times in core_times),
-        stolen=sum(times.steal for times in core_times),
+        idle=sum(times.idle + times.iowait for times in our_times),
+        stolen=sum(times.steal for times in our_times),
         processes=processes,
-        sees_all=sees_kernel and not is_restricted,
+        sees_all=sees_kernel and our_cores == all_cores,
     )
+
+
+def _listed_cores() -> list[int]:
+    """Return the numbers of the cores in /proc/stat. psutil reports their times without them."""
+    numbers = re.findall(r"cpu(\d+)", Path("/proc/stat").read_text())
+    return [int(number) for number in numbers]
+
+
+def _usable_cores(listed_cores: set[int]) -> set[int]:
+    """Return those of the listed cores that this process may run on.
+
+    A container may list only its own cores, and may renumber them. Our CPU affinity is therefore
+    ignored unless it is a subset of the listed cores.
+    """
+    allowed_cores = os.sched_getaffinity(0)
+    return allowed_cores if allowed_cores.issubset(listed_cores) else listed_cores
 
 
 def _visible_processes() -> Processes:
@@ -313,17 +332,16 @@ def _cpu_time_between(before: Processes, after: Processes) -> dict[int, _CpuTime
 
 
 def _earlier_child_seconds(before: Processes, survivors: set[int]) -> dict[int, float]:
-    """Return how much of each survivor's child time was used before the first reading.
+    """Return the part of each survivor's child CPU time that predates the first reading, by PID.
 
-    When a process exits, all its time is charged to its parent, including the time that it had used
-    by the first reading.
+    A survivor is a process that appears in both readings. When any other process exits, all its
+    time is charged to its parent, including the time that it had used before the first reading.
     """
     seconds = {pid: before[pid].cpu.children for pid in survivors}
 
-    exited = before.keys() - survivors
-    for pid in exited:
-        for ancestor in _lineage(pid, before):
-            if ancestor in survivors:
-                seconds[ancestor] += before[pid].cpu.total
-                break
+    for exited_pid in before.keys() - survivors:
+        surviving_ancestors = (pid for pid in _lineage(exited_pid, before) if pid in survivors)
+        nearest_ancestor = next(surviving_ancestors, None)
+        if nearest_ancestor is not None:
+            seconds[nearest_ancestor] += before[exited_pid].cpu.total
     return seconds

@@ -29,7 +29,9 @@ def time_commits(config: Config, job: str) -> list[float]:
     """Commit made-up splits as a worker would, and return how many seconds each commit took."""
     replicas = ReplicaSet(config, "worker")
     crash_points = CrashPoints(config.jobs / job)
-    committer = Committer(replicas, WaitNote(config.jobs, job), crash_points, lambda: False)
+    wait_note = WaitNote(config.jobs, job)
+    committer = Committer(replicas, wait_note, crash_points, stopping=lambda: False)
+
     delta = pack({f"word{number}": 1 for number in range(WORDS)})
     split = FileSplit(path=job, offset=0, length=0, size=0, mtime_ns=0, compression="none")
     home = replicas.all[0].name
@@ -38,7 +40,14 @@ def time_commits(config: Config, job: str) -> list[float]:
     for seq in range(1, COMMITS + 1):
         claim = Claim(home=home, origin=config.host, entry="", seq=seq, split=split, deliveries=1)
         began = time.monotonic()
-        committer.commit(job, [claim], [delta], {}, config.write_quorum, Deltas(crash_points))
+        committer.commit(
+            job,
+            claims=[claim],
+            deltas=[delta],
+            notes={},
+            write_quorum=config.write_quorum,
+            variant=Deltas(crash_points),
+        )
         durations.append(time.monotonic() - began)
     return durations
 

@@ -31,19 +31,29 @@ def answer(result: ExperimentResult) -> str:
         sentences = [f"Completed {plural(result.completed_runs, 'run')} so far."]
     sentences.append(_describe_medians(result))
 
-    if result.disturbed_runs and not result.is_withheld:
-        cause = _describe_load(result)
-        sentences.append(f"These measurements are not comparable, because {cause}.")
-    if result.yes != "right" and result.compared:
-        outcome = _describe_correctness(result)
-        sentences.append(f"Every word was checked against a serial count, and {outcome}")
-
+    # Add what the conclusion leaves out, which depends on the kind of question.
+    if result.asks_about_correctness:
+        sentences.append(_note_about_load(result))
+    else:
+        sentences.append(_note_about_counts(result))
     return " ".join(text for text in sentences if text)
+
+
+def _note_about_load(result: ExperimentResult) -> str:
+    if not result.disturbed_runs:
+        return ""
+    return f"These measurements are not comparable, because {_describe_load(result)}."
+
+
+def _note_about_counts(result: ExperimentResult) -> str:
+    if not result.compared:
+        return ""
+    return f"Every word was checked against a serial count, and {_describe_correctness(result)}"
 
 
 def conclusion(result: ExperimentResult) -> str:
     """Answer the experiment's question, or return "" if it is not a yes/no question."""
-    if result.yes == "right":
+    if result.asks_about_correctness:
         return _conclusion_about_counts(result)
     if _solution_miscounted(result):
         return "The solution did not finish with the right counts, so its speed is not compared."
@@ -52,7 +62,9 @@ def conclusion(result: ExperimentResult) -> str:
             f"No answer: {_describe_load(result)}. Once the machine is idle, run the experiment"
             " again to repeat the affected runs. Until then, the measurements are not comparable."
         )
-    if not result.yes:  # stored by an older version
+
+    is_yes_no_question = result.yes != ""  # results from older versions leave this field empty
+    if not is_yes_no_question:
         return ""
     return _conclusion_about_ratios(result)
 
@@ -120,8 +132,8 @@ def _describe_ratio(
 
 
 def _describe_confidence(result: ExperimentResult) -> str:
-    """Explain the ranges in the conclusion, or return "" if it has no ratios."""
-    if result.yes == "right" or _solution_miscounted(result):
+    """Explain the ranges that follow the conclusion's ratios, or return "" if there are none."""
+    if result.asks_about_correctness or _solution_miscounted(result):
         return ""
 
     comparisons = compare(result)
@@ -157,6 +169,7 @@ def _describe_load(result: ExperimentResult) -> str:
 
 
 def _describe_correctness(result: ExperimentResult) -> str:
+    """Return the end of a sentence, which says how many runs had the correct counts."""
     runs = result.completed_runs
     if result.wrong:
         valid_runs = runs - len(result.wrong)

@@ -82,6 +82,11 @@ class ExperimentResult:
         return cls(**{name: value for name, value in stored.items() if name in names})
 
     @property
+    def asks_about_correctness(self) -> bool:
+        """Whether the question is if the counts are right, rather than how the arms compare."""
+        return self.yes == "right"
+
+    @property
     def is_complete(self) -> bool:
         return self.completed_runs == self.runs * len(self.figures)
 
@@ -119,7 +124,7 @@ class ExperimentResult:
 
         This only applies to performance experiments. Background load does not affect correctness.
         """
-        return self.yes != "right" and bool(self.disturbed_runs)
+        return not self.asks_about_correctness and bool(self.disturbed_runs)
 
     @property
     def unit_name(self) -> str:

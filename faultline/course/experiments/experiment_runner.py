@@ -117,9 +117,9 @@ def _empty_result(experiment: Experiment, plan: Plan, scale: int = 1) -> Experim
 def _set_up_arms(
     experiment: Experiment, lab: LabCluster, result: ExperimentResult
 ) -> dict[str, Measure]:
-    """Return an experiment's arms by label, and give each one a place in ``result``.
+    """Prepare the lab and ``result`` for an experiment, and return its arms by label.
 
-    Raises UsageError if there are fewer than two.
+    Raises UsageError if there are fewer than two arms.
     """
     lab.scale = result.scale
     lab.conditions.clear()
@@ -131,7 +131,7 @@ def _set_up_arms(
         arms.update(group)
         labels = list(group)
         for label in labels:
-            baselines[label] = labels[0]
+            baselines[label] = labels[0]  # the first arm of a group is its baseline
 
     if len(arms) < 2:
         raise UsageError(
@@ -141,12 +141,17 @@ def _set_up_arms(
 
     result.base = baselines
     result.figures = {label: result.figures.get(label, []) for label in arms}
-    # Results from older versions have figures, but no background load to go with them.
-    result.others = {
-        label: result.others.get(label) or [None] * len(values)
-        for label, values in result.figures.items()
-    }
+    result.others = {label: _stored_background_loads(result, label) for label in arms}
     return arms
+
+
+def _stored_background_loads(result: ExperimentResult, label: str) -> list[float | None]:
+    """Return the background load during each run that an arm has completed so far."""
+    if loads := result.others.get(label):
+        return loads
+
+    # Results from older versions have figures, but no background load to go with them.
+    return [None for _ in result.figures[label]]
 
 
 @dataclass(frozen=True)
@@ -160,44 +165,53 @@ class _Runner:
     show: Show
 
     def run(self) -> None:
-        """Take all measurements, and repeat once any that a passing burst of load has skewed."""
+        """Take all measurements. If a burst of background load skewed a few, repeat those once."""
         result = self.result
         began = time.monotonic()
         self._measure_outstanding_runs()
 
         is_mostly_busy = len(result.disturbed_runs) > MAX_REPEATED_SHARE * result.completed_runs
-        if is_mostly_busy or not _is_worth_repeating(result):
-            return
+        if _is_worth_repeating(result) and not is_mostly_busy:
+            self._repeat_when_quiet(seconds_spent=time.monotonic() - began)
 
-        seconds_spent = time.monotonic() - began
+    def _repeat_when_quiet(self, seconds_spent: float) -> None:
+        """Wait briefly for the background load to drop. If it does, repeat the skewed runs."""
         patience = min(PATIENCE_SECONDS, PATIENCE_SHARE * seconds_spent)
         longest_wait = format_duration(max(patience, QUIET_SECONDS))
-        self.show(f"{result.name}: waiting up to {longest_wait} for background load to drop")
+        self.show(f"{self.result.name}: waiting up to {longest_wait} for background load to drop")
+
         if _becomes_quiet(self.lab.meter, patience):
             self._measure_outstanding_runs()
 
     def _measure_outstanding_runs(self) -> None:
         """Measure the missing runs or, if there are none, repeat those that load has skewed."""
+        repeats = self.result.disturbed_runs if self.result.is_complete else []
+        self._measure_in_order(self._schedule(repeats), are_repeats=bool(repeats))
+
+    def _measure_in_order(self, runs: list[RunId], *, are_repeats: bool) -> None:
+        """Measure the given runs, showing the progress and saving the result after each."""
         result = self.result
         began = time.monotonic()
-        repeats = result.disturbed_runs if result.is_complete else []
-        runs = self._schedule(repeats)
-        action = "repeating run" if repeats else "run"
 
-        for finished, run_id in enumerate(runs):
-            arm = result.arm_name(run_id.label)
-            message = f"{result.name}: {action} {run_id.round + 1} of {result.runs} ({arm})"
-            if finished > 0:
-                seconds_each = (time.monotonic() - began) / finished
-                message += self._outlook(seconds_each * (len(runs) - finished))
+        for runs_done, run_id in enumerate(runs):
+            message = self._describe_run(run_id, is_repeat=are_repeats)
+            if runs_done > 0:
+                seconds_per_run = (time.monotonic() - began) / runs_done
+                message += self._outlook(seconds_left=seconds_per_run * (len(runs) - runs_done))
             self.show(message)
 
             self._measure(run_id)
-            if repeats:
+            if are_repeats:
                 result.repeated += 1
             if result.is_complete:
                 _add_theory(result, self.lab)
             save(self.folder, result)
+
+    def _describe_run(self, run_id: RunId, *, is_repeat: bool) -> str:
+        result = self.result
+        action = "repeating run" if is_repeat else "run"
+        arm = result.arm_name(run_id.label)
+        return f"{result.name}: {action} {run_id.round + 1} of {result.runs} ({arm})"
 
     def _schedule(self, repeats: list[RunId]) -> list[RunId]:
         """Return the missing runs and the ``repeats``, in the order in which to measure them."""
@@ -228,9 +242,11 @@ class _Runner:
         with lab.meter.measuring():
             figure = float(self.arms[label]())
 
+        background_loads = result.others[label]
+        effects = result.effects.setdefault(label, [])
         _replace_or_append(result.figures[label], run_id.round, figure)
-        _replace_or_append(result.others[label], run_id.round, lab.meter.share)
-        _replace_or_append(result.effects.setdefault(label, []), run_id.round, list(lab.effects))
+        _replace_or_append(background_loads, run_id.round, lab.meter.share)
+        _replace_or_append(effects, run_id.round, list(lab.effects))
 
         result.compared |= lab.compared
         result.estimated |= lab.meter.has_estimated

@@ -43,19 +43,30 @@ def describe_effect(injection: Injection, run: Run, workers: int) -> str | None:
     command, _, _ = injection.command_line.partition(" ")
     kind = KINDS[command]
 
-    if kind.firings:  # the fault was only armed, so look for the crashes that it caused
-        crashed = _count_crashed(injection.targets, events)
-        if not crashed:
-            return None
-        return f"{command}: {crashed} of {plural(len(injection.targets), 'worker')} crashed"
+    fires_later = kind.firings is not None
+    if fires_later:
+        return _describe_crashes(command, injection.targets, events)
 
-    # Workers share their queues, so they are all busy as long as there are more splits than
-    # workers. A fault injected into a worker during that time must have affected the job.
-    threshold = workers if kind.program == "worker" else 0
     remaining = min(_inputs_remaining(kind, target, events) for target in injection.targets)
-    if remaining <= threshold:
+    if _came_in_time(kind, remaining, workers):
+        return f"{command}: {remaining:,} of {_describe_inputs(run)} remaining"
+    return None
+
+
+def _describe_crashes(command: str, targets: list[FaultTarget], events: list[Event]) -> str | None:
+    """Say how many of the targeted workers crashed, or return None if none did."""
+    crashed = _count_crashed(targets, events)
+    if crashed == 0:
         return None
-    return f"{command}: {remaining:,} of {_describe_inputs(run)} remaining"
+    return f"{command}: {crashed} of {plural(len(targets), 'worker')} crashed"
+
+
+def _came_in_time(kind: Kind, inputs_remaining: int, workers: int) -> bool:
+    """Return whether so much input remained that a fault must have affected the job."""
+    if kind.program == "worker":
+        # Workers share their queues, so they are all busy while there are more splits than workers.
+        return inputs_remaining > workers
+    return inputs_remaining > 0
 
 
 def _read_events(run: Run) -> list[Event]:

@@ -134,7 +134,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
         self._cluster = CoreCluster(self.inventory)
         #: True from the start of provisioning until the cluster is destroyed.
-        self._needs_destroying = False
+        self._has_cluster = False
         #: The cluster's settings, or None unless provisioning has finished.
         self._settings: ClusterSettings | None = None
         self._is_slow = False
@@ -184,15 +184,15 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         ``sizes`` gives their relative sizes, and their total size is ``megabytes`` times ``scale``.
         The experiment increases ``scale`` if a job finishes before a fault can affect it.
         """
-        megabytes *= self.scale
-        self.add_condition(
-            f"{megabytes:,g} MB of {self.input_name} in {plural(len(sizes), 'file')}"
-        )
+        total_megabytes = megabytes * self.scale
+        files = plural(len(sizes), "file")
+        self.add_condition(f"{total_megabytes:,g} MB of {self.input_name} in {files}")
 
-        checksum = crc32(repr(sizes).encode())
-        folder = self.folder / f"text-{megabytes:g}-{checksum:x}"
+        # The same arguments lead to the same folder, so that its files are reused.
+        sizes_checksum = crc32(repr(sizes).encode())
+        folder = self.folder / f"text-{total_megabytes:g}-{sizes_checksum:x}"
         with self.meter.paused():
-            return self._generate_files(folder, megabytes, sizes)
+            return self._generate_files(folder, total_megabytes, sizes)
 
     def _generate_files(self, folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
         """Fill ``folder`` with input files unless it already has them, and return their glob."""
@@ -255,12 +255,12 @@ class LabCluster(AbstractContextManager["LabCluster"]):
     def _provision(self, tables: dict[str, Table], hosts: int) -> None:
         """Write the inventory, provision the cluster, and wait for its workers to start."""
         previous_inventory = None
-        if self._needs_destroying:
+        if self._has_cluster:
             previous_inventory = self.inventory.read_text("utf-8")
 
         write_inventory(self.inventory, self.name, tables, hosts)
-        self._needs_destroying = True
-        self._settings = None  # in case we are interrupted
+        self._has_cluster = True
+        self._settings = None  # an interrupted provisioning must not leave a cluster to reuse
 
         if self._is_slow:
             self.fab("restore-worker")  # otherwise the CPU limit would slow down worker restarts
@@ -268,7 +268,8 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         try:
             self.fab("provision")
         except CommandError:
-            if previous_inventory:  # `destroy` needs a valid inventory
+            # The new inventory may be invalid, and `destroy` needs a valid one to clean up.
+            if previous_inventory:
                 self.inventory.write_text(previous_inventory, "utf-8")
             raise
         self._await_workers()
@@ -303,10 +304,10 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         self.timeline = b""
         self.divergence = None
 
-        if self._needs_destroying:
+        if self._has_cluster:
             with self.meter.paused():
                 self.fab("destroy", "--yes")
-            self._needs_destroying = False
+            self._has_cluster = False
             self._settings = None
             self._is_slow = False
 
