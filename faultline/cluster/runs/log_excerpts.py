@@ -13,6 +13,7 @@ is a warning.
 
 from __future__ import annotations
 
+import math
 import re
 from bisect import bisect
 from collections import defaultdict
@@ -177,15 +178,38 @@ def _lines_to_show(chosen: Iterable[_Candidate], logs: Mapping[Path, _Log]) -> l
     return sorted(lines)
 
 
-def _read_log(path: Path, window: Window) -> _Log:
-    """Read the lines of a log that are within the window, and group them by message."""
-    lines = list(_timed_lines(path))
-    times = [line.at for line in lines if line.at]
-    if not times:
-        return _Log(messages=[], note=_no_times_note(path, lines))
+@dataclass
+class _TimeRange:
+    """The earliest and the latest time in a log."""
 
+    earliest: float = math.inf
+    latest: float = -math.inf
+
+    @property
+    def is_empty(self) -> bool:
+        return self.earliest > self.latest
+
+    def track(self, lines: Iterable[Line]) -> Iterator[Line]:
+        """Yield the lines unchanged, and widen the range to include their times."""
+        for line in lines:
+            if line.at:
+                self.earliest = min(self.earliest, line.at)
+                self.latest = max(self.latest, line.at)
+            yield line
+
+
+def _read_log(path: Path, window: Window) -> _Log:
+    """Read the lines of a log that are within the window, and group them by message.
+
+    A log can be large, so the lines outside the window are not kept in memory.
+    """
+    times = _TimeRange()
+    lines = times.track(_timed_lines(path))
     entries = _entries_in_window(lines, window, is_exit_log=path.name == EXITS)
-    note = _coverage_note(path, window, earliest=min(times), latest=max(times))
+    if times.is_empty:
+        return _Log(messages=[], note=_no_times_note(path))
+
+    note = _coverage_note(path, window, times.earliest, times.latest)
     return _Log(_group_by_message(entries, window), note)
 
 
@@ -224,9 +248,9 @@ def _is_start_up(text: str, start_up_patterns: set[str], window: Window) -> bool
     return _pattern(text) in start_up_patterns and not window.is_important(text)
 
 
-def _no_times_note(path: Path, lines: Iterable[Line]) -> str | None:
+def _no_times_note(path: Path) -> str | None:
     """Return a warning about a log whose lines have no times, or None if the log is blank."""
-    for line in lines:
+    for line in _timed_lines(path):
         if line.text:
             return f"{path.name} has no usable times. It begins: {line.text}"
     return None

@@ -119,14 +119,9 @@ def _findings_of_predictions(result: ExperimentResult) -> list[Finding]:
     findings: list[Finding] = []
     for label in result.expected:
         findings.append(checks[label].matches if label in checks else "not clear")
-    if _predicts_exact_counts(result):
+    if result.asks_about_correctness:
         findings.append(verdict_of_counts(result))
     return findings
-
-
-def _predicts_exact_counts(result: ExperimentResult) -> bool:
-    """Return whether the experiment asks about correctness, rather than about performance."""
-    return result.yes == "right"
 
 
 def explanation(result: ExperimentResult) -> str:
@@ -150,7 +145,7 @@ def explanation(result: ExperimentResult) -> str:
 def _describe_predictions(result: ExperimentResult) -> list[str]:
     """Return a clause for each prediction, such as '"one host" should take longer'."""
     clauses = []
-    if _predicts_exact_counts(result):
+    if result.asks_about_correctness:
         clauses.append("the counts should be exact in every run")
 
     verb = "take" if result.is_duration else "be"
