@@ -112,15 +112,17 @@ def swap_fails_although_value_matches(coverage: Coverage) -> Iterator[Finding]:
     successes = [swap for swap in coverage.run.by_kind.get("swap", ()) if swap.result == OK]
     last_success = max(map(by_end, successes), default=-math.inf)
 
-    last_failures = []  # on any register, since the last successful swap
+    # Frequent failures are reported for each register. Rare ones are added up over all registers.
+    rare_failures = []
     for register in registers:
         failures = register.unexplained_swap_failures()
         if len(failures) > RARE_USES:
             reason = messages.swap_fails_although_value_matches(failures)
             yield Finding.unknown(reason, waived_by=NO_RECOVERY)
         else:
-            last_failures += [swap for swap in failures if swap.began > last_success]
+            rare_failures += failures
 
+    last_failures = [swap for swap in rare_failures if swap.began > last_success]
     tolerated_failures = LAST_TRIES if successes else 0
     if len(last_failures) > tolerated_failures:
         reason = messages.swap_fails_although_value_matches(last_failures)

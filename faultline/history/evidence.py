@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import math
-from bisect import bisect_left
-from collections import defaultdict
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from faultline.history.circumstances import Circumstances, Fault
@@ -92,69 +92,96 @@ class Evidence:
         }
 
 
+class _StartTimes:
+    """The start times of some operations, kept sorted so that they are quick to count."""
+
+    def __init__(self, operations: Iterable[Operation]) -> None:
+        self._answered: list[float] = []
+        self._refused: list[float] = []
+        self._unanswered: list[float] = []
+        for operation in operations:
+            if operation.result == OK:
+                self._answered.append(operation.began)
+            elif operation.was_refused:
+                self._refused.append(operation.began)
+            else:
+                self._unanswered.append(operation.began)
+        for times in (self._answered, self._refused, self._unanswered):
+            times.sort()
+
+    def tally(self) -> Tally:
+        return Tally(len(self._answered), len(self._refused), len(self._unanswered))
+
+    def tally_between(self, since: float, until: float) -> Tally:
+        """Count the operations that started at ``since`` or later, but before ``until``."""
+
+        def count(times: list[float]) -> int:
+            return bisect_left(times, until) - bisect_left(times, since)
+
+        return Tally(count(self._answered), count(self._refused), count(self._unanswered))
+
+
 def gather(history: Sequence[Operation], circumstances: Circumstances) -> Evidence:
     """Count operations by client and by fault.
 
     Faults that ended before the history began are ignored.
     """
-    # Both of these have a column for each field of a Tally.
-    counts: dict[str, list[int]] = defaultdict(lambda: [0, 0, 0])
-    start_times: list[list[float]] = [[], [], []]
-    for client in circumstances.clients:
-        counts[client] = [0, 0, 0]  # list a client even if it recorded nothing
-    for operation in history:
-        column = _column(operation)
-        counts[operation.process][column] += 1
-        start_times[column].append(operation.began)
-    for times in start_times:
-        times.sort()
+    by_client = grouped(history, attrgetter("process"))
+    for name in circumstances.clients:
+        by_client.setdefault(name, [])  # list a client even if it recorded nothing
+    clients = {name: _StartTimes(by_client[name]).tally() for name in sorted(by_client)}
 
-    start = min((times[0] for times in start_times if times), default=-math.inf)
-    faults = _merged(circumstances.faults)
-    faults = [fault for fault in faults if fault.ended is None or fault.ended >= start]
-    return Evidence(
-        clients={name: Tally(*counts[name]) for name in sorted(counts)},
-        faults=[_with_tally(fault, faults, start_times) for fault in faults],
-    )
+    start = min(map(by_begin, history), default=-math.inf)
+    all_faults = _merged(circumstances.faults)
+    faults = [fault for fault in all_faults if fault.ended is None or fault.ended >= start]
+
+    start_times = _StartTimes(history)
+    counted_faults = []
+    for fault in faults:
+        tally = start_times.tally_between(fault.began, _counted_until(fault, faults))
+        counted_faults.append(fault._replace(tally=tally))
+    return Evidence(clients, counted_faults)
 
 
-def _column(operation: Operation) -> int:
-    """Return the index of the field of a `Tally` that counts an operation."""
-    if operation.result == OK:
-        return 0
-    return 1 if operation.was_refused else 2
+def _counted_until(fault: During, faults: Sequence[During]) -> float:
+    """Return the end of the period in which operations count towards a fault."""
+    if fault.ended is None:
+        return math.inf
+    if fault.ended != fault.began:
+        return fault.ended
 
-
-def _with_tally(
-    fault: During, faults: Sequence[During], start_times: Sequence[Sequence[float]]
-) -> During:
-    """Return the fault with the counts of the operations that started during it."""
-    until = math.inf if fault.ended is None else fault.ended
-    if until == fault.began:  # it was instantaneous, so count until the next fault
-        next_index = bisect_left(faults, math.nextafter(fault.began, math.inf), key=by_begin)
-        until = faults[next_index].began if next_index < len(faults) else math.inf
-
-    counts = (bisect_left(times, until) - bisect_left(times, fault.began) for times in start_times)
-    return fault._replace(tally=Tally(*counts))
+    # The fault was instantaneous, so count until the next one starts.
+    next_index = bisect_right(faults, fault.began, key=by_begin)
+    return faults[next_index].began if next_index < len(faults) else math.inf
 
 
 def _merged(faults: Sequence[Fault]) -> list[During]:
-    """Return the time span of each fault, sorted by start time.
-
-    A partition or power cut is reported separately by each affected host, with the fault's ID as
-    the target. These reports are merged into a single fault.
-    """
-    reports: dict[object, list[Fault]] = defaultdict(list)
-    in_host_order = sorted(faults, key=lambda fault: fault["host"] or "")
-    for index, fault in enumerate(in_host_order):
-        group = fault["id"] if _spans_hosts(fault) else index  # any other fault stays on its own
-        reports[group].append(fault)
-
+    """Merge the hosts' reports into one time span for each fault, sorted by start time."""
     spans = []
-    for parts in reports.values():
+    for parts in _reports_of_each_fault(faults):
         began = max(part["began"] for part in parts)  # when it was active on all of its hosts
         spans.append(During(_description(parts), began, _end(parts, began), Tally()))
     return sorted(spans, key=by_begin)
+
+
+def _reports_of_each_fault(reports: Sequence[Fault]) -> list[list[Fault]]:
+    """Group the reports that describe the same fault, in the order of their hosts.
+
+    A partition or power cut is reported separately by each affected host, with the fault's ID as
+    the target. Any other report is a group of its own.
+    """
+    groups = []
+    groups_by_id: dict[str, list[Fault]] = {}
+    for report in sorted(reports, key=lambda report: report["host"] or ""):
+        if not _spans_hosts(report):
+            groups.append([report])
+        elif report["id"] in groups_by_id:
+            groups_by_id[report["id"]].append(report)
+        else:
+            new_group = [report]
+            groups_by_id[report["id"]] = new_group
+            groups.append(new_group)
+    return groups
 
 
 def _spans_hosts(fault: Fault) -> bool:
@@ -170,19 +197,25 @@ def _end(parts: Sequence[Fault], began: float) -> float | None:
 
 
 def _description(parts: Sequence[Fault]) -> str:
-    """Describe a fault's effect on every host. An isolated host comes first."""
+    """Describe a fault, given the report from each host that it affected."""
     first = parts[0]
     kind = first.get("fault", "partition")
-    if not kind or not _spans_hosts(first):
-        words = [first["host"], first["target"], first["text"]]
-        return " ".join(word for word in words if word)
+    if kind and _spans_hosts(first):
+        return f"{kind}, {_effects_on_hosts(parts)}"
 
+    words = [first["host"], first["target"], first["text"]]
+    return " ".join(word for word in words if word)
+
+
+def _effects_on_hosts(parts: Sequence[Fault]) -> str:
+    """List each effect with its hosts. The rarest effect, such as being isolated, comes first."""
     parts_by_effect = grouped(parts, lambda part: part["text"])
-    effects = []
-    for group in sorted(parts_by_effect.values(), key=len):
-        hosts = ", ".join(part["host"] for part in group)
-        effects.append(f"{hosts}: {group[0]['text']}")
-    return f"{kind}, {'; '.join(effects)}"
+    rarest_first = sorted(parts_by_effect, key=lambda effect: len(parts_by_effect[effect]))
+    phrases = []
+    for effect in rarest_first:
+        hosts = ", ".join(part["host"] for part in parts_by_effect[effect])
+        phrases.append(f"{hosts}: {effect}")
+    return "; ".join(phrases)
 
 
 def _sum(tallies: Iterable[Tally]) -> Tally:

@@ -93,15 +93,18 @@ class Operation:
 
     def __str__(self) -> str:
         """Describe the operation, such as `write 'x' 5`, `swap 'x' 5 -> 6` or `read 'x': 6`."""
+        action = f"{self.kind} {self.of!r}"
         if self.kind in READS and self.result != OK:  # it did not return a value
-            return f"{self.kind} {self.of!r}"
-        value = repr(self.value)
+            return action
+
         if self.kind == "swap":
             value = f"{self.value[0]!r} -> {self.value[1]!r}"
         elif self.kind == "read_all" and isinstance(self.value, list):
             value = plural(len(self.value), "element")
+        else:
+            value = repr(self.value)
         separator = ": " if self.kind.startswith("read") else " "
-        return f"{self.kind} {self.of!r}{separator}{shortened(value)}"
+        return f"{action}{separator}{shortened(value)}"
 
     def line(self) -> str:
         """Serialize the operation as JSON, omitting the optional fields that are not set."""

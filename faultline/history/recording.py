@@ -80,8 +80,8 @@ class History:
         self._no_answer = (no_answer,) if isinstance(no_answer, type) else tuple(no_answer)
         self._journal = Journal()
         self._numbers = itertools.count()
-        self._zero = clock() - wall_clock()
-        self._epoch = 0.0
+        self._zero = clock() - wall_clock()  # the history's time 0, on the monotonic clock
+        self._epoch = 0.0  # the same moment as a Unix time
         self._pid = os.getpid()
         self._environment = Environment()
         self._name = ""  # the client's name, if this is a client process
@@ -120,23 +120,21 @@ class History:
         """
         identifier = f"{self._name}:{os.getpid()}:{next(self._numbers)}"
         operation = Operation(process, kind, of, self.now(), 0.0, OK, value)
-        original = plain(value)
-        self._journal.append(identifier, BEGUN, replace(operation, value=original).line())
+        copied_value = plain(value)
+        self._journal.append(identifier, BEGUN, replace(operation, value=copied_value).line())
         try:
             yield operation
             _settle_value(operation)
         except BaseException as error:
-            if operation.result != FAIL:  # an update may have had an effect, but a read has none
-                operation.result = FAIL if kind in READS else UNKNOWN
-            operation.error = f"{type(error).__name__}: {error}"[:ERROR_CHARACTERS]
+            _set_error(operation, error, is_read=kind in READS)
             if isinstance(operation.value, Iterator):  # recording it could send more requests
                 operation.value = value
             raise
         finally:
             operation.ended = self.now()
-            # Record the copy from the start of the block, unless the block assigned a new value.
-            was_assigned = operation.value is not value and not isinstance(value, Iterator)
-            recorded = operation if was_assigned else replace(operation, value=original)
+            # An iterator was used up when it was copied, so only the copy still has its items.
+            use_copy = operation.value is value or isinstance(value, Iterator)
+            recorded = replace(operation, value=copied_value) if use_copy else operation
             self._journal.append(identifier, ENDED, recorded.line())
 
     @contextmanager
@@ -283,6 +281,13 @@ def _settle_value(operation: Operation) -> None:
         operation.value = list(operation.value)
     elif operation.kind == "read_all" and isinstance(operation.value, Mapping):
         operation.value = list(operation.value)  # its keys are the elements
+
+
+def _set_error(operation: Operation, error: BaseException, *, is_read: bool) -> None:
+    """Set the result and the error of an operation whose block has raised an exception."""
+    if operation.result != FAIL:  # an update may have had an effect, but a read has none
+        operation.result = FAIL if is_read else UNKNOWN
+    operation.error = f"{type(error).__name__}: {error}"[:ERROR_CHARACTERS]
 
 
 def _logged(verdict: Verdict) -> Verdict:

@@ -13,7 +13,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from faultline.history import messages
-from faultline.history.circumstances import NO_RECOVERY, STOPPED_CLIENTS, is_on_client
+from faultline.history.circumstances import NO_RECOVERY, STOPPED_CLIENTS, Fault, is_on_client
 from faultline.history.findings import Finding
 from faultline.history.operation import OK, READS, Operation, by_begin, grouped
 from faultline.history.recorded_run import RecordedRun
@@ -56,25 +56,25 @@ class Recovery:
         self.is_healed = all(intended_end(fault) <= stopped_at for fault in faults)
         self.faults_began: float = min((fault["began"] for fault in faults), default=-math.inf)
 
-        self.last_fault_change = self.faults_began
-        for fault in faults:
-            if is_on_client(fault):
-                continue  # a client may pause itself in every iteration
-            healed_at = intended_end(fault)
-            changed_at = healed_at if healed_at <= stopped_at else fault["began"]
-            self.last_fault_change = max(self.last_fault_change, changed_at)
+        # A client may pause itself in every iteration, so such faults do not count as changes.
+        changes = [_last_change(fault, stopped_at) for fault in faults if not is_on_client(fault)]
+        self.last_fault_change = max([self.faults_began, *changes])
 
     def all_shortfalls(self) -> list[Shortfall]:
         """Apply the rules. Each problem is reported once, by the broadest rule that sees it."""
         problems: list[Shortfall] = []
         for kind in self.by_kind:
-            for rule in KIND_RULES:
-                if shortfalls := list(rule(self, kind)):
-                    problems += shortfalls
-                    break
+            problems += self._shortfalls_of_kind(kind)
         if not problems:
-            problems = list(client_did_not_recover(self))
+            problems += client_did_not_recover(self)
         return [*client_stopped_early(self), *problems]
+
+    def _shortfalls_of_kind(self, kind: str) -> list[Shortfall]:
+        """Return the shortfalls from the first rule that finds any for a kind of operation."""
+        for rule in KIND_RULES:
+            if shortfalls := list(rule(self, kind)):
+                return shortfalls
+        return []
 
     def shortfalls(self) -> list[Shortfall]:
         """Return the shortfalls that the test has not waived."""
@@ -124,10 +124,12 @@ def kind_was_not_tried_again(recovery: Recovery, kind: str) -> Iterator[Shortfal
     """Report a kind of operation that the clients used before the faults, but not afterwards."""
     attempts = recovery.by_kind[kind]
     was_used_before = attempts[0].began <= recovery.faults_began
-    if not was_used_before or recovery.after_faults(attempts):
+    if not was_used_before:
         return
-    if _only_set_initial_values(recovery, attempts):
+    was_tried_again = bool(recovery.after_faults(attempts))
+    if was_tried_again or _only_set_initial_values(recovery, attempts):
         return
+
     reason = messages.kind_was_not_tried_again(kind)
     if recovery.circumstances.clients:
         yield Shortfall(None, Finding.unknown(reason, waived_by=NO_RECOVERY))
@@ -160,8 +162,10 @@ def kind_did_not_recover_for_a_key(recovery: Recovery, kind: str) -> Iterator[Sh
     last_attempt = recovery.by_kind[kind][-1]
     for key, attempts in grouped(recovery.by_kind[kind], attrgetter("of")).items():
         is_in_use = last_attempt.began - attempts[-1].ended < RELAPSE_SECONDS
-        if not is_in_use or len(recovery.after_faults(attempts)) <= LAST_TRIES:
+        if not is_in_use:
             continue
+        if len(recovery.after_faults(attempts)) <= LAST_TRIES:
+            continue  # so few failures could be down to chance
         if finding := _still_failing(recovery, f"`{kind}` of {key!r}", attempts, _was_served):
             yield Shortfall(None, finding)
 
@@ -188,36 +192,56 @@ def _still_failing(
     attempts: Sequence[Operation],
     worked: Callable[[Operation], bool],
 ) -> Finding | None:
-    """Report attempts that once worked, if they have not since the faults, or have relapsed.
-
-    This is a violation if the run waited for as long as its ``patience`` after healing everything.
-    Otherwise, it is unknown if the system had time to recover, and a note if it may not have had.
-    """
+    """Report attempts that used to work, but keep failing after the faults. Else return None."""
     success_index = _index_of_last(attempts, worked)
-    if success_index is None or success_index == len(attempts) - 1:
-        return None  # they never worked, or they still do
-    failures = recovery.after_faults(attempts[success_index + 1 :])
+    if success_index is None:
+        return None  # they never worked
+    last_success = attempts[success_index]
+    later_attempts = attempts[success_index + 1 :]
+    if not later_attempts:
+        return None  # they still work
+    failures = recovery.after_faults(later_attempts)
     if not failures:
-        return None
+        return None  # they were not tried again after the faults
 
-    has_recovered = attempts[success_index].began >= recovery.last_fault_change
+    has_recovered = last_success.began >= recovery.last_fault_change
     failed_only_briefly = failures[-1].began - failures[0].began <= recovery.relapse_seconds
     if has_recovered and failed_only_briefly:
         return None
 
+    witness = [last_success, later_attempts[0]]
+    if len(later_attempts) > 1:
+        witness.append(later_attempts[-1])
+    return _failure_to_recover(recovery, description, failures, witness)
+
+
+def _failure_to_recover(
+    recovery: Recovery,
+    description: str,
+    failures: Sequence[Operation],
+    witness: Sequence[Operation],
+) -> Finding:
+    """Report lasting failures. The more time the system had to recover, the worse the finding."""
     seconds = failures[-1].ended - max(recovery.last_fault_change, failures[0].began)
     reason = messages.did_not_recover(description, failures, seconds)
-    patience_ran_out = 0 < recovery.circumstances.patience <= seconds
-    if recovery.is_healed and patience_ran_out:
-        # Show the last success, and the first and last failure after it.
-        *earlier, last_failure = attempts[success_index:]
-        witness = (*earlier[:2], last_failure)
-        return replace(Finding.violation(NO_RECOVERY, reason, witness), waived_by=NO_RECOVERY)
 
+    patience = recovery.circumstances.patience
+    patience_ran_out = patience > 0 and seconds >= patience
+    if recovery.is_healed and patience_ran_out:
+        violation = Finding.violation(NO_RECOVERY, reason, tuple(witness))
+        return replace(violation, waived_by=NO_RECOVERY)
+
+    # When faultline runs the clients, it keeps them running while the system recovers.
     had_time_to_recover = bool(recovery.circumstances.clients) or seconds > LATE_SECONDS
     if had_time_to_recover or _other_operations_recovered(recovery, failures):
         return Finding.unknown(reason, waived_by=NO_RECOVERY)
     return Finding.note(reason)
+
+
+def _last_change(fault: Fault, stopped_at: float) -> float:
+    """Return when a fault was healed, or when it began if it outlasted the clients."""
+    healed_at = intended_end(fault)
+    return healed_at if healed_at <= stopped_at else fault["began"]
 
 
 def _other_operations_recovered(recovery: Recovery, failures: Sequence[Operation]) -> bool:

@@ -20,15 +20,19 @@ class RegisterKey(Key):
         return apply_all(REGISTER_RULES, self)
 
     def has_observed_update(self) -> bool:
+        """Return True if a swap succeeded, or a read returned a value that an update had stored."""
         if any(update.kind == "swap" for update in self.acknowledged):
             return True  # a successful swap has observed a value, as a read does
 
         first_written: dict[str, float] = {}
         for update in sorted(self.updates, key=by_begin):
             first_written.setdefault(_value_after(update), update.began)
-        return any(
-            first_written.get(_value_after(read), math.inf) <= read.ended for read in self.reads
-        )
+
+        for read in self.reads:
+            written_at = first_written.get(_value_after(read), math.inf)
+            if written_at <= read.ended:
+                return True
+        return False
 
     def unexplained_swap_failures(self) -> list[Operation]:
         """Return the swaps since the last successful one that failed despite a matching value."""

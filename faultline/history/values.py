@@ -185,12 +185,17 @@ def unrecordable_part(record: object) -> str:
     if isinstance(record, dict):
         if UNRECORDABLE in record:
             return f"a value of type {record[UNRECORDABLE]}"
-        record = [*record.keys(), *record.values()]  # search them like the items of a list
-    if isinstance(record, list):
-        for item in record:
-            # Skipping integers saves a call for each element of a large set.
-            if type(item) is not int and (part := unrecordable_part(item)):
-                return part
+        items = [*record.keys(), *record.values()]
+    elif isinstance(record, list):
+        items = record
+    else:
+        return ""
+
+    for item in items:
+        if type(item) is int:
+            continue  # this saves a call for each element of a large set
+        if part := unrecordable_part(item):
+            return part
     return ""
 
 

@@ -70,8 +70,12 @@ class Verdict:
         if violations:
             verdict = cls._of_violations(violations)
             notes += unknowns
+        elif unknowns:
+            verdict = cls(UNKNOWN, _joined(unknowns))
+        elif notes:
+            verdict = cls(VALID, f"{if_valid}, but {notes[0]}")
         else:
-            verdict = cls.of((), unknowns, f"{if_valid}, but {notes[0]}" if notes else if_valid)
+            verdict = cls(VALID, if_valid)
         return replace(
             verdict,
             start=run.start,
@@ -84,16 +88,19 @@ class Verdict:
     def _of_violations(cls, violations: Sequence[Finding]) -> Verdict:
         """Combine violations. Losses come first, starting with the earliest."""
         violations = sorted(violations, key=_time_of_first_loss)
-        witness: dict[int, Operation] = {}
-        for violation in violations[:REASONS]:
-            witness |= {id(operation): operation for operation in violation.witness}
+        listed = violations[:REASONS]
+        witness = [operation for violation in listed for operation in violation.witness]
         anomalies = [anomaly for violation in violations for anomaly in violation.anomalies]
+
+        # Violations can share operations and anomalies, but the verdict names each only once.
+        distinct_witness = {id(operation): operation for operation in witness}.values()
+        distinct_anomalies = dict.fromkeys(anomalies)
         return cls(
             INVALID,
             _joined([violation.reason for violation in violations]),
-            witness=tuple(sorted(witness.values(), key=by_begin)),
+            witness=tuple(sorted(distinct_witness, key=by_begin)),
             lost=tuple(add for violation in violations for add in violation.lost),
-            anomalies=tuple(dict.fromkeys(anomalies)),
+            anomalies=tuple(distinct_anomalies),
         )
 
     def with_notes(self, notes: Iterable[Finding]) -> Verdict:

@@ -125,17 +125,25 @@ def element_was_lost(key: SetKey) -> Iterator[Finding]:
     """Report the elements that were acknowledged or read, but are missing from a final read."""
     if not key.lost:
         return
-    last_start = max(map(by_begin, key.final_reads))
-    confirmations = filter(None, map(key.confirmation, key.adds))
-    required_count = sum(confirmation.ended < last_start for confirmation in confirmations)
     reason = convergence_messages.element_was_lost(
-        key.name, list(key.lost), required_count, key.final_contents
+        key.name, list(key.lost), _count_required_elements(key), key.final_contents
     )
 
     first_loss = next(iter(key.lost.values()))
     witness = (first_loss.confirmation, first_loss.read)
     lost = tuple(loss.confirmation for loss in key.lost.values())
     yield Finding(INVALID, reason, witness, _types_of_loss(key), lost)
+
+
+def _count_required_elements(key: SetKey) -> int:
+    """Count the elements that were confirmed before the last of the final reads began."""
+    last_read_began = max(map(by_begin, key.final_reads))
+    count = 0
+    for element in key.adds:
+        confirmation = key.confirmation(element)
+        if confirmation is not None and confirmation.ended < last_read_began:
+            count += 1
+    return count
 
 
 def element_was_duplicated(key: SetKey) -> Iterator[Finding]:
@@ -170,30 +178,39 @@ def element_was_unexpected(key: SetKey) -> Iterator[Finding]:
 def final_sets_disagree(key: SetKey) -> Iterator[Finding]:
     """Report unanswered elements that some read has, but a final read lacks.
 
-    They may have arrived after that final read. This cannot explain two final reads that each have
-    an element that the other lacks.
+    The verdict is unknown if they may have arrived after that final read. It is a violation if two
+    final reads each have an element that the other lacks, because no late arrival explains that.
     """
     late = [absence for absence in key.absences if absence.element not in key.lost]
     if not late:
         return
 
-    # If the elements merely arrived late, each final read has all those of any smaller read.
     late_elements = {absence.element for absence in late}
+    if element_by_client := _diverging_elements(key, late_elements):
+        reason = convergence_messages.final_sets_diverged(key.name, element_by_client)
+        witness = [key.final_read(client) for client in element_by_client]
+        yield Finding.violation("diverged", reason, witness)
+    else:
+        element, confirmation, read = late[0]
+        reason = convergence_messages.element_came_late(
+            key.name, element, confirmation.process, read.process
+        )
+        yield Finding.unknown(reason)
+
+
+def _diverging_elements(key: SetKey, late_elements: set[str]) -> dict[str, str]:
+    """Find two clients whose final reads each have a late element that the other read lacks.
+
+    Return such an element for both clients, or an empty dictionary if there is no such pair.
+    """
+    # If the elements merely arrived late, each final read has all those of any smaller read.
     arrived = {client: contents & late_elements for client, contents in key.final_contents.items()}
     clients = sorted(arrived, key=lambda client: len(arrived[client]))
     for smaller, larger in pairwise(clients):
         if only_in_smaller := arrived[smaller] - arrived[larger]:
             only_in_larger = arrived[larger] - arrived[smaller]
-            examples = {smaller: min(only_in_smaller), larger: min(only_in_larger)}
-            reason = convergence_messages.final_sets_diverged(key.name, examples)
-            yield Finding.violation("diverged", reason, map(key.final_read, examples))
-            return
-
-    element, confirmation, read = late[0]
-    reason = convergence_messages.element_came_late(
-        key.name, element, confirmation.process, read.process
-    )
-    yield Finding.unknown(reason)
+            return {smaller: min(only_in_smaller), larger: min(only_in_larger)}
+    return {}
 
 
 SET_RULES = (

@@ -7,6 +7,7 @@ import math
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 #: Subset sum is NP-complete, so give up after processing this many gaps between possible sums.
 MAX_GAPS = 1_000_000
@@ -75,7 +76,8 @@ class SubsetSums:
         return _overlaps(self._distances, nearest, farthest)
 
     def _include_pending(self) -> None:
-        if self._gaps > MAX_GAPS:
+        """Extend the possible distances with the amounts that have not been processed yet."""
+        if self._gaps > MAX_GAPS:  # an earlier call gave up halfway
             raise TooManySumsError
 
         sizes = (abs(amount) // self._unit for amount in self._pending)
@@ -89,6 +91,14 @@ class SubsetSums:
         self._pending = []
 
 
+class _Decision(NamedTuple):
+    """Whether to include an amount. It and the later amounts must add up to ``needed``."""
+
+    position: int
+    is_included: bool
+    needed: int
+
+
 def subsets_with_sum(amounts: Sequence[int], total: int) -> Iterator[list[bool]]:
     """Yield each subset of the amounts that has a given sum, as a flag for each amount.
 
@@ -100,18 +110,19 @@ def subsets_with_sum(amounts: Sequence[int], total: int) -> Iterator[list[bool]]
         sums_of_last.append(sums_of_last[-1].with_amount(amount))
 
     flags = [False] * len(amounts)
-    # Each entry is a decision to try: an index, whether to include it, and the sum still needed.
-    decisions = [(0, False, total), (0, True, total)]
-    while decisions:
-        index, is_included, needed = decisions.pop()
-        flags[index] = is_included
-        if is_included:
-            needed -= amounts[index]
-        amounts_left = len(amounts) - index - 1
-        if needed not in sums_of_last[amounts_left]:
+    # The stack's last entry is tried first, so including an amount comes before leaving it out.
+    stack = [_Decision(0, False, total), _Decision(0, True, total)]
+    while stack:
+        position, is_included, needed = stack.pop()
+        flags[position] = is_included
+        still_needed = needed - amounts[position] if is_included else needed
+        amounts_left = len(amounts) - position - 1
+        if still_needed not in sums_of_last[amounts_left]:
             continue
+
         if amounts_left:
-            decisions += [(index + 1, False, needed), (index + 1, True, needed)]
+            stack.append(_Decision(position + 1, False, still_needed))
+            stack.append(_Decision(position + 1, True, still_needed))
         else:
             yield flags.copy()
 
@@ -125,7 +136,7 @@ def _merged(ranges: Ranges) -> Ranges:
     """Sort ranges, and join those that overlap or touch."""
     ranges = sorted(ranges)
     merged = ranges[:1]
-    for first, last in ranges:
+    for first, last in ranges[1:]:
         previous_first, previous_last = merged[-1]
         if first > previous_last + 1:
             merged.append((first, last))

@@ -35,32 +35,42 @@ def diagnose(register: Register, conflict: Sequence[RegisterStep]) -> Finding:
     """Report a conflict. The witness also has the updates whose values the conflict observed."""
     steps = sorted(register.with_sources(conflict), key=by_begin)
     witness = [register.operations[step.index] for step in steps]
+
     unwritten = _unwritten_value(conflict, steps)
-    cause = _cause_of(unwritten, register) if unwritten else None
+    cause = None if unwritten is None else _cause_of(unwritten, register)
     if cause is None:
         reason = messages.not_linearizable(register.name, len(steps), len(register.operations))
         return Finding.violation(NOT_LINEARIZABLE, reason, witness)
-    if cause.culprit and cause.culprit not in witness:
+
+    if cause.culprit is not None and cause.culprit not in witness:
         witness.append(cause.culprit)
-    return Finding.violation(NOT_LINEARIZABLE, cause.reason, sorted(witness, key=by_begin))
+        witness.sort(key=by_begin)
+    return Finding.violation(NOT_LINEARIZABLE, cause.reason, witness)
 
 
 def _unwritten_value(
     conflict: Sequence[RegisterStep], steps_by_begin: Sequence[RegisterStep]
 ) -> _UnwrittenValue | None:
-    """Return the latest unwritten value in a conflict, preferring one that is not empty."""
-    # In reverse order, the earliest update of each value overwrites the later ones.
-    first_stored = {step.stores: step.began for step in reversed(steps_by_begin)}
-    unwritten = [
-        _UnwrittenValue(step.expects, step)
-        for step in conflict
-        if step.expects and first_stored.get(step.expects, math.inf) > step.ended
-    ]
+    """Return a value that the conflict observed before any update stored it, or else None.
+
+    If there are several, choose the one that was observed last, preferring one that is not empty.
+    """
+    first_stored: dict[str | None, float] = {}
+    for step in steps_by_begin:
+        first_stored.setdefault(step.stores, step.began)
+
+    unwritten = []
+    for step in conflict:
+        if step.expects and step.ended < first_stored.get(step.expects, math.inf):
+            unwritten.append(_UnwrittenValue(step.expects, observer=step))
+
     not_empty = [candidate for candidate in unwritten if candidate.value not in EMPTY]
-    return max(not_empty or unwritten, key=lambda candidate: candidate.observer.began, default=None)
+    preferred = not_empty or unwritten
+    return max(preferred, key=lambda candidate: candidate.observer.began, default=None)
 
 
 def _cause_of(unwritten: _UnwrittenValue, register: Register) -> _Cause | None:
+    """Explain where an unwritten value came from. Return None if it may be the initial value."""
     name = register.name
     value, observer = unwritten
     if failed := _failed_update(unwritten, register):
@@ -73,7 +83,7 @@ def _cause_of(unwritten: _UnwrittenValue, register: Register) -> _Cause | None:
             return _Cause(reason, register.operations[step.index])
 
     if value in EMPTY:
-        return None  # it may be the initial value, so only its timing is wrong
+        return None  # only its timing is wrong
     was_updated_before = any(step.stores and step.ended < observer.began for step in register.steps)
     if was_updated_before:
         return _Cause(messages.unwritten_value(name, value))

@@ -49,7 +49,9 @@ class Walk:
         self._deadline = deadline
         self._detour = detour
         self._furthest_position = -1
-        self._frontier = _Frontier(capacity=MEMORY // (STATE_BYTES + moves.concurrency // 2))
+
+        bitset_bytes = moves.concurrency // 2  # an estimate of what a state's bitsets need
+        self._frontier = _Frontier(capacity=MEMORY // (STATE_BYTES + bitset_bytes))
         for move in self._viable(moves.first_moves()):
             self._frontier.add(move.state, penalty=0)
 
@@ -129,16 +131,16 @@ class _Frontier:
         return state, rank + state.position
 
     def add(self, state: State, penalty: int) -> None:
-        """Add a state, unless an earlier state had all of its options."""
+        """Add a state, unless an earlier one was the same, or just had more usable updates."""
         key = (state.position, state.value, state.owed)
-        earlier = self._cache.get(key, ())
+        earlier_bitsets = self._cache.get(key, ())
         usable = state.usable
-        for usable_earlier in earlier:
-            if (usable | usable_earlier) == usable_earlier:  # a subset, so it has no new option
+        for usable_earlier in earlier_bitsets:
+            if (usable & usable_earlier) == usable:  # all these updates were usable then too
                 return
-        self._cache[key] = (usable, *earlier[:COMPARED_STATES])
+        self._cache[key] = (usable, *earlier_bitsets[:COMPARED_STATES])
 
-        # The heap pops its smallest entry, so the position and the serial number are negated.
+        # The furthest and newest state must come first, but the heap pops its smallest entry.
         self._added += 1
         rank = penalty - state.position
         heapq.heappush(self._heap, (rank, -self._added, state))

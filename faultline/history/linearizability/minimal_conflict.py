@@ -24,7 +24,8 @@ def minimize(
     register: Register, conflict: Sequence[RegisterStep], find_conflict: ConflictFinder
 ) -> Sequence[RegisterStep]:
     """Return a minimal conflict, or the smallest that was found before time or memory ran out."""
-    candidates = register.with_sources(_with_last_lost_update(register, conflict))
+    with_lost_update = _with_last_lost_update(register, conflict)
+    candidates = register.with_sources(with_lost_update)
     acknowledged = [step for step in candidates if step.ended < NEVER]
     smallest = _SmallestConflict(acknowledged, find_conflict)
     with suppress(TimeoutError, MemoryError):
@@ -73,17 +74,20 @@ def _with_last_lost_update(
 def _with_first_stale_read(
     register: Register, conflict: Sequence[RegisterStep]
 ) -> list[RegisterStep] | None:
-    """If a conflict ends with a stale read, replace it with the first read that was just as stale.
+    """Return the conflict with its final read replaced by the first read that was just as stale.
 
     A value can stay stale for a long time, and the cause is easier to see where that began. Return
-    None if there is no earlier read.
+    None if the conflict does not end with a read, or if there is no earlier read to use.
     """
     *others, last = sorted(conflict, key=by_begin)
-    if last.stores or not others:
+    ends_with_read = not last.stores
+    if not (others and ends_with_read):
         return None
-    since = others[-1].ended
-    in_between = (step for step in register.acknowledged if since < step.began < last.began)
-    stale_reads = [step for step in in_between if step.expects == last.expects and not step.stores]
+
+    stale_since = others[-1].ended
+    reads = (step for step in register.acknowledged if not step.stores)
+    same_reads = (read for read in reads if read.expects == last.expects)
+    stale_reads = [read for read in same_reads if stale_since < read.began < last.began]
     if not stale_reads:
         return None
     return [*others, min(stale_reads, key=by_begin)]

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterator, Sequence
 import msgspec
 
 from faultline.history.linearizability.register_steps import NEVER, RegisterStep, timed
-from faultline.history.linearizability.running_steps import Event, RunningSteps
+from faultline.history.linearizability.running_steps import Bitset, Event, RunningSteps
 from faultline.history.operation import by_begin
 
 
@@ -31,8 +31,8 @@ class State(msgspec.Struct, frozen=True, gc=False):
 
     position: int
     value: str | None
-    owed: int
-    usable: int
+    owed: Bitset
+    usable: Bitset
 
 
 class Move(msgspec.Struct, frozen=True, gc=False):
@@ -53,18 +53,20 @@ class _ValueTimes:
     def __init__(
         self, required: Sequence[RegisterStep], optional: Sequence[RegisterStep], deadline: float
     ) -> None:
-        #: The latest start and the latest end of the steps that expect each value.
+        # An observer of a value is a step that expects that value: a read or a swap.
         self.last_observer_began: dict[str | None, float] = {}
         self._last_observer_ended: dict[str | None, float] = {}
         self._update_starts: dict[str, list[float]] = defaultdict(list)
-        self._required_observers: dict[str, list[RegisterStep]] = defaultdict(list)
-        for step in timed(sorted([*required, *optional], key=by_begin), deadline):
+        all_steps = sorted([*required, *optional], key=by_begin)
+        for step in timed(all_steps, deadline):
             if step.stores:
                 self._update_starts[step.stores].append(step.began)
             if step.expects:
                 self.last_observer_began[step.expects] = step.began
-                ended = max(step.ended, self.observable_until(step.expects))
-                self._last_observer_ended[step.expects] = ended
+                latest_end_so_far = self._last_observer_ended.get(step.expects, -math.inf)
+                self._last_observer_ended[step.expects] = max(step.ended, latest_end_so_far)
+
+        self._required_observers: dict[str, list[RegisterStep]] = defaultdict(list)
         for step in timed(sorted(required, key=by_begin), deadline):
             if step.expects:
                 self._required_observers[step.expects].append(step)
@@ -123,24 +125,25 @@ class Moves:
     def first_moves(self) -> Iterator[Move]:
         """Yield a move to each initial value that some step expects.
 
-        The move fails if a step needs a different initial value.
+        A move fails if a step needs a different initial value. If no step expects any of the
+        initial values, a single move stands for all of them.
         """
-        unobserved = State(position=0, value=None, owed=0, usable=0)
+        without_value = State(position=0, value=None, owed=0, usable=0)
         if not self._initial_values:
-            yield Move(unobserved, fails_at=None)
+            yield Move(without_value, fails_at=None)
+            return
 
-        # The values that some step can only get from the initial state, most urgent first.
-        needed = []
+        # For each value that no update can store in time, the end of the step that needs it.
+        needed_by = {}
         for value in self._initial_values:
-            needed_by = self._fails_without(value, unobserved, -math.inf)
-            if needed_by is not None:
-                needed.append((needed_by, value))
-        needed.sort()
+            step_end = self._fails_without(value, without_value, now=-math.inf)
+            if step_end is not None:
+                needed_by[value] = step_end
 
         for value in self._initial_values:
-            failure_times = (time for time, needed_value in needed if needed_value != value)
-            fails_at = next(failure_times, None)
-            yield Move(State(position=0, value=value, owed=0, usable=0), fails_at)
+            missed_ends = [end for other_value, end in needed_by.items() if other_value != value]
+            state = State(position=0, value=value, owed=0, usable=0)
+            yield Move(state, fails_at=min(missed_ends, default=None))
 
     def advance(self, state: State) -> State:
         """Skip ahead to the next event that needs a choice: the end of a step that is undecided."""
@@ -152,15 +155,17 @@ class Moves:
             event = events[position]
             bit = 1 << event.slot
             if event.is_end:
-                if (owed | usable) & bit:  # the step ends while it is still undecided
+                is_undecided = (owed | usable) & bit
+                if is_undecided:
                     break
             elif event.step.stores:  # an update starts
                 usable |= bit
                 if event.is_required:
                     owed |= bit
-            elif event.step.expects != state.value:
-                # A read starts, and must wait for its value. A matching read takes effect at once.
-                owed |= bit
+            else:  # a read starts, and takes effect at once unless it must wait for its value
+                must_wait = event.step.expects != state.value
+                if must_wait:
+                    owed |= bit
             position += 1
         return State(position, state.value, owed, usable)
 
@@ -168,14 +173,16 @@ class Moves:
         """Yield the moves that are possible when a step ends, most promising first."""
         self._running.seek(state.position)
         ending = self.events[state.position]
-        can_give_up = (state.owed & (1 << ending.slot)) == 0
-        if can_give_up:
+        ending_bit = 1 << ending.slot
+        must_take_effect = state.owed & ending_bit
+        if not must_take_effect:
             yield self._give_up(state, ending)
             if self._times.observable_until(ending.step.stores) < ending.time:
                 return  # every step that expects its value has ended, so applying it cannot help
 
         hidden = self._hidden_by_write(state, ending.time)
-        for slot in self._updates_to_try(state, ending):
+        slots = self._updates_to_try(state, ending)
+        for slot in self._most_promising_first(slots, ending):
             yield self._apply(state, ending, slot, hidden, reuse_unanswered)
 
     def _give_up(self, state: State, ending: Event) -> Move:
@@ -185,7 +192,7 @@ class Moves:
         return Move(after, self._fails_without(ending.step.stores, after, ending.time))
 
     def _apply(
-        self, state: State, ending: Event, slot: int, hidden: int, reuse_unanswered: bool
+        self, state: State, ending: Event, slot: int, hidden: Bitset, reuse_unanswered: bool
     ) -> Move:
         """Return the move that applies the update in ``slot``, followed by the reads of its value.
 
@@ -201,7 +208,7 @@ class Moves:
         # Applying an update uses it up, unless this walk may repeat unanswered updates.
         is_unanswered = update.ended == NEVER
         stays_usable = is_unanswered and reuse_unanswered and slot != ending.slot
-        usable = state.usable if stays_usable else state.usable ^ update_bit
+        usable = state.usable if stays_usable else state.usable & ~update_bit
 
         # Forget a value that no remaining step expects, so that equivalent states are equal.
         is_observable = self._times.observable_until(update.stores) >= ending.time
@@ -213,10 +220,10 @@ class Moves:
 
         after = State(position, value, owed, usable)
         fails_at = self._fails_without(state.value, after, ending.time)  # the old value is gone
-        return Move(after, fails_at, is_unanswered and not stays_usable)
+        return Move(after, fails_at, spends_unanswered=is_unanswered and not stays_usable)
 
-    def _updates_to_try(self, state: State, ending: Event) -> list[int]:
-        """Return the slots of the updates that are worth applying now, most promising first.
+    def _updates_to_try(self, state: State, ending: Event) -> set[int]:
+        """Return the slots of the updates that are worth applying now.
 
         An update is worth applying if it ends now, or if it stores a value that a running step
         expects. Of several updates with the same effect, only the first to end is tried, because
@@ -228,27 +235,33 @@ class Moves:
         slots = set()
         for expects in {None, state.value}:  # the writes, and the swaps that would succeed
             for stores, same_effect in running.by_effect[expects].items():
-                candidates = same_effect & state.usable
+                candidates: Bitset = same_effect & state.usable
                 if not candidates:
                     continue
 
-                # Always try a swap that is owed. Unlike a write, it cannot be hidden later.
-                if expects and candidates & state.owed:
-                    slots.add(running.first_to_end(candidates & state.owed))
-
-                if candidates & ending_bit:  # one of them ends now
+                waiting_steps = running.expecting.get(stores, 0) & undecided_steps
+                if candidates & ending_bit:  # one of the candidates ends now
                     slots.add(ending.slot)
-                elif running.expecting.get(stores, 0) & undecided_steps:  # a step needs the value
+                elif waiting_steps:
                     slots.add(running.first_to_end(candidates))
 
-        def priority(slot: int) -> tuple[bool, float, int]:
-            update = running.step_in_slot[slot]
+                # Always try a swap that is owed. Unlike a write, it cannot be hidden later.
+                owed_candidates = candidates & state.owed
+                if expects and owed_candidates:
+                    slots.add(running.first_to_end(owed_candidates))
+        return slots
+
+    def _most_promising_first(self, slots: set[int], ending: Event) -> list[int]:
+        """Sort updates by their end, but start with those that let the ending step take effect."""
+
+        def rank(slot: int) -> tuple[int, float, int]:
+            update = self._running.step_in_slot[slot]
             helps_ending_step = slot == ending.slot or update.stores == ending.step.expects
-            return not helps_ending_step, update.ended, slot
+            return (0 if helps_ending_step else 1), update.ended, slot
 
-        return sorted(slots, key=priority)
+        return sorted(slots, key=rank)
 
-    def _hidden_by_write(self, state: State, now: float) -> int:
+    def _hidden_by_write(self, state: State, now: float) -> Bitset:
         """Return the steps that can take effect just before a write, without leaving a trace.
 
         These are all other running writes, because their values would be overwritten immediately.
@@ -258,24 +271,24 @@ class Moves:
         hidden = running.expecting.get(None, 0)  # the writes, which expect no value
         for value, writes in running.by_effect[None].items():
             observers = running.expecting.get(value, 0)
-            if not observers or (writes & state.usable) == 0:
-                continue  # no step expects the value, or its writes are used up
-            if observers & state.usable:
-                continue  # one observer is a swap, which would leave a trace
+            can_be_written = writes & state.usable
+            if not observers or not can_be_written:
+                continue
 
+            observing_swaps = observers & state.usable  # a swap would leave a trace
             is_expected_later = self._times.last_observer_began[value] > now
-            if not is_expected_later:
+            if not observing_swaps and not is_expected_later:
                 hidden |= observers
         return hidden
 
     def _fails_without(self, value: str | None, state: State, now: float) -> float | None:
-        """Look for a required step that expects a value, but ends before it can be stored again.
+        """Return the time at which losing ``value`` makes a required step fail, or else None.
 
-        Return that step's end time, or None if there is no such step.
+        A step fails if it expects the value, but ends before any update can store it again.
         """
         running = self._running
         if value is None or value == state.value:
-            return None
+            return None  # no value was lost
         if running.storing.get(value, 0) & state.usable:
             return None  # a running update can store it again
 

@@ -15,8 +15,10 @@ import msgspec
 
 from faultline.history.linearizability.register_steps import BATCH_SIZE, NEVER, RegisterStep, timed
 
-#: Bitsets of running steps, keyed by a value. There is no entry for an empty set.
-StepsByValue = dict[str | None, int]
+#: A set of running steps, in which bit n stands for the step in slot n.
+Bitset = int
+#: Sets of running steps, keyed by a value. There is no entry for an empty set.
+StepsByValue = dict[str | None, Bitset]
 
 
 class Event(msgspec.Struct, gc=False):
@@ -45,7 +47,7 @@ class RunningSteps:
         self.storing: StepsByValue = {}
         #: The running steps by the value that they expect, and then by the value that they store.
         self.by_effect: dict[str | None, StepsByValue] = defaultdict(dict)
-        self._unanswered = 0
+        self._unanswered: Bitset = 0
         self._position = 0
         self._deadline = deadline
 
@@ -70,24 +72,24 @@ class RunningSteps:
             if step.ended == NEVER:
                 self._unanswered ^= bit
 
-    def reads_of(self, value: str | None) -> int:
+    def reads_of(self, value: str | None) -> Bitset:
         return self.by_effect[value].get(None, 0)
 
-    def first_to_end(self, steps: int) -> int:
+    def first_to_end(self, steps: Bitset) -> int:
         """Return the slot of the step that ends first. In a tie, the lowest slot wins."""
         answered = steps & ~self._unanswered
         if not answered:  # none of the steps ever ends, so they all tie
-            lowest_bit = steps & -steps
-            return lowest_bit.bit_length() - 1
+            return _lowest_slot(steps)
 
         first_slot = 0
         first_end = NEVER
-        while answered:  # take out one slot at a time, from the highest to the lowest
-            slot = answered.bit_length() - 1
-            answered ^= 1 << slot
-            ended = self.step_in_slot[slot].ended
-            if ended <= first_end:
-                first_slot = slot
+        unvisited = answered
+        while unvisited:
+            highest_slot = unvisited.bit_length() - 1
+            unvisited -= 1 << highest_slot
+            ended = self.step_in_slot[highest_slot].ended
+            if ended <= first_end:  # the slots get lower, so this one wins a tie
+                first_slot = highest_slot
                 first_end = ended
         return first_slot
 
@@ -107,6 +109,13 @@ def _assign_slots(events: Iterable[Event]) -> int:
     return len(free_slots) + len(slot_of_step)
 
 
-def _toggle(steps_by_value: StepsByValue, value: str | None, bit: int) -> None:
-    if steps := steps_by_value.pop(value, 0) ^ bit:
+def _lowest_slot(steps: Bitset) -> int:
+    lowest_bit = steps & -steps  # negating a number flips every bit above its lowest 1
+    return lowest_bit.bit_length() - 1
+
+
+def _toggle(steps_by_value: StepsByValue, value: str | None, bit: Bitset) -> None:
+    """Add a step to the set for a value, or remove the step if it is already there."""
+    steps = steps_by_value.pop(value, 0) ^ bit
+    if steps:
         steps_by_value[value] = steps

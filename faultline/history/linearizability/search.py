@@ -39,29 +39,31 @@ class Search:
         self._patience_limit = math.inf
 
     def conflict(self, steps: Sequence[RegisterStep]) -> Sequence[RegisterStep]:
-        """Return some of these acknowledged steps that conflict. See `ConflictFinder`.
+        """Return some of these acknowledged steps that conflict, or [] if none are found.
 
-        Once a conflict has been found, further calls only serve to shrink it. To save time, they
-        give up and return [] if they are stuck for longer than the original search was. Raises
-        TimeoutError or MemoryError (see `Walk.run`).
+        After the first conflict, further calls only serve to shrink it. To save time, such a call
+        gives up if it is stuck for longer than the first search was. Raises TimeoutError or
+        MemoryError (see `Walk.run`).
         """
         if not steps:
             return []
         steps = sorted(steps, key=by_end)
         for walk, patience in self._turns(self._moves(steps)):
             outcome = walk.run(patience)
+            if outcome is Outcome.FOUND_ORDER and walk.is_exact:
+                return []
             if outcome is Outcome.FOUND_ORDER:
-                if walk.is_exact:
-                    return []
                 continue  # the order may repeat an unanswered update, so it proves nothing
 
             # The walk failed or is stuck. Look for a small conflict just before that point.
             reached = steps[: bisect_right(steps, walk.horizon, key=by_end)]
-            conflict = self._conflicting_tail(reached, patience)
-            if conflict or outcome is Outcome.NO_ORDER:
+            if tail := self._conflicting_tail(reached, patience):
                 self._patience_limit = patience
-                return conflict or reached
-        return []
+                return tail
+            if outcome is Outcome.NO_ORDER:
+                self._patience_limit = patience
+                return reached
+        return []  # every walk was still stuck at the limit of its patience
 
     def _turns(self, moves: Moves) -> Iterator[tuple[Walk, int]]:
         """Yield each walk in turn with its patience, which doubles after every round."""
@@ -77,10 +79,10 @@ class Search:
         self, steps: Sequence[RegisterStep], patience: int
     ) -> Sequence[RegisterStep]:
         """Return the last few steps if it is quick to prove that they conflict, or else []."""
-        # The second limit ends the loop once a tail has included all the steps.
-        longest = min(patience // STATES_PER_STEP, TAIL_GROWTH * len(steps))
+        longest_affordable = patience // STATES_PER_STEP
+        longest_useful = TAIL_GROWTH * len(steps)  # by then, a tail has included all the steps
         length = SHORTEST_TAIL
-        while length <= longest:
+        while length <= min(longest_affordable, longest_useful):
             tail = steps[-length:]
             walk = Walk(self._moves(tail), self._deadline, is_exact=False)
             if walk.run(patience) is Outcome.NO_ORDER:
@@ -89,7 +91,7 @@ class Search:
         return []
 
     def _moves(self, required: Sequence[RegisterStep]) -> Moves:
-        """Return the moves for linearizing some steps in isolation. They are sorted by end time.
+        """Return the moves for linearizing some steps in isolation. Pass them sorted by end time.
 
         The register may start out empty, or with any value that was stored before these steps
         began. Any other update that overlaps with them may take effect too.

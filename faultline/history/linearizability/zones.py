@@ -15,7 +15,7 @@ Golab, Li and Shah, Analyzing Consistency Properties for Fun and Profit, 2011.
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -146,7 +146,11 @@ class Zones:
     def _beginnings(
         self, steps: Sequence[RegisterStep], first: RegisterStep, first_change: RegisterStep | None
     ) -> Iterator[_Beginning]:
-        """Yield each possible initial value, with each swap that may have replaced it, or none."""
+        """Yield each way in which the history can have begun.
+
+        ``first`` is the first step to end. ``first_change`` is the first step to end that is not a
+        read of the value that ``first`` expects.
+        """
         for value in self._initial_values(steps, first):
             # The value is gone once a step has ended that found or stored a different one.
             if value != first.expects:
@@ -158,8 +162,8 @@ class Zones:
 
             for swap in self._openers:
                 if swap.expects == value and swap.began <= held_until:
-                    yield _Beginning(value, held_until, swap)
-            yield _Beginning(value, held_until, None)
+                    yield _Beginning(value, held_until, opener=swap)
+            yield _Beginning(value, held_until, opener=None)
 
     def _initial_values(self, steps: Sequence[RegisterStep], first: RegisterStep) -> Sequence[str]:
         """Return the empty values that a step may have observed before any step had ended."""
@@ -223,44 +227,47 @@ class _Chains:
     def conflict(self) -> list[RegisterStep]:
         """Return acknowledged steps that conflict, or [] if the chains can be put in order."""
         try:
-            heads = self._trace_values()
-            zones = [self._build_chain(head) for head in timed(heads, self._deadline)]
-            if self._swaps:  # no chain leads to these swaps, so they form a cycle
-                _, swap = self._swaps.popitem()
-                raise _Conflict(swap)
-            _compare(zones, self._deadline)
+            _compare(self._build_chains(), self._deadline)
         except _Conflict as conflict:
             # An update may be unanswered, so report the step that proves that it took effect.
             return [self._proofs[step.stores] if step.stores else step for step in conflict.steps]
         return []
 
-    def _trace_values(self) -> list[RegisterStep]:
-        """Find the update behind every value that was held, and return those that start a chain.
+    def _build_chains(self) -> list[_Zone]:
+        """Put every step in a chain, and return their zones. Raises _Conflict if that fails."""
+        heads = self._trace_values()
+        zones = [self._build_chain(head) for head in timed(heads, self._deadline)]
+        if self._swaps:  # no chain has taken these swaps, so they form a cycle
+            _, swap = self._swaps.popitem()
+            raise _Conflict(swap)
+        return zones
 
-        If that update is a swap, the register also held the swap's old value, which is traced in
-        turn. Raises _Conflict if a value was never stored, or if two swaps replaced the same value.
+    def _trace_values(self) -> list[RegisterStep]:
+        """Trace each value back through the swaps, and return the updates that start a chain.
+
+        The swaps along the way are added to ``_swaps``. Raises _Conflict if a value was never
+        stored, or if two swaps replaced the same value.
         """
         heads = []
-        values = list(self._proofs)
-        while values:
-            old_values: list[str | None] = []
-            for value in timed(values, self._deadline):
-                update = self._updates.get(value)
-                if update is None:
-                    raise _Conflict(self._proofs[value])
-                if not update.expects or update is self._opener:
-                    heads.append(update)  # it depends on no earlier update
-                    continue
+        untraced = deque(self._proofs)
+        while untraced:
+            check_deadline(self._deadline)
+            value = untraced.popleft()
+            update = self._updates.get(value)
+            if update is None:
+                raise _Conflict(self._proofs[value])
+            if not update.expects or update is self._opener:
+                heads.append(update)  # it depends on no earlier update
+                continue
 
-                old_value = update.expects
-                if old_value in self._swaps:
-                    raise _Conflict(update, self._swaps[old_value])
-                self._swaps[old_value] = update
-                if old_value not in self._proofs:
-                    # Whatever proves the swap's new value also proves its old one.
-                    self._proofs[old_value] = self._proofs[value]
-                    old_values.append(old_value)
-            values = old_values
+            old_value = update.expects
+            if old_value in self._swaps:
+                raise _Conflict(update, self._swaps[old_value])
+            self._swaps[old_value] = update
+            if old_value not in self._proofs:
+                # Whatever proves the swap's new value also proves its old one.
+                self._proofs[old_value] = self._proofs[value]
+                untraced.append(old_value)
         return heads
 
     def _build_chain(self, head: RegisterStep) -> _Zone:

@@ -75,9 +75,7 @@ def chaos(
     if written := load_written(inventory, options, workloads):
         _require_agreement(written, options.seconds, workload, options.faults)
         _require_suitable_input(inventory, written.workload, inputs)
-        # A replay's steps have run before, but may need a firewall that this cluster lacks.
-        if options.schedule or not capabilities(inventory).has_firewall:
-            rehearse(str(inventory.path), written.steps, options.schedule or str(options.replay))
+        _require_runnable_steps(inventory, written, options)
         plans = itertools.repeat(Planned(written))
     else:
         _require_suitable_input(inventory, chosen_workload, inputs)
@@ -94,7 +92,11 @@ def chaos(
 def random_plans(
     inventory: Inventory, workload: str, options: ChaosOptions, rng: Random
 ) -> Iterator[Planned]:
-    """Yield scenarios without end, from the user's seed or else from well-chosen ones."""
+    """Yield random scenarios without end.
+
+    The seeds count up from --seed. Without that option, they are chosen so that the first few runs
+    cover as many kinds of faults as possible.
+    """
     faults = options.faults or list(scenario.faults_of(inventory))
 
     def draw(seed: int) -> Scenario:
@@ -123,21 +125,28 @@ def random_plans(
 def _shrink_and_report(
     jobs: WordCount, run: SavedRun[PlayedJobs], options: ChaosOptions
 ) -> Judgement:
-    """Shrink a run if it is invalid, and print its judgement."""
-    listener = jobs.listener
+    """Shrink a run if it is invalid, and then print and return its judgement."""
     if run.played.is_invalid and options.shrinks:
-        run = shrink_run(jobs, run, round(SHRINK_FACTOR * run.seconds), INTERVAL, listener)
+        time_limit = round(SHRINK_FACTOR * run.seconds)
+        run = shrink_run(jobs, run, time_limit, pause=INTERVAL, listener=jobs.listener)
+
     judgement = run.played.judgement.copy()
-    if run.shrunk:
+    if run.shrunk is not None:
         judgement["smallest"] = str(run.path / SMALLEST)
     judgement["seed"] = run.seed
-    if listener.is_person:
-        listener.say("\n".join(lines(judgement)))
-        if run.shrunk:
-            listener.say(run_messages.smallest_scenario(run.shrunk))
-        for line in describe_violation(jobs.runs.find(judgement["run"])):
-            listener.say(Verbatim(line))
+
+    if jobs.listener.is_person:
+        _print_judgement(jobs, run, judgement)
     return judgement
+
+
+def _print_judgement(jobs: WordCount, run: SavedRun[PlayedJobs], judgement: Judgement) -> None:
+    listener = jobs.listener
+    listener.say("\n".join(lines(judgement)))
+    if run.shrunk is not None:
+        listener.say(run_messages.smallest_scenario(run.shrunk))
+    for line in describe_violation(jobs.runs.find(judgement["run"])):
+        listener.say(Verbatim(line))
 
 
 def _result(judgements: list[Judgement]) -> Result[ChaosResult]:
@@ -154,17 +163,22 @@ def _require_agreement(
     written: Scenario, seconds: float | None, workload: TextOption, faults: Sequence[str]
 ) -> None:
     """Raise UsageError if an option contradicts the scenario of --schedule or --replay."""
-    injected = {step.fault_name(faults) for step in written.steps if not step.is_end}
+    injected = _faults_to_allow(written, faults)
     if seconds is not None and seconds != written.seconds:
         raise _mismatch("--duration", f"lasts {written.seconds:g} s")
     if workload and workload != written.workload:
         raise _mismatch("--workload", f"runs {written.workload!r}")
-
-    # Delay, loss and reset are variants of a partition, so naming one of them allows partitions.
-    if any(name in scenario.LINK_EFFECTS for name in faults):
-        injected.discard("partition")
     if faults and not injected.issubset(faults):
         raise _mismatch("--faults", f"injects {', '.join(sorted(injected))}")
+
+
+def _faults_to_allow(written: Scenario, faults: Sequence[str]) -> set[str]:
+    """Return the names that the --faults values, ``faults``, must include to match a scenario."""
+    names = {step.fault_name(faults) for step in written.steps if not step.is_end}
+    # Delay, loss and reset are variants of a partition, so naming one of them allows partitions.
+    if any(name in scenario.LINK_EFFECTS for name in faults):
+        names.discard("partition")
+    return names
 
 
 def _mismatch(option: str, fact: str) -> UsageError:
@@ -172,6 +186,15 @@ def _mismatch(option: str, fact: str) -> UsageError:
         f"{option} does not match the scenario, which {fact}. Leave out {option}, or edit the"
         " scenario."
     )
+
+
+def _require_runnable_steps(inventory: Inventory, written: Scenario, options: ChaosOptions) -> None:
+    """Rehearse the steps of --schedule or --replay, unless they are known to work."""
+    if options.schedule:
+        rehearse(str(inventory.path), written.steps, options.schedule)
+    elif not capabilities(inventory).has_firewall:
+        # A replay's steps have run before, but they may need a firewall.
+        rehearse(str(inventory.path), written.steps, str(options.replay))
 
 
 def _require_suitable_input(inventory: Inventory, workload: str, inputs: TextOption) -> None:

@@ -94,22 +94,26 @@ class Minimizer(Generic[P]):
         return Shrunk(self._smallest, steps_before, is_minimal, self._replays, problem)
 
     def _shrink(self, deadline: float) -> None:
+        """Remove steps from the smallest scenario for as long as it keeps failing."""
         __tracebackhide__ = True
         # A good guess saves most of the runs that the systematic search would need.
         for guess in _guesses(self._original):
             is_smaller = len(guess) < len(self._original.scenario.steps)
-            if is_smaller and self._fails(tries=1, deadline=deadline, steps=guess):
+            if is_smaller and self._keep_if_failing(tries=1, deadline=deadline, steps=guess):
                 break
 
         for tries in TRIES:
-            fails = partial(self._fails, tries, deadline)  # it also updates self._smallest
+            keep_if_failing = partial(self._keep_if_failing, tries, deadline)
             steps = [outcome.step for outcome in _possible_causes(self._smallest)]
-            needed_steps = shrink(steps, fails)
+            needed_steps = shrink(steps, keep_if_failing)
             if len(needed_steps) == len(steps):
-                fails(steps)  # the steps may all be needed, but the pauses may not
+                keep_if_failing(steps)  # no step could be removed, but the pauses may be shortened
 
     def _replay(self, deadline: float) -> None:
-        """Measure how often the result fails. Earlier runs are biased, so they do not count."""
+        """Replay the smallest scenario to measure how often it fails.
+
+        The runs during shrinking do not count, because the scenario was chosen for failing in them.
+        """
         __tracebackhide__ = True
         has_stretched = False
         while len(self._replays) < REPLAYS:
@@ -121,29 +125,32 @@ class Minimizer(Generic[P]):
                 self._try_longer_faults(deadline)
 
     def _try_longer_faults(self, deadline: float) -> None:
-        """Switch to faults of twice the length if they fail, and start counting replays again."""
+        """Double the length of the faults, and keep that scenario if the test still fails."""
         __tracebackhide__ = True
         scenario = self._smallest.scenario
         conditions = scenario.conditions
         longer = [step if step in conditions else _stretched(step) for step in scenario.steps]
         time_for_a_replay = 2 * scenario.seconds + self._overhead
         with suppress(OutOfTimeError):
-            self._fails(tries=2, deadline=deadline - time_for_a_replay, steps=longer)
+            self._keep_if_failing(tries=2, deadline=deadline - time_for_a_replay, steps=longer)
 
-        if self._smallest.scenario != scenario:  # the longer faults failed, and took its place
-            self._replays.clear()
+        kept_longer_faults = self._smallest.scenario != scenario
+        if kept_longer_faults:
+            self._replays.clear()  # they were replays of the shorter faults
 
-    def _fails(self, tries: int, deadline: float, steps: Sequence[Step]) -> bool:
-        """Return True if these steps fail within ``tries`` runs. If so, they are the smallest."""
+    def _keep_if_failing(self, tries: int, deadline: float, steps: Sequence[Step]) -> bool:
+        """Play these steps up to ``tries`` times, and return whether a run failed.
+
+        A run that fails is kept as the smallest failure.
+        """
         __tracebackhide__ = True
         scenario = _with_only(steps, self._smallest.scenario, self._pause)
         if scenario == self._smallest.scenario:
             return True  # it is already known to fail
-        if not steps:
-            tries = 1  # a run without any faults is unlikely to fail
 
+        passes_needed = tries if steps else 1  # a run without any faults is unlikely to fail
         # Runs that passed in an earlier round count towards the tries.
-        while self._passes[scenario] < tries:
+        while self._passes[scenario] < passes_needed:
             played = self._play_before(deadline, scenario)
             if self._outcome(played) == INVALID:
                 self._smallest = played
@@ -187,16 +194,16 @@ def _suspects(failure: Played) -> list[Step]:
 
 
 def _guesses(failure: Played) -> Iterator[Sequence[Step]]:
-    """Yield the likeliest causes. Most bugs need only one attack, or two in a row."""
+    """Yield the sets of steps that are most likely to cause the failure on their own.
+
+    An attack is a group of overlapping faults. Most bugs need only one attack, or two in a row.
+    """
     conditions = failure.scenario.conditions
     causes = [outcome.step for outcome in _possible_causes(failure)]
     attacks = _attacks([step for step in causes if step not in conditions])
-    attack_index = {step: index for index, attack in enumerate(attacks) for step in attack}
-    suspect_indexes = [attack_index[step] for step in _suspects(failure) if step in attack_index]
-    distinct_indexes = list(dict.fromkeys(suspect_indexes))
 
     # Try each suspect attack alone, and then together with the attack before it.
-    for index in distinct_indexes[:GUESSES]:
+    for index in _suspect_attacks(attacks, _suspects(failure))[:GUESSES]:
         attack = attacks[index]
         if len(attack) == 1:
             yield [*conditions, _stretched(attack[0])]
@@ -204,6 +211,17 @@ def _guesses(failure: Played) -> Iterator[Sequence[Step]]:
             yield [*conditions, *attack]
         if index > 0:
             yield [*conditions, *attacks[index - 1], *attack]
+
+
+def _suspect_attacks(attacks: Sequence[Sequence[Step]], suspects: Sequence[Step]) -> list[int]:
+    """Return the index of each attack that contains a suspect, in the order of the suspects."""
+    attack_of_step = {step: index for index, attack in enumerate(attacks) for step in attack}
+    indexes: list[int] = []
+    for step in suspects:
+        index = attack_of_step.get(step)
+        if index is not None and index not in indexes:
+            indexes.append(index)
+    return indexes
 
 
 def _attacks(steps: Sequence[Step]) -> list[list[Step]]:

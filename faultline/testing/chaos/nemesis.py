@@ -128,10 +128,7 @@ class Nemesis:
         busy_until = -math.inf  # when the faults so far will be over
         with ThreadPoolExecutor(len(scenario.steps) + 1) as threads:
             for step in sorted(scenario.steps, key=lambda step: step.at):
-                aimed = None
-                if self._sleep_until(shifted_start + step.at):
-                    busy_seconds = busy_until - self.history.now()
-                    aimed = aim(step, busy_seconds, self.stop)
+                aimed = self._aim_when_due(step, aim, shifted_start + step.at, busy_until)
                 if self.stop.is_set():
                     self._not_started.append(StepOutcome(step, Effect.CANCELLED))
                     continue
@@ -146,6 +143,13 @@ class Nemesis:
                 if step not in conditions:
                     busy_until = max(busy_until, shifted_start + step.until)
             self._sleep_until(shifted_start + scenario.seconds)
+
+    def _aim_when_due(self, step: Step, aim: Aim, due: float, busy_until: float) -> Step | None:
+        """Wait until a step is due, and return the step to run, or None if there is none."""
+        if not self._sleep_until(due):
+            return None  # the scenario was stopped
+        busy_seconds = busy_until - self.history.now()
+        return aim(step, busy_seconds, self.stop)
 
     def _sleep_until(self, time: float) -> bool:
         """Wait for a time of the history. Return False if the scenario was stopped."""
@@ -167,7 +171,7 @@ class Nemesis:
 
     def _run(self, step: Step, operation: Operation) -> list[_Hit]:
         """Run a step's command, store its outcome in ``operation`` and return what it affected."""
-        # If the command fails halfway, it may have hit any host.
+        # "forgets" lists the hosts that may lose counts. If the command fails halfway, any may.
         operation.result = UNKNOWN
         operation.value = {"forgets": [host.name for host in self.inventory.hosts]}
         try:
@@ -211,7 +215,7 @@ class Nemesis:
 
         first_began = min((injection.operation.began for _, injection in started), default=math.inf)
         seconds_ago = max(0.0, self.history.now() - first_began)
-        # The workloads report the hosts that cannot be asked.
+        # Hosts that do not respond can be ignored here, because the workload reports them.
         faults = recent_faults(self.cluster, seconds_ago)["faults"]
         outcomes = [_outcome(step, injection, faults) for step, injection in started]
         return sorted([*outcomes, *self._not_started], key=lambda outcome: outcome.step.at)
@@ -243,16 +247,18 @@ def _decide_whether_it_fired(armed: _Armed, unclaimed: Firings) -> None:
     # A firing only shows as a difference, so the host must have responded both before and after.
     responding_hosts = unclaimed.keys() & armed.earlier_firings.keys()
     inspected = [hit for hit in hits if hit.host in responding_hosts]
-    fired: list[Firing] = []
+    has_fired = False
     for hit in inspected:
         new_firings = unclaimed[hit.host] - armed.earlier_firings[hit.host]
         on_target = {firing for firing in new_firings if firing.target == hit.target}
         unclaimed[hit.host] -= on_target
-        fired += on_target
-    if fired:
+        if on_target:
+            has_fired = True
+    if has_fired:
         return  # its result stays "ok"
 
-    if len(inspected) == len(hits):
+    every_host_responded = len(inspected) == len(hits)
+    if every_host_responded:
         operation.result = FAIL
         operation.value["error"] = "the fault was armed but never fired"
     else:

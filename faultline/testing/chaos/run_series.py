@@ -58,6 +58,21 @@ class SavedRun(Generic[P]):
         return self.shrunk.replays if self.shrunk else ()
 
 
+@dataclass(frozen=True)
+class _Attempt(Generic[P]):
+    """A run that has been played, but not saved."""
+
+    plan: Planned
+    title: str
+    began: float
+    played: P
+
+    @property
+    def should_redraw(self) -> bool:
+        """True if the run should be replaced, because none of its faults had an effect."""
+        return self.played.is_idle and self.plan.may_redraw
+
+
 def play_series(
     workload: Workload[P], plans: Iterator[Planned], runs: int, listener: Listener
 ) -> Iterator[SavedRun[P]]:
@@ -68,34 +83,38 @@ def play_series(
     __tracebackhide__ = True
     series_began = clock()
     for number in range(1, runs + 1):
-        for redraws in range(REDRAWS + 1):
-            plan = next(plans)
-            title = run_messages.run_title(number, runs, plan.seed)
-            began = clock()
-            played = _play_with_progress(workload, plan.scenario, title, listener)
-            should_redraw = played.is_idle and plan.may_redraw and redraws < REDRAWS
-            if not should_redraw:
+        attempt = _attempt(workload, next(plans), number, runs, listener)
+        for _ in range(REDRAWS):
+            if not attempt.should_redraw:
                 break
-            listener.say(run_messages.run_does_not_count(title))
+            listener.say(run_messages.run_does_not_count(attempt.title))
+            attempt = _attempt(workload, next(plans), number, runs, listener)
 
-        path = workload.save(played, plan.seed)
+        played = attempt.played
+        path = workload.save(played, attempt.plan.seed)
         if played.error:
-            played.error.add_note(f"This happened in {title}, which is saved in {path}")
+            played.error.add_note(f"This happened in {attempt.title}, which is saved in {path}")
             raise played.error
-        yield SavedRun(played, plan.seed, path, title, clock() - began, clock() - series_began)
+        seconds = clock() - attempt.began
+        series_seconds = clock() - series_began
+        yield SavedRun(played, attempt.plan.seed, path, attempt.title, seconds, series_seconds)
 
 
-def _play_with_progress(
-    workload: Workload[P], scenario: Scenario, title: str, listener: Listener
-) -> P:
+def _attempt(
+    workload: Workload[P], plan: Planned, number: int, runs: int, listener: Listener
+) -> _Attempt[P]:
+    """Play a plan as run ``number`` out of ``runs``, and show its progress."""
     __tracebackhide__ = True
+    title = run_messages.run_title(number, runs, plan.seed)
+    began = clock()
     with listener.activity(0) as show:
-        show(run_messages.run_is_starting(title, scenario))
+        show(run_messages.run_is_starting(title, plan.scenario))
         try:
-            return play(workload, scenario, show)
+            played = play(workload, plan.scenario, show)
         except CommandError as error:
             error.add_note(f"This happened in {title}.")
             raise
+    return _Attempt(plan, title, began, played)
 
 
 def shrink_run(
@@ -121,8 +140,9 @@ def shrink_run(
 
         shrunk = Minimizer(run.played, replay, pause).run(seconds)
 
-    smallest_path = run.path
-    if shrunk.smallest is not run.played:
+    if shrunk.smallest is run.played:
+        smallest_path = run.path
+    else:
         smallest_path = workload.save(shrunk.smallest, run.seed)
     reported_path = workload.keep_smallest(shrunk.smallest.scenario, smallest_path, run.path)
     return replace(run, path=reported_path, shrunk=shrunk)

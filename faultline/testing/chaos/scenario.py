@@ -158,19 +158,27 @@ LINK_FAULTS = tuple(_link_fault(name, *effects) for name, effects in LINK_EFFECT
 def faults_of(inventory: Inventory, more: Sequence[Kind] = ()) -> dict[str, list[Kind]]:
     """Return the fault kinds available on a cluster, grouped by their `--faults` name.
 
-    LINK_FAULTS must be passed as ``more``, because they would change the scenarios of old seeds.
+    ``more`` adds kinds to the registered ones, such as LINK_FAULTS. Those are left out by default,
+    because they would change the scenarios of old seeds.
     """
-    has_target = {ANY: bool(inventory.programs), LINKS: True, HOST: True}
-    ordered_names = dict.fromkeys([*FIRST, *KINDS])
-    registered_kinds = [KINDS[name] for name in ordered_names]
+    later_names = [name for name in KINDS if name not in FIRST]
+    registered_kinds = [KINDS[name] for name in (*FIRST, *later_names)]
 
     by_name: dict[str, list[Kind]] = {}
     for kind in (*registered_kinds, *more):
-        # Any other kind targets a worker, the driver or Redis, which only the word count has.
-        can_hit = has_target.get(kind.program, inventory.cluster.counting)
-        if kind.drawn_as and can_hit and not kind.refusal(inventory):
+        if kind.drawn_as and _has_target(inventory, kind) and not kind.refusal(inventory):
             by_name.setdefault(kind.drawn_as, []).append(kind)
     return by_name
+
+
+def _has_target(inventory: Inventory, kind: Kind) -> bool:
+    """Return True if the cluster has something that a kind of fault can hit."""
+    if kind.program in (LINKS, HOST):
+        return True
+    if kind.program == ANY:
+        return bool(inventory.programs)
+    # Any other kind targets a worker, the driver or Redis, which only the word count has.
+    return inventory.cluster.counting
 
 
 def refusals(inventory: Inventory, more: Sequence[Kind] = ()) -> dict[str, str]:
@@ -281,34 +289,41 @@ def load(text: str, name: str, workloads: Sequence[str] = WORKLOADS) -> Scenario
     if not document:
         raise UsageError(f"{name} is empty.")
 
-    workload = document.pop("workload", workloads[0])
+    workload = document.get("workload", workloads[0])
     if workload not in workloads:
         raise UsageError(
             f"{name}: Cannot use workload {workload!r}. Choose from {', '.join(workloads)}."
         )
 
-    rows = document.pop("steps", [])
+    rows = document.get("steps", [])
     if not isinstance(rows, list):
         raise UsageError(
             f"{name}: 'steps' must be an array of tables. Start each step with [[steps]]."
         )
     steps = [parse_step(row, f"{name}, step {number}") for number, row in enumerate(rows, 1)]
 
-    seconds = document.pop("seconds", None)
-    if document:  # all the valid keys have been taken out
-        key = next(iter(document))
-        raise UsageError(
-            f"{name}: Unknown key {key!r}. Valid keys are 'workload', 'seconds' and 'steps'."
-        )
+    for key in document:
+        if key not in ("workload", "seconds", "steps"):
+            raise UsageError(
+                f"{name}: Unknown key {key!r}. Valid keys are 'workload', 'seconds' and 'steps'."
+            )
 
+    seconds = _parse_seconds(document.get("seconds"), steps, name)
+    return Scenario(workload, seconds, tuple(steps))
+
+
+def _parse_seconds(seconds: object, steps: Sequence[Step], name: str) -> float:
+    """Return a scenario's length. If it is missing or 0, leave time for the last step to end."""
     last_start = max((step.at for step in steps), default=0.0)
-    is_long_enough = isinstance(seconds, int | float) and seconds >= last_start
-    if seconds is not None and not is_long_enough:
-        raise UsageError(
-            f"{name}: 'seconds' must be a number and must be at least {last_start:g}"
-            f" (the time of the last step), got {seconds!r}."
-        )
-    return Scenario(workload, seconds or last_start + LONGEST, tuple(steps))
+    default = last_start + LONGEST
+    if seconds is None:
+        return default
+    if isinstance(seconds, int | float) and seconds >= last_start:
+        return seconds or default
+    raise UsageError(
+        f"{name}: 'seconds' must be a number and must be at least {last_start:g}"
+        f" (the time of the last step), got {seconds!r}."
+    )
 
 
 def parse_step(row: object, name: str) -> Step:

@@ -247,14 +247,21 @@ def _add_work(history: ChaosHistory, work: Operation) -> None:
         history.refused_jobs.add(job)
     elif work.kind == "revise":
         history.revisions.append(Revision(job, work.began, may_remove_text=work.value == SHRINKS))
-    elif work.kind == "end" and work.result == OK:
-        history.job_ends.append(JobEnd(job, OK, error=""))
-        if not history.figures:  # only a slow job reports any
-            history.figures = work.value or {}
     elif work.kind == "end":
-        history.job_ends.append(JobEnd(job, work.result, _error(work)))
+        _add_job_end(history, work)
     elif work.kind == "verify" and work.result == OK:
         history.recounts[job] = _recount(work)
+
+
+def _add_job_end(history: ChaosHistory, end: Operation) -> None:
+    job = end.of
+    if end.result != OK:
+        history.job_ends.append(JobEnd(job, end.result, _error(end)))
+        return
+
+    history.job_ends.append(JobEnd(job, OK, error=""))
+    if not history.figures:  # only a slow job reports figures
+        history.figures = end.value or {}
 
 
 def _recount(verify: Operation) -> Recount:
