@@ -45,7 +45,7 @@ def command(
         # Raise TypeError if there are too many positional arguments, as a normal call would.
         inspect.signature(body).bind_partial(self, *args)
 
-        # Commands only take options by name.
+        # Give the positional arguments their names, because `_call` takes a dictionary of options.
         positional_options = dict(zip(declaration.parameters, args, strict=False))
         return cast(Data, self._call(declaration, positional_options | kwargs))
 

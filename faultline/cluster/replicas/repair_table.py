@@ -58,7 +58,10 @@ def table_lines(repair: RepairResult, job: str, *, check: bool) -> list[str]:
 def _lines_with_pictures(
     figures: list[list[str]], moments: list[_Moment], boxes_by_moment: dict[str, split_rows.Rows]
 ) -> list[str]:
-    """Format each row of figures with a picture of the replica's splits, and add a legend."""
+    """Format each row of figures with a picture of the replica's splits, and add a legend.
+
+    ``figures`` has a heading row, followed by a row for each replica of each moment.
+    """
     box_rows = []
     for moment in moments:
         boxes_by_replica = boxes_by_moment[moment.label]["replicas"]
