@@ -28,6 +28,7 @@ WORD_LIST_BYTES = 1 << 20
 REPLICATED_LAB = 5
 #: The parts of faultline that run a solution on the hosts.
 SOURCES = (
+    "faultline/course/lab_contract.py",
     "faultline/course/solution/host/*.py",
     "faultline/course/grader/sandbox/clients/[ds]*.py",
 )

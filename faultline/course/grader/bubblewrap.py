@@ -29,11 +29,12 @@ CODE, PACKAGE_PATH = (
     Path(__file__).resolve().with_name("sandbox"),
     "faultline/course/grader/sandbox",
 )
-#: The other code that the sandbox imports, to partition hosts and to word its messages.
+#: The other code that the sandbox imports, to call solutions, partition hosts and word messages.
 SHARED = (
     "provision",
     "cgroups",
     "faultline_common",
+    "faultline/course/lab_contract.py",
     "faultline/cluster/faults/network/topology.py",
 )
 #: The capabilities that the sandbox's root user needs to chown files and manage processes.

@@ -8,6 +8,7 @@ from typing import Any
 
 from faultline.cluster.wc_client import old_hosts
 from faultline.cluster.wc_client.job_hosts import Answer, JobHosts
+from faultline.course.lab_contract import PATIENCE_SECONDS
 from faultline.course.solution.host.records import Plan, read_plan
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
@@ -16,11 +17,6 @@ from provision.connect.hosts import results_or_raise
 from provision.host import solution_files
 from provision.inventory.schema import Host, Inventory
 from wc.protocol.replies import HostState
-
-#: How long a solution may take for a call, or go without progress. The grader allows the same.
-PATIENCE_SECONDS = 30.0
-#: How long counts may take to appear, in case they are written in the background.
-SETTLE_SECONDS = 3.0
 
 
 class SolutionError(CommandError):

@@ -16,9 +16,8 @@ from pathlib import Path
 
 from faultline.cluster.jobs.progress.job_state import facts_of
 from faultline.cluster.observe.cluster_status import gather, problems
+from faultline.course.lab_contract import PATIENCE_SECONDS, SETTLE_SECONDS
 from faultline.course.solution.drivers import (
-    PATIENCE_SECONDS,
-    SETTLE_SECONDS,
     Drivers,
     SolutionError,
 )

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 LAB = REFERENCE.parent / "lab5"
 DESIGNS = Path(__file__).with_name("designs")
 #: Sandbox edits for solutions that would otherwise be given time to recover.
-IMPATIENT = (("lab5/cluster.py", "SETTLE_SECONDS = 3.0", "SETTLE_SECONDS = 0.1"),)
+IMPATIENT = (("lab5/cluster.py", ", SETTLE_SECONDS)", ", 0.1)"),)
 IMPATIENT_WHEN_CUT_OFF = (
     ("lab5/cluster.py", "self.wait(left)", "self.wait(left, 3 if self.network.cuts else 0)"),
 )

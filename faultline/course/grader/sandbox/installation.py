@@ -17,9 +17,9 @@ from typing import Any
 
 from redis.exceptions import ConnectionError, RedisError
 
-from faultline.course.grader.sandbox.redis_service import STREAM
 from faultline.course.grader.sandbox.sandbox_messages import WORKERS, Task
 from faultline.course.grader.sandbox.user_processes import give_access
+from faultline.course.lab_contract import STREAM
 
 SOURCE, HOME, DATA, DOUBLED = map(Path, ("/submission", "/home/student", "/data", "/doubled"))
 CLIENTS = Path(__file__).parent / "clients"

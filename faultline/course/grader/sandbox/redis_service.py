@@ -24,11 +24,10 @@ from redis.exceptions import ConnectionError, RedisError, ResponseError
 from redis.retry import Retry
 
 from faultline.course.grader.sandbox.user_processes import as_user, give_access
+from faultline.course.lab_contract import STREAM
 
 FOLDER = Path("/var/lib/redis")
 SOCKET = "/run/redis.sock"
-#: The stream name that the course uses.
-STREAM = "files"
 #: The timeouts for Redis to start, and to stop or respond. The latter matches `docker stop`.
 START_SECONDS, TIMEOUT_SECONDS = 60.0, 10.0
 #: The maximum number of unread entries to count, and of pending entries to inspect.

@@ -20,7 +20,8 @@ from typing import Any
 
 import redis
 
-from faultline.course.solution.host.program_settings import STREAM, Site
+from faultline.course.lab_contract import STREAM
+from faultline.course.solution.host.program_settings import Site
 from faultline.course.solution.host.records import BUSY, File, Plan, checksum
 
 HOME = Path.cwd()

@@ -15,9 +15,10 @@ from typing import Any, NoReturn, TypeVar
 
 from redis import ConnectionError, RedisError, TimeoutError
 
+from faultline.course.lab_contract import STREAM
 from faultline.course.solution.host import mistakes
 from faultline.course.solution.host.calls import Replicated
-from faultline.course.solution.host.program_settings import STREAM, Site
+from faultline.course.solution.host.program_settings import Site
 from faultline.course.solution.host.records import END, HOLD, File, Journal, Plan
 
 #: How often to check for files that are due or acknowledged. It limits the precision of latencies.

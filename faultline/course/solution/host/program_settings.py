@@ -12,9 +12,9 @@ from typing import Any
 
 import redis
 
+from faultline.course.lab_contract import STREAM
 from faultline.course.solution.host.records import Journal
 
-STREAM = "files"
 #: The most pending entries to read at a time.
 PENDING = 100_000
 

@@ -20,7 +20,7 @@ from faultline.course.grader.sandbox import installation, load
 from faultline.course.grader.sandbox.lab5.driver_process import Driver, Reply
 from faultline.course.grader.sandbox.lab5.network import ADDRESSES, SWITCH, Network
 from faultline.course.grader.sandbox.limits import Limits
-from faultline.course.grader.sandbox.redis_service import STREAM, Entries, RedisService
+from faultline.course.grader.sandbox.redis_service import Entries, RedisService
 from faultline.course.grader.sandbox.sandbox_messages import TIMED_OUT, Task
 from faultline.course.grader.sandbox.user_processes import (
     descendants,
@@ -29,20 +29,15 @@ from faultline.course.grader.sandbox.user_processes import (
     processes,
     select,
 )
+from faultline.course.lab_contract import PATIENCE_SECONDS, SETTLE_SECONDS, STREAM, TOP_WORDS
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 
 HOSTS = tuple(ADDRESSES)
 #: The number of workers on each host, and of files that each host gets in one round.
 WORKERS = BATCH = 2
-#: How long the submission may go without progress. This must exceed its timeouts and leases.
-PATIENCE_SECONDS = 30.0
 #: How often to check for progress, and how often to check the limits.
 POLL_SECONDS, LIMITS_SECONDS = 0.01, 0.5
-#: How long the counts may take to appear on a server, in case they are written in the background.
-SETTLE_SECONDS = 3.0
-#: The number of words to ask `get_top_words` for.
-TOP = 10
 
 
 class Failed(Exception):
@@ -320,7 +315,7 @@ class Replicas:
         self.stage = stage or f"After read repair on {host}"
         self._cluster.note(f"read repair on {host}")
         before = self._cluster.network.traffic()
-        reply = self._cluster.call(host, "get_top_words", TOP, True)
+        reply = self._cluster.call(host, "get_top_words", TOP_WORDS, True)
         # Workers may finish the repair after the call returns, so measure until the replicas agree.
         # Only the readers run meanwhile, and each of them stays on its own host.
         has_settled = self._cluster.wait(self._differ, SETTLE_SECONDS)
@@ -337,7 +332,7 @@ class Replicas:
             if self._are_equal():
                 return ""
             for host in (*(name for name in HOSTS if name != repaired), repaired):
-                self._cluster.call(host, "get_top_words", TOP, True)
+                self._cluster.call(host, "get_top_words", TOP_WORDS, True)
             if not self._differ():
                 return (
                     "The replicas converged only after read repair had run on every host, so it "
@@ -353,11 +348,11 @@ class Replicas:
     def check_top(self, top: Any) -> None:
         """Record an error unless ``top`` lists the most frequent words of the replicas."""
         counts = self.counts["h1"]
-        highest = sorted(counts.values(), reverse=True)[:TOP]
+        highest = sorted(counts.values(), reverse=True)[:TOP_WORDS]
         with suppress(TypeError, ValueError, KeyError):
             if [counts[word] for word, _ in top] == [*dict(top).values()] == highest:
                 return
         self.top_error = (
             "get_top_words(n) must return the n most frequent words as (word, count) pairs, in "
-            f"descending order, but get_top_words({TOP}) returned {top!r:.200}"
+            f"descending order, but get_top_words({TOP_WORDS}) returned {top!r:.200}"
         )

@@ -21,7 +21,6 @@ from faultline.course.grader.sandbox.captured_output import Output, explain_miss
 from faultline.course.grader.sandbox.lab5.cluster import (
     BATCH,
     HOSTS,
-    TOP,
     Cluster,
     Failed,
     Replicas,
@@ -36,6 +35,7 @@ from faultline.course.grader.sandbox.sandbox_messages import (
     Task,
 )
 from faultline.course.grader.sandbox.user_processes import kill_all, resume, suspend
+from faultline.course.lab_contract import TOP_WORDS
 from faultline_common.reporting.formats import format_list
 
 #: After this long, the timed job is no longer repeated.
@@ -46,7 +46,7 @@ def healthy(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> None:
     seconds = _time_job(cluster, HOSTS)
     if not replicas.have_converged():
         raise WrongCounts("A worker must write its counts to every server that it can reach.")
-    replicas.check_top(cluster.call(hosts[0], "get_top_words", TOP, False).result)
+    replicas.check_top(cluster.call(hosts[0], "get_top_words", TOP_WORDS, False).result)
     replicas.repair(hosts[0])
     _compare_with_one_server(cluster, hosts[0], seconds)
 
@@ -88,7 +88,7 @@ def partition(cluster: Cluster, replicas: Replicas, hosts: Sequence[str]) -> Non
     missing = _diverge(cluster, replicas, isolate(HOSTS, hosts[:1]))
     repair = replicas.repair(hosts[1])
     idle = replicas.repair(hosts[0], f"After a second read repair on {hosts[0]}")
-    read = cluster.call(hosts[0], "get_top_words", TOP, False)
+    read = cluster.call(hosts[0], "get_top_words", TOP_WORDS, False)
     cluster.measurements |= {"files": len(cluster.added), "missing_copies": missing}
     # Older runs lack this key. Their bytes are only those on the driver's own sockets.
     cluster.measurements["traffic_between_hosts"] = 1
