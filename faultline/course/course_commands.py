@@ -170,7 +170,8 @@ class CourseCommands(Commands):
         """
         from faultline.course.grader import grade_command
         from faultline.course.grader.grades.grade_store import Settings
-        from faultline.course.grader.sandbox.sandbox_messages import SCHEDULES, SEARCH
+        from faultline.course.grader.sandbox.lab_tests import SEARCH
+        from faultline.course.grader.sandbox.sandbox_messages import SCHEDULES
 
         if not self._listener.is_person:
             self._warn_ignored("with --json", csv=csv)

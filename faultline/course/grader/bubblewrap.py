@@ -19,7 +19,7 @@ from pathlib import Path
 
 from cgroups import dispositions
 from faultline.course.grader.course_environment import Environment
-from faultline.course.grader.sandbox.sandbox_messages import ON_HOSTS, Outcome, Task
+from faultline.course.grader.sandbox.sandbox_messages import Outcome, Task
 from faultline_common.reporting.exit_codes import CommandError
 from provision.own_namespaces import is_only_user
 from provision.software.cache import DATA, PACKAGES
@@ -77,7 +77,7 @@ def run(submission: Path, data: Path, task: Task, environment: Environment) -> O
     seconds = task.seconds + GRACE_SECONDS
     command = _bwrap_command(submission, data, task, environment)
     if is_rootless():
-        command += ["unshare", "--map-root-user", *(["--net"] if task.fault in ON_HOSTS else [])]
+        command += ["unshare", "--map-root-user", *(["--net"] if task.test.needs_hosts else [])]
     command += [sys.executable, "-m", "faultline.course.grader.sandbox"]
     command += [environment.python, environment.server]
     if dispositions.reset_in_child():
@@ -115,7 +115,7 @@ def _bwrap_command(submission: Path, data: Path, task: Task, environment: Enviro
     if is_rootless():
         command += ["--unshare-user", "--uid", NOBODY, "--gid", NOBODY]
     else:
-        for name in CAPABILITIES + (HOST_CAPABILITIES if task.fault in ON_HOSTS else ()):
+        for name in CAPABILITIES + (HOST_CAPABILITIES if task.test.needs_hosts else ()):
             command += ["--cap-add", f"CAP_{name}"]
     for folder in ("bin", "sbin", "lib", "lib64"):
         if (path := Path("/", folder)).is_symlink():

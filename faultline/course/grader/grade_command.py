@@ -21,7 +21,7 @@ from faultline.course.grader.grades.terminal_output import Grades, Progress
 from faultline.course.grader.grading import Grader, grade_all
 from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import BUSY
-from faultline.course.grader.sandbox.sandbox_messages import FAULTS, LAB_5, SEARCH, SEARCHES
+from faultline.course.grader.sandbox.lab_tests import GRADED_LABS, LAB_TESTS, SEARCH, names_for_lab
 from faultline.course.grader.submissions import find
 from faultline.course.solution.tweets import make_data
 from faultline_common.reporting.exit_codes import UsageError, handle_hangup
@@ -34,15 +34,8 @@ from provision.connect import placement
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
 from provision.software.extras import install_command
 
-#: The faults that are tested by default, and for each lab.
+#: The faults that are tested by default.
 DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
-LABS = {
-    1: ("one-worker", "none"),
-    2: ("none", "crash", "slow", SEARCH),
-    3: ("stream",),
-    4: ("redis",),
-    5: (*LAB_5, SEARCH),
-}
 #: See sandbox/search/world.py.
 ACTION = re.compile(
     r"h[123]((r|w\d+)(:kill|:(send|request|reply)(:\d+)?)?"
@@ -95,7 +88,7 @@ def grade(
                 )
             progress.warn(ROOTLESS)
         environment = prepare(settings.python, settings.requirements, listener)
-        if set(SEARCHES) & set(settings.faults):
+        if any(LAB_TESTS[fault].is_search for fault in settings.faults):
             environment = with_greenlet(environment, listener)
         data = Data(settings.data or make_data(Path(scratch, "data")), Path(scratch, "copies"))
         if settings.is_replicated:
@@ -161,13 +154,14 @@ def faults_to_test(lab: QuantityOption, faults: ListOption) -> tuple[str, ...]:
     if lab is not None and faults:
         raise UsageError("--lab and --faults cannot be used together.")
     if lab is not None:
-        return LABS[int(one_of(*map(str, LABS)).option("--lab", lab))]
-    known = one_of(*FAULTS)
+        return names_for_lab(int(one_of(*map(str, GRADED_LABS)).option("--lab", lab)))
+    known = one_of(*LAB_TESTS)
     typed = listed(faults or DEFAULT_FAULTS)
     chosen = tuple(dict.fromkeys(known.option("--faults", fault) for fault in typed))
-    if len({fault in LAB_5 for fault in chosen if fault != SEARCH}) > 1:
+    if len({LAB_TESTS[fault].is_replicated for fault in chosen if fault != SEARCH}) > 1:
+        lab_5 = ", ".join(name for name, test in LAB_TESTS.items() if test.is_replicated)
         raise UsageError(
-            f"--faults cannot combine the tests of lab 5 ({', '.join(LAB_5)}) with those of the "
+            f"--faults cannot combine the tests of lab 5 ({lab_5}) with those of the "
             "other labs, because their solutions have different classes."
         )
     return chosen
@@ -175,7 +169,7 @@ def faults_to_test(lab: QuantityOption, faults: ListOption) -> tuple[str, ...]:
 
 def schedule_to_replay(replay: TextOption, faults: Sequence[str]) -> str:
     """Check the value of --replay. Raises UsageError if it is not a schedule."""
-    if replay and (len(faults) > 1 or faults[0] not in SEARCHES):
+    if replay and (len(faults) > 1 or not LAB_TESTS[faults[0]].is_search):
         raise UsageError("--replay needs a single test that searches, such as --faults search.")
     for action in replay.split(",") if replay else ():
         if not ACTION.fullmatch(action):
@@ -188,7 +182,7 @@ def schedule_to_replay(replay: TextOption, faults: Sequence[str]) -> str:
 
 def default_runs(faults: Sequence[str]) -> int:
     """Return how often to run each test. In lab 5, three runs aim a fault at each host once."""
-    return 3 if any(fault in LAB_5 for fault in faults) else 10
+    return 3 if any(LAB_TESTS[fault].is_replicated for fault in faults) else 10
 
 
 def _check_machine(*, needs_hosts: bool) -> None:

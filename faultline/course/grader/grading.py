@@ -19,7 +19,8 @@ from faultline.course.grader.course_environment import Environment
 from faultline.course.grader.grades.grade_store import GradedRun, GradeRecord, Settings, Store
 from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import BaselineChecker, RunVerdict
-from faultline.course.grader.sandbox.sandbox_messages import LAB_5, TIMED, Outcome, Task
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
+from faultline.course.grader.sandbox.sandbox_messages import Outcome, Task
 from faultline.course.grader.submissions import Submission
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.formats import format_duration
@@ -55,7 +56,7 @@ class Grader:
                 user=_reserve_user(reservation),
                 seed=seed,
                 keep_client=settings.keep_client,
-                markers=data.markers if fault in LAB_5 else {},
+                markers=data.markers if LAB_TESTS[fault].is_replicated else {},
                 lab=settings.lab or _lab_of(submission.folder),
                 schedules=settings.schedules,
                 replay=settings.replay,
@@ -63,7 +64,7 @@ class Grader:
 
             def without_faults(*, doubled: bool) -> Outcome:
                 limit = 2 * task.seconds if doubled else task.seconds
-                no_fault = "healthy" if fault in LAB_5 else "none"
+                no_fault = "healthy" if LAB_TESTS[fault].is_replicated else "none"
                 fault_free = replace(task, fault=no_fault, doubled=doubled, seconds=limit)
                 return bubblewrap.run(submission.folder, data.folder, fault_free, self.environment)
 
@@ -122,7 +123,7 @@ def grade_all(
     def has_room() -> bool:
         # A student's timings are only meaningful if no other run competes for the CPU. A whole
         # class would take too long to grade that way.
-        is_timed = any(fault in TIMED for *_, fault in (waiting[0], *running.values()))
+        is_timed = any(LAB_TESTS[fault].is_timed for *_, fault in (waiting[0], *running.values()))
         return len(running) < (1 if is_timed and len(submissions) == 1 else jobs)
 
     with ThreadPoolExecutor(jobs) as pool:

@@ -15,13 +15,8 @@ from dataclasses import dataclass, replace
 from typing import Literal, Protocol
 
 from faultline.course.grader.causes import cause, is_unrecognizable, replica_cause
-from faultline.course.grader.sandbox.sandbox_messages import (
-    MISSES,
-    NO_FAULTS,
-    SEARCH,
-    SEARCHES,
-    Outcome,
-)
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, SEARCH
+from faultline.course.grader.sandbox.sandbox_messages import MISSES, Outcome
 from faultline.course.solution.miscounts import (
     SHOWN,
     Expected,
@@ -222,16 +217,19 @@ class BaselineChecker:
 
         A mistake in `MyRedis.top()` fails only the "words" test, so that it is penalized once.
         """
-        if fault in SEARCHES:  # their input is too small to test the words
+        test = LAB_TESTS[fault]
+        if test.has_own_files:  # they do not show how the submission tokenizes --data
             verdict = judge(expected, outcome)
             if fault == SEARCH:
                 return verdict, None
             if self._found:
                 return verdict, self._found.words
-            return verdict, self.judge(expected, "healthy", run(doubled=False), run)[1]
+            return verdict, self.judge(
+                expected, "healthy" if test.is_replicated else "none", run(doubled=False), run
+            )[1]
         verdict, words = self._judge_counts(expected, fault, outcome, run)
         # Only fault tests pause writes, and a stall cannot make a correct submission count twice.
-        may_stall = outcome.may_stall and fault not in NO_FAULTS and not too_high(verdict.words)
+        may_stall = outcome.may_stall and test.injects_faults and not too_high(verdict.words)
         if verdict.result == "wrong" and may_stall:
             verdict = replace(verdict, result="unknown", cause=f"{verdict.cause} {MAY_STALL}")
         if outcome.top_error and (outcome.counts or outcome.stage):
@@ -246,7 +244,7 @@ class BaselineChecker:
         words = _words(outcome, verdict)
         if words.correct:
             self._found = self._found or Baseline(CORRECT)
-        if fault in NO_FAULTS or words.result != "wrong":
+        if not LAB_TESTS[fault].injects_faults or words.result != "wrong":
             return verdict, words
         with self._lock:
             found = self._found = self._found or _measure_baseline(expected, run)

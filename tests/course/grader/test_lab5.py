@@ -13,7 +13,8 @@ from faultline.course.grader import bubblewrap
 from faultline.course.grader.grades.gradebook import describe_measurements
 from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import BaselineChecker
-from faultline.course.grader.sandbox.sandbox_messages import LAB_5, Outcome
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
+from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline_common.reporting.exit_codes import UsageError
 from tests.course.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits, grade
 from tests.large import all_but, large
@@ -203,7 +204,7 @@ def details(graded):
     return f"{graded.verdict}\n{graded.outcome.broken}\n{graded.outcome.output}"
 
 
-@pytest.mark.parametrize("fault", LAB_5)
+@pytest.mark.parametrize("fault", [name for name, test in LAB_TESTS.items() if test.is_replicated])
 @pytest.mark.parametrize(
     "design", all_but([None, "totals", "pairs"], None), ids=["reference", "totals", "pairs"]
 )

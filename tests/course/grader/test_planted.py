@@ -13,7 +13,8 @@ import pytest
 from faultline.course.grader import bubblewrap
 from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import BaselineChecker
-from faultline.course.grader.sandbox.sandbox_messages import NO_FAULTS, Outcome
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
+from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from tests.course.grader.planted import (
     NOT_ATOMIC,
     NOT_ATOMIC_CAUSE,
@@ -52,7 +53,7 @@ def assert_verdict(environment, all_files, ten_files, tmp_path, monkeypatch):
     def assert_verdict(planted, *, data=None, timeout=120, measure_baseline=False):
         sandbox = copy_with_edits(bubblewrap.CODE, tmp_path / "sandbox", planted.sandbox_edits)
         monkeypatch.setattr(bubblewrap, "CODE", sandbox)
-        data = data or (ten_files if planted.fault in NO_FAULTS else all_files)
+        data = data or (all_files if LAB_TESTS[planted.fault].injects_faults else ten_files)
         measure_baseline = measure_baseline or planted.words != "correct"
         baseline = BaselineChecker() if measure_baseline else correct_baseline(data)
         submission = plant(planted, tmp_path / "submission")

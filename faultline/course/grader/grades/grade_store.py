@@ -17,14 +17,8 @@ from typing import Any, Literal
 import msgspec
 
 from faultline.course.grader.judge import RunVerdict
-from faultline.course.grader.sandbox.sandbox_messages import (
-    LAB_5,
-    SCHEDULES,
-    SEARCH,
-    SEARCHES,
-    WORDS,
-    Outcome,
-)
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, SEARCH, WORDS
+from faultline.course.grader.sandbox.sandbox_messages import SCHEDULES, Outcome
 from faultline.course.grader.submissions import Submission
 from faultline_common.files.file_locks import try_lock
 from faultline_common.reporting.exit_codes import UsageError
@@ -65,7 +59,7 @@ class Settings:
     @property
     def is_replicated(self) -> bool:
         """Whether the tests are those of lab 5."""
-        return any(fault in LAB_5 for fault in self.faults)
+        return any(LAB_TESTS[fault].is_replicated for fault in self.faults)
 
     @property
     def lab(self) -> int:
@@ -74,7 +68,7 @@ class Settings:
 
     def runs_of(self, fault: str) -> int:
         """Return how often to run a test. One run of a search tries many schedules."""
-        return 1 if fault in SEARCHES else self.runs
+        return 1 if LAB_TESTS[fault].has_own_files else self.runs
 
     @property
     def key(self) -> str:

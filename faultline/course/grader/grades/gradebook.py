@@ -17,7 +17,7 @@ from faultline.course.grader.grades import trace
 from faultline.course.grader.grades.grade_store import GradedRun, GradeRecord, Result, Settings
 from faultline.course.grader.grades.points import earned, total
 from faultline.course.grader.judge import RunVerdict
-from faultline.course.grader.sandbox.sandbox_messages import FAULTS, SEARCH, SEARCHES, WORDS
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, SEARCH, WORDS
 from faultline_common.reporting.formats import format_list, format_size
 from faultline_common.reporting.output import with_program_name
 from faultline_common.wording import plural, sentence
@@ -80,7 +80,7 @@ def write_grades(folder: Path, records: Sequence[GradeRecord], points: Mapping[s
     for record, row in zip(records, table, strict=True):
         path = folder / row["feedback"]
         path.write_text(feedback(record, points), "utf-8", errors="backslashreplace")
-        for fault in SEARCHES:
+        for fault in (name for name, test in LAB_TESTS.items() if test.is_search):
             (page := path.with_suffix(f".{fault}.html")).unlink(missing_ok=True)
             for run in record.under(fault):
                 if search := trace.failure(run):
@@ -133,7 +133,7 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
             question = f"the fault-free result matches the serial count{top}"
             yield f"- {name} ({question}): **{result}**{won}"
         else:
-            yield f"- {name} ({FAULTS[name]}): {_runs(record, name)}{won}"
+            yield f"- {name} ({LAB_TESTS[name].description}): {_runs(record, name)}{won}"
             yield from trace.coverage(record.under(name))
     if points:
         yield f"\n**Points: {total(of_each)} of {sum(points.values()):g}**"

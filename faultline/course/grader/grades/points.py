@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from faultline.course.grader.sandbox.sandbox_messages import FAULTS, SEARCH, WORDS
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, SEARCH, WORDS
 from faultline_common.reporting.exit_codes import UsageError
 from provision.text_files import parse_toml, read_text
 
@@ -22,8 +22,8 @@ def read_points(path: str, faults: Sequence[str]) -> dict[str, float]:
     except OSError as error:
         raise UsageError(f"Cannot read the --points file {path}: {error.strerror}") from None
     for name, value in points.items():
-        if name not in (*FAULTS, WORDS):
-            known = f"{', '.join(FAULTS)} and {WORDS}"
+        if name not in (*LAB_TESTS, WORDS):
+            known = f"{', '.join(LAB_TESTS)} and {WORDS}"
             raise UsageError(f"{path}: Unknown fault {name!r}. The valid keys are {known}.")
         if name == WORDS and [*faults] == [SEARCH]:
             raise UsageError(f"{path} assigns points to {WORDS}, which the search does not test.")

@@ -40,8 +40,6 @@ from faultline.course.grader.sandbox.paused_writes import Writes
 from faultline.course.grader.sandbox.redis_service import Entries, RedisService, TooLarge
 from faultline.course.grader.sandbox.sandbox_messages import (
     MISSED,
-    ON_HOSTS,
-    SEARCHES,
     TIMED_OUT,
     Outcome,
     Task,
@@ -219,9 +217,9 @@ def main() -> None:
     print("{}", flush=True)  # signal that the sandbox started, in case the submission breaks it
     load.start()
     try:
-        if task.fault in SEARCHES:
+        if task.test.is_search:
             outcome = launcher.run(task, python, server)
-        elif task.fault in ON_HOSTS:
+        elif task.test.needs_hosts:
             outcome = scenarios.run(task, python, server)
         else:
             outcome = Sandbox(task, python, server).run()

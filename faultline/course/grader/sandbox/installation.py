@@ -12,12 +12,13 @@ import os
 import re
 import shutil
 from contextlib import suppress
+from dataclasses import astuple
 from pathlib import Path
 from typing import Any
 
 from redis.exceptions import ConnectionError, RedisError
 
-from faultline.course.grader.sandbox.sandbox_messages import WORKERS, Task
+from faultline.course.grader.sandbox.sandbox_messages import Task
 from faultline.course.grader.sandbox.user_processes import give_access
 from faultline.course.lab_contract import STREAM
 
@@ -41,7 +42,7 @@ class CannotInstall(Exception):
 
 def _settings(task: Task) -> dict[str, Any]:
     """Return the settings for a run, with keys for both the current and the older course layout."""
-    normal, crashing, sleeping = WORKERS.get(task.fault, (8, 0, 0))
+    normal, crashing, sleeping = astuple(task.test.workers)
     data = task.data.replace(str(DATA), f"{DOUBLED}/*", 1) if task.doubled else task.data
     return {
         "LOGFILE": LOG,

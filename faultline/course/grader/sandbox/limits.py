@@ -11,7 +11,7 @@ import psutil
 from faultline.course.grader.sandbox.captured_output import Output
 from faultline.course.grader.sandbox.installation import HOME, variables
 from faultline.course.grader.sandbox.redis_service import FOLDER
-from faultline.course.grader.sandbox.sandbox_messages import SEARCHES, Task
+from faultline.course.grader.sandbox.sandbox_messages import Task
 from faultline.course.grader.sandbox.user_processes import as_user, owner, processes, select, survey
 
 FOLDERS = (HOME, Path("/tmp"), Path("/dev/shm"), FOLDER)  # noqa: S108 - inside the sandbox
@@ -35,7 +35,7 @@ class Limits:
         limits = {"nproc": task.processes, "fsize": task.disk, "cpu": int(task.seconds) + 1}
         options = [f"--{name}={value}" for name, value in limits.items()]
         # The grader has to outrun the submission, except in the search, which stops time.
-        nice = ["nice"] if task.fault not in SEARCHES else []
+        nice = [] if task.test.is_search else ["nice"]
         return subprocess.Popen(
             as_user(task.user, *nice, "prlimit", "--core=0", *options, *words),
             cwd=HOME,

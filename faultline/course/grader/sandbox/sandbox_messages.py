@@ -6,38 +6,14 @@ from dataclasses import dataclass, field
 from itertools import product
 from typing import Literal, Required, TypedDict
 
-FAULTS = {
-    "none": "no faults",
-    "crash": "up to 5 of 8 workers crash, either right after reading an entry or mid-commit",
-    "slow": "2 of 8 workers sleep for a second per entry, and 1 is paused until the rest finish",
-    "redis": "Redis is restarted repeatedly, and killed after the submission saves a checkpoint",
-    "one-worker": "a single worker, with no faults",
-    "stream": "files arrive over time, while some workers crash and some are slow",
-    "healthy": "three hosts with no faults",
-    "partition": "one host is cut off while both sides keep counting, and is then repaired",
-    "repeated": "repeated partitions and repairs, including one-way cuts and full isolation",
-    "repairs": "repairs that are repeated, concurrent, overlap with counting, or are interrupted",
-    "killed": "workers are killed before each of their commands",
-    "rollback": "a server restarts from an old checkpoint",
-    "search": "many orders of commands and faults, on a few tiny files",
-}
-SEARCH = "search"
-#: The tests that only lab 5 has, the tests that search schedules, and those that need real hosts.
-LAB_5 = ("healthy", "partition", "repeated", "repairs", "killed", "rollback")
-SEARCHES = (SEARCH, "repairs", "killed")
-ON_HOSTS = tuple(test for test in LAB_5 if test not in SEARCHES)
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, LabTest
+
 #: How many random schedules the search tries by default.
 SCHEDULES = 400
 #: The name and text of each file in a search. "twin" has the same base name and text as "a".
 FILES = {word[0]: (word[0], f"the {word} the") for word in ("ant", "bee", "cat", "dog")}
 FILES["twin"] = "old/a", FILES["a"][1]
 FILES["big"] = "big", "the elk the " + " ".join(map("".join, product("klmnopqrstu", repeat=3)))
-#: The entries in FAULTS that do not inject a fault.
-NO_FAULTS = ("none", "one-worker", "healthy")
-#: The entries in FAULTS whose runs report timings.
-TIMED = ("healthy", "partition")
-#: The name of the tokenization test, which is reported alongside the fault tests.
-WORDS = "words"
 #: Reported in place of the list of faults if there was no opportunity to inject one.
 MISSED = "no fault was injected, because the grader never saw a worker processing a file"
 #: Added to the list of faults if the "crash" test ended before it could interrupt a commit.
@@ -52,14 +28,6 @@ NO_CHECKPOINT = "The submission never saved a checkpoint"
 TIMED_OUT = "The run timed out"
 #: The number of input files that the longest test in lab 5 needs.
 MIN_FILES = 36
-#: The number of (normal, crashing, slow) workers for each fault. The default is 8 normal workers.
-WORKERS = {
-    "crash": (6, 2, 0),
-    "slow": (6, 0, 2),
-    "one-worker": (1, 0, 0),
-    "stream": (5, 2, 1),
-    SEARCH: (3, 0, 0),
-}
 
 
 @dataclass(frozen=True)
@@ -92,6 +60,10 @@ class Task:
     lab: int = 5
     schedules: int = SCHEDULES
     replay: str = ""
+
+    @property
+    def test(self) -> LabTest:
+        return LAB_TESTS[self.fault]
 
 
 class Replica(TypedDict):
@@ -162,7 +134,7 @@ class Outcome:
     - ``busy``: the fraction of the run that the submission lost to other programs on the machine.
     - ``stacks``: where the submission's processes were, if the grader gave up on them.
     - ``replies``: the errors that Redis sent to the submission, with their files and lines.
-    - ``search``: the result of a test in `SEARCHES`, which leaves most other fields empty.
+    - ``search``: the result of a search, which leaves most other fields empty.
 
     The remaining fields are only used in lab 5. In that lab, ``complete`` means that the test ran
     to its end, and ``counts`` come from the first server.

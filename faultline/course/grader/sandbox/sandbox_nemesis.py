@@ -18,6 +18,7 @@ import psutil
 from redis.exceptions import ResponseError
 
 from faultline.course.grader.sandbox import load
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
 from faultline.course.grader.sandbox.paused_writes import (
     GET_ENTRY,
     HOLD_SECONDS,
@@ -30,7 +31,6 @@ from faultline.course.grader.sandbox.sandbox_messages import (
     MISSED,
     MISSED_COMMIT,
     NO_CHECKPOINT,
-    NO_FAULTS,
 )
 from faultline.course.grader.sandbox.user_processes import descendants, is_alive, resume
 from faultline_common.waiting import attempts
@@ -91,7 +91,7 @@ class Nemesis:
 
         Raises RedisError if a Redis command fails.
         """
-        if self._fault in NO_FAULTS:
+        if not LAB_TESTS[self._fault].injects_faults:
             return
         # Read the saves first, so that a checkpoint taken after the last file does not count.
         saves = self._redis.saves() if self._fault == "redis" else None

@@ -30,7 +30,6 @@ from faultline.course.grader.sandbox.lab5.cluster import (
 )
 from faultline.course.grader.sandbox.sandbox_messages import (
     NO_DIVERGENCE,
-    NO_FAULTS,
     Outcome,
     Task,
 )
@@ -186,7 +185,7 @@ def run(task: Task, python: str, server: str) -> Outcome:
     for host in HOSTS:
         with cluster.network.inside(host):
             refused.update(cluster.limits.refused(output))
-    if not (failure or replicas.have_diverged or task.fault in NO_FAULTS):
+    if task.test.injects_faults and not (failure or replicas.have_diverged):
         cluster.broken.append(NO_DIVERGENCE)
     outcome = Outcome(
         "",

@@ -21,7 +21,8 @@ from pathlib import Path
 
 from redis import ResponseError
 
-from faultline.course.grader.sandbox.sandbox_messages import SEARCH, Search, Task
+from faultline.course.grader.sandbox.lab_tests import SEARCH
+from faultline.course.grader.sandbox.sandbox_messages import Search, Task
 from faultline.course.grader.sandbox.search import schedules, simulated_processes
 from faultline.course.grader.sandbox.search.clock import Clock
 from faultline.course.grader.sandbox.search.schedules import FAULT_FREE, Plan, play
