@@ -22,6 +22,7 @@ from faultline.course.grader.grading import Grader, grade_all
 from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import BUSY
 from faultline.course.grader.sandbox.lab_tests import GRADED_LABS, LAB_TESTS, SEARCH, names_for_lab
+from faultline.course.grader.starter_overlay import lay_over_starter
 from faultline.course.grader.submissions import find
 from faultline.course.solution.tweets import make_data
 from faultline_common.reporting.exit_codes import UsageError, handle_hangup
@@ -79,7 +80,12 @@ def grade(
     progress = Progress(listener, values, as_csv=as_csv and listener.is_person)
     place = output.absolute()
     with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:
-        submissions = find(folder, Path(scratch), place)
+        submissions = [
+            lay_over_starter(
+                submission, Path(scratch), place, lab=settings.lab, keep_client=settings.keep_client
+            )
+            for submission in find(folder, Path(scratch), place)
+        ]
         if is_rootless():
             if len(submissions) > 1 and not trusted:
                 raise UsageError(

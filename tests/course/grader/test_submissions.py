@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from faultline.course.grader import submissions
-from faultline.course.grader.submissions import CannotUnpack, Submission, find, unpack
+from faultline.course.grader.submissions import Submission, find
+from faultline.course.grader.unpacking import CannotUnpack, unpack
 
 FILES = {"worker.py": "pass", "mylib.lua": "--"}
 
@@ -93,13 +94,13 @@ def test_an_archive_can_hold_one_submission_or_a_whole_class(tmp_path: Path) -> 
 def test_a_folder_of_python_files_is_one_submission_even_if_worker_py_is_missing(
     tmp_path: Path,
 ) -> None:
-    files = {"client.py": "pass", "mrds.py": "pass"}
+    files = {"client.py": "pass", "main.py": "pass"}
     write(tmp_path / "ada", files)
     pack(tmp_path / "ada.zip", files)
     for name in ("ada", "ada.zip"):
         (ada,) = found(tmp_path / name, tmp_path / "scratch").values()
         assert ada.name == "ada"
-        assert re.match(f"worker.py is missing.* only {name}/client.py, {name}/mrds.py", ada.reason)
+        assert re.match(f"worker.py is missing.* only {name}/client.py, {name}/main.py", ada.reason)
 
 
 def test_an_archive_cannot_escape_its_folder_or_exceed_the_size_limit(

@@ -123,6 +123,7 @@ class GradeRecord:
     reason: str = ""
     runs: list[GradedRun] = field(default_factory=list)
     grader: str = ""
+    starter_files: Sequence[str] = ()
 
     def under(self, fault: str) -> list[GradedRun]:
         return [run for run in self.runs if run.fault == fault]
@@ -266,7 +267,11 @@ class Store:
 
     def begin(self, submission: Submission) -> GradeRecord:
         """Start a new, empty record for a submission."""
-        facts = {"digest": submission.digest, "reason": submission.reason}
+        facts = {
+            "digest": submission.digest,
+            "reason": submission.reason,
+            "starter_files": submission.starter_files,
+        }
         self._save({"submission": submission.name, **facts, "grader": grader_version()})
         return self._histories[submission.name][-1]
 

@@ -145,6 +145,9 @@ def _parts(record: GradeRecord, points: Mapping[str, float]) -> Iterator[str]:
         )
     if record.settings.versions:
         yield f"\nYour code ran with {record.settings.versions}."
+    if record.starter_files:
+        names = format_list(record.starter_files)
+        yield "\n" + _wrap(f"You did not submit {names}, so the grader used the starter's.")
     yield from _measurements(record)
     if words := record.unexplained_words:
         yield f"\n## {WORDS}: {words.result}\n"
