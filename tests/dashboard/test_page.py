@@ -265,7 +265,21 @@ def test_hiding_the_workers_leaves_no_gap(page):
     page.show(solution())
     network, replicas = page.find("#network").rect, page.find("#replicas").rect
     assert network["y"] == replicas["y"]
+    page.chrome.execute_script("note('some output')")
     assert page.find("#commands").rect["width"] == page.find("#hosts").rect["width"]
+
+
+@pytest.mark.parametrize("workers", ["shown", "hidden"])
+def test_the_charts_take_the_place_of_the_command_output_until_there_is_some(page, workers):
+    page.show(healthy() if workers == "shown" else solution())
+    assert not page.find("#commands").is_displayed()
+    charts = page.find("#activity").rect
+
+    page.chrome.execute_script("note('some output')")
+
+    output = page.find("#commands").rect
+    assert all(output[side] == charts[side] for side in ("x", "y", "width"))
+    assert page.find("#activity").rect["width"] == page.find("#hosts").rect["width"]
 
 
 def test_files_that_were_counted_twice_stand_out_even_if_the_replicas_are_identical(page):

@@ -29,18 +29,26 @@ function lane(name, status) {
 function draw(id, series, shapes) {
   const colors = getComputedStyle(document.documentElement);
   const color = (name) => colors.getPropertyValue(name);
+  const isNarrow = document.getElementById(id).clientWidth < 260;
   Plotly.react(id, series.map((one, i) => ({mode: "lines", line: {dash: DASHES[i % DASHES.length]}, ...one})), {
     margin: {l: 40, r: 8, t: 28, b: 36},
     showlegend: series.length > 1,
     paper_bgcolor: "transparent",
     plot_bgcolor: "transparent",
     font: {color: color("--text")},
-    xaxis: {gridcolor: color("--line"), type: "date", nticks: 5},
+    xaxis: {gridcolor: color("--line"), type: "date", nticks: isNarrow ? 2 : 5, tickangle: 0},
     yaxis: {gridcolor: color("--line"), rangemode: "nonnegative", autorangeoptions: {include: 0}},
     legend: {orientation: "h", y: 1, yanchor: "bottom"},
     shapes,
   }, {displayModeBar: false, responsive: true});
 }
+
+// Plotly follows the size of the window, but the charts also widen when the command output appears.
+new ResizeObserver(() => {
+  for (const chart of document.querySelectorAll(".js-plotly-plot")) {
+    if (chart.offsetParent) Plotly.Plots.resize(chart);
+  }
+}).observe(document.getElementById("charts"));
 
 function showCharts(allPoints, status) {
   if (!window.Plotly) return; // Plotly is several megabytes, so it may still be loading.
