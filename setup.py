@@ -10,10 +10,13 @@ from setuptools.command.build_ext import build_ext
 from setuptools.command.build_py import build_py
 
 #: Files that live outside our packages, but are installed in faultline/data/.
-DATA = (
+DATA: tuple[str, ...] = (
     "fabfile.py", "inventory.toml", "setup.py", "supervisor/*.j2", "apps/*.py", "labs/*.py",
-    "labs/**/reference/*.*", "labs/**/starter/*.*",
+    "labs/**/starter/*.*",
 )  # fmt: skip
+# `scripts/build --for-students` leaves out the labs' reference solutions.
+if os.environ.get("FAULTLINE_FOR_STUDENTS") != "1":
+    DATA += ("labs/**/reference/*.*",)
 NATIVE = "wc/counts/native"
 #: Free-threaded Python does not support the 3.11 stable ABI, so setuptools would reject the tag.
 WHEEL = {} if sysconfig.get_config_var("Py_GIL_DISABLED") else {"py_limited_api": "cp311"}

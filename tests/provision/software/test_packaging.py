@@ -52,23 +52,20 @@ def run(*command: object, cwd: Path) -> str:
     return done.stdout
 
 
-@pytest.fixture(scope="module")
-def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The project's wheel. It is built from a copy, because building leaves files behind."""
-    folder = tmp_path_factory.mktemp("packaging")
+def build_wheel(folder: Path, *variables: str) -> Path:
+    """Build the project's wheel from a copy, because building leaves files behind."""
     ignored = shutil.ignore_patterns(".*", "__pycache__", "*.so", "*.egg-info")
     shutil.copytree(PACKAGES, folder / "copy", ignore=ignored)
     shutil.rmtree(folder / "copy/build", ignore_errors=True)
     options = ("--quiet", "--no-build-isolation", "--no-deps", "--wheel-dir", folder)
     options += ("--log", folder / "build.log")
-    unoptimized = ("env", "CFLAGS=-O0 -g0")  # compiles the C extension faster
+    unoptimized = ("env", "CFLAGS=-O0 -g0", *variables)  # compiles the C extension faster
     run(*unoptimized, sys.executable, "-m", "pip", "wheel", *options, ".", cwd=folder / "copy")
     return next(folder.glob("*.whl"))
 
 
-@pytest.fixture(scope="module")
-def site(wheel: Path) -> Path:
-    """The site-packages folder of a new virtual environment in which the wheel is installed.
+def install(wheel: Path) -> Path:
+    """Install a wheel in a new virtual environment, and return its site-packages folder.
 
     The dependencies come from the test's own environment.
     """
@@ -80,6 +77,23 @@ def site(wheel: Path) -> Path:
     site = next(environment.glob("lib/python*/site-packages"))
     (site / "dependencies.pth").write_text(sysconfig.get_path("purelib") + "\n")
     return site
+
+
+@pytest.fixture(scope="module")
+def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return build_wheel(tmp_path_factory.mktemp("packaging"))
+
+
+@pytest.fixture(scope="module")
+def site(wheel: Path) -> Path:
+    return install(wheel)
+
+
+@pytest.fixture(scope="module")
+def wheel_for_students(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The wheel of `scripts/build --for-students`, but without C extensions, which saves time."""
+    folder = tmp_path_factory.mktemp("students")
+    return build_wheel(folder, "FAULTLINE_FOR_STUDENTS=1", "FAULTLINE_DEFER_C=1")
 
 
 def test_the_wheel_contains_all_sources_and_templates_but_no_tests(wheel: Path) -> None:
@@ -95,6 +109,27 @@ def test_the_wheel_contains_all_sources_and_templates_but_no_tests(wheel: Path) 
     assert expected <= names, sorted(expected - names)
     tops = {name.partition("/")[0] for name in names if ".dist-info" not in name}
     assert tops == set(FOLDERS)
+
+
+def test_the_wheel_for_students_lacks_only_the_reference_solutions(wheel, wheel_for_students):
+    names = {name for name in zipfile.ZipFile(wheel).namelist() if not name.endswith(".so")}
+    solutions = {name for name in names if re.match(f"{DATA}/labs/(lab5/)?reference/", name)}
+    assert len(solutions) > 10
+    assert set(zipfile.ZipFile(wheel_for_students).namelist()) == names - solutions
+
+
+@large
+@pytest.mark.needs("bubblewrap")
+def test_the_wheel_for_students_can_grade(wheel_for_students, tmp_path):
+    require_root()
+    program = install(wheel_for_students).parents[2] / "bin/faultline"
+    solution = shutil.copytree(PACKAGES / "labs/reference", tmp_path / "solution")
+    assert "correct" in run(program, "grade", ".", "--faults", "none", "--runs", 1, cwd=solution)
+
+
+def test_both_starters_have_the_same_workflow() -> None:
+    starters = (PACKAGES / "labs/starter", PACKAGES / "labs/lab5/starter")
+    assert len({(starter / ".github/workflows/grade.yml").read_text() for starter in starters}) == 1
 
 
 def test_the_wheel_builds_without_warnings_from_setuptools(wheel: Path) -> None:
