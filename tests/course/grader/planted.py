@@ -119,7 +119,7 @@ NOT_ATOMIC_CAUSE = "sent ZINCRBY outside|more than once|did not count"
 OLDER_LAYOUT = ("config.json", "client.py", "checkpoint.py")
 
 #: A sandbox edit that reports a livelock after one second instead of ten.
-QUICK_LIVELOCK = ("activity.py", "now > self._moved + LIVELOCK_SECONDS", "now > self._moved + 1")
+QUICK_LIVELOCK = ("activity.py", "stalled_seconds > LIVELOCK_SECONDS", "stalled_seconds > 1")
 
 
 def endless_lua(loop: str) -> Planted:
@@ -260,8 +260,8 @@ UNDER_WORKER_FAULTS = {
         sandbox_edits=(
             (
                 "activity.py",
-                "if now > self._sign + QUIET_SECONDS:",
-                "if entries.pending and not entries.unread and now > self._sign + 1:",
+                "if self._inactive_seconds > QUIET_SECONDS:",
+                "if entries.pending and not entries.unread and self._inactive_seconds > 1:",
             ),
         ),
     ),

@@ -117,6 +117,6 @@ def test_the_verdict_is_unknown_if_a_correct_solution_is_too_slow(assert_verdict
         words="unknown",
         edits=(seconds_per_file(1),),
         # Treat any progress as recent, so that a busy machine cannot make the run look stuck.
-        sandbox_edits=(("activity.py", "max(RECENT * seconds, RECENT_SECONDS)", "600"),),
+        sandbox_edits=(("activity.py", "max(RECENT_FRACTION * seconds, RECENT_SECONDS)", "600"),),
     )
     assert_verdict(planted, data=all_files, timeout=2)

@@ -7,22 +7,30 @@ import signal
 import subprocess
 import threading
 import time
+from collections.abc import Iterable, Iterator
 from io import BufferedReader
 from typing import cast
 
 from faultline.course.grader.sandbox.user_processes import as_user, processes, send_signal
 
-#: How many bytes to keep from each end of the output, and from the traceback.
-KEPT_BYTES, TRACEBACK_BYTES = 2000, 16_000
+#: How many bytes to keep from each end of the output.
+KEPT_BYTES = 2000
+TRACEBACK_BYTES = 16_000
+#: How many different error replies and stacks to report.
+MAX_REPLIES = 3
+MAX_STACKS = 4
+#: How long the submission's processes get to write their stacks.
+STACK_SECONDS = 0.5
 #: How long to wait for the rest of the output once a run is over.
 READ_SECONDS = 5.0
 HEADER = "Traceback (most recent call last):"
-#: Match the start of a traceback, unless it only reports a logging error.
 _HEADER = HEADER.encode()
+#: Matches the start of a traceback, unless it only reports a logging error.
 _BEGINNING = re.compile(rb"(?<!--- Logging error ---\n)" + re.escape(_HEADER))
 #: The label that clients/sitecustomize.py puts before each line, and the files that it writes.
 _LABEL = re.compile(rb"\[(h\d )?(client|driver|worker) \d+\] ")
-REPLIES, STACKS = "/tmp/redis-replies", "/tmp/stacks"  # noqa: S108 - inside the sandbox
+REPLIES = "/tmp/redis-replies"  # noqa: S108 - inside the sandbox
+STACKS = "/tmp/stacks"  # noqa: S108
 #: The prefix of the submission's file paths in a traceback.
 _HOME = '"/home/student/'
 #: The modules in the course's starter code.
@@ -38,7 +46,9 @@ class Output:
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         self._pipe = cast("BufferedReader", process.stdout)
         self._size = 0
-        self._head = self._tail = self._traceback = b""
+        self._head = b""
+        self._tail = b""
+        self._traceback = b""
         self._thread = threading.Thread(target=self._read, daemon=True)
         self._thread.start()
 
@@ -49,8 +59,8 @@ class Output:
             recent = self._tail + block
             if self._traceback:
                 self._traceback += block[: TRACEBACK_BYTES - len(self._traceback)]
-            elif _HEADER in recent and (found := _BEGINNING.search(_LABEL.sub(b"", recent))):
-                self._traceback = found.string[found.start() :][:TRACEBACK_BYTES]
+            else:
+                self._traceback = _start_of_traceback(recent)
             self._tail = recent[-KEPT_BYTES:]
 
     def wait(self, seconds: float = READ_SECONDS) -> None:
@@ -60,13 +70,15 @@ class Output:
     @property
     def text(self) -> str:
         """The start and end of the output, with control characters replaced."""
-        middle = self._size - 2 * KEPT_BYTES
-        if middle > 0:
-            kept = self._head + f"\n[{middle:,} bytes omitted]\n".encode() + self._tail
+        omitted = self._size - 2 * KEPT_BYTES
+        if omitted > 0:
+            kept = self._head + f"\n[{omitted:,} bytes omitted]\n".encode() + self._tail
         else:
-            kept = self._head + self._tail[max(0, len(self._tail) + KEPT_BYTES - self._size) :]
-        lines = kept.decode(errors="replace").replace("\r", "\n")
-        return "".join(c if c.isprintable() or c in "\n\t" else "\ufffd" for c in lines)
+            overlap = max(0, len(self._head) + len(self._tail) - self._size)
+            kept = self._head + self._tail[overlap:]
+
+        text = kept.decode(errors="replace").replace("\r", "\n")
+        return "".join(map(_printable, text))
 
     @property
     def traceback(self) -> str:
@@ -79,46 +91,81 @@ class Output:
         return bool(_NO_FORK.search(_LABEL.sub(b"", self._traceback + self._tail)))
 
 
+def _printable(character: str) -> str:
+    if character.isprintable() or character in "\n\t":
+        return character
+    return "\N{REPLACEMENT CHARACTER}"
+
+
+def _start_of_traceback(output: bytes) -> bytes:
+    """Return the output from its first traceback on, or b"" if it has none."""
+    if _HEADER not in output:  # much faster than removing the labels
+        return b""
+
+    unlabeled = _LABEL.sub(b"", output)
+    beginning = _BEGINNING.search(unlabeled)
+    if not beginning:
+        return b""
+    return unlabeled[beginning.start() :][:TRACEBACK_BYTES]
+
+
 def first_traceback(text: str) -> str:
     """Extract the traceback at the start of ``text``, including any chained exceptions.
 
     Library frames are omitted. If tracebacks from several processes are interleaved, duplicate
     lines are removed.
     """
-    lines: list[str] = []
-    ended = in_library = False
-    for line in text.splitlines():
-        if line.startswith("Process ") and line.endswith(":"):
-            continue
-        if ended and line and not line.startswith(_CHAINED):
-            break
-        if not line.startswith("    "):
-            is_own = _HOME in line and "/lib/python" not in line
-            in_library = line.startswith('  File "/') and not is_own
-        if in_library:
-            continue
-        if line.startswith(_CHAINED):
-            ended = False
-        elif line and not line.startswith((" ", HEADER)):
-            ended = True
-        lines.append(line)
-    chains = sum(line.startswith(_CHAINED) for line in lines)
-    if lines.count(HEADER) > 1 + chains:
+    lines = list(_without_library_frames(_lines_of_first_traceback(text)))
+    chained_exceptions = sum(line.startswith(_CHAINED) for line in lines)
+    is_interleaved = lines.count(HEADER) > 1 + chained_exceptions
+    if is_interleaved:
         lines = list(dict.fromkeys(lines))
     return "\n".join(lines).strip()
 
 
+def _lines_of_first_traceback(text: str) -> Iterator[str]:
+    """Yield the lines up to the message of the last exception in the chain."""
+    is_after_message = False
+    for line in text.splitlines():
+        if line.startswith("Process ") and line.endswith(":"):  # a heading from multiprocessing
+            continue
+
+        if line.startswith(_CHAINED):
+            is_after_message = False
+        elif line and is_after_message:
+            return
+        elif line and not line.startswith((" ", HEADER)):
+            is_after_message = True
+        yield line
+
+
+def _without_library_frames(lines: Iterable[str]) -> Iterator[str]:
+    is_in_library = False
+    for line in lines:
+        is_source_code = line.startswith("    ")  # it belongs to the frame above
+        if not is_source_code:
+            is_in_submission = _HOME in line and "/lib/python" not in line
+            is_in_library = line.startswith('  File "/') and not is_in_submission
+        if not is_in_library:
+            yield line
+
+
 def explain_missing(traceback: str) -> str:
     """Explain the ModuleNotFoundError in a traceback, or return "" if there is none."""
-    missing = re.search(r"^ModuleNotFoundError: No module named '(.+?)'", traceback, re.M)
-    if not missing:
+    error = re.search(r"^ModuleNotFoundError: No module named '(.+?)'", traceback, re.MULTILINE)
+    if not error:
         return ""
-    importers = re.findall(r'File ".*?([^/"]+)", line (\d+)', traceback[: missing.start()])
-    by = "Line {1} of {0}".format(*importers[-1]) if importers else "The code"
-    name = missing[1]
-    if name in STARTER_FILES:
-        return f"{by} imports {name}.py, which is missing. Copy it from the course's starter code."
-    return f"{by} imports {name}, which is not installed and is not part of the submission."
+
+    importer = "The code"
+    if frames := re.findall(r'File ".*?([^/"]+)", line (\d+)', traceback[: error.start()]):
+        file, line = frames[-1]
+        importer = f"Line {line} of {file}"
+
+    module = error[1]
+    if module in STARTER_FILES:
+        remedy = "Copy it from the course's starter code."
+        return f"{importer} imports {module}.py, which is missing. {remedy}"
+    return f"{importer} imports {module}, which is not installed and is not part of the submission."
 
 
 def read_as(user: int, path: str) -> Output:
@@ -138,15 +185,19 @@ def read_as(user: int, path: str) -> Output:
 
 def error_replies(user: int) -> list[str]:
     """Return the first few different errors that Redis sent to the submission."""
-    return [*dict.fromkeys(read_as(user, REPLIES).text.splitlines())][:3]
+    replies = read_as(user, REPLIES).text.splitlines()
+    return list(dict.fromkeys(replies))[:MAX_REPLIES]
 
 
 def stacks(user: int) -> str:
     """Ask the submission's processes where they are, and return the first few different stacks."""
     send_signal(processes(user), signal.SIGURG)  # programs other than Python ignore it
-    time.sleep(0.5)
-    found: dict[str, str] = {}
-    for text in read_as(user, STACKS).text.split("\n\n"):
-        if (frames := text.partition("\n")[2]).startswith("  File") and "omitted]" not in frames:
-            found.setdefault(frames, text)
-    return "\n".join([*found.values()][:4])
+    time.sleep(STACK_SECONDS)
+
+    stack_by_frames: dict[str, str] = {}
+    for stack in read_as(user, STACKS).text.split("\n\n"):
+        _heading, _, frames = stack.partition("\n")
+        is_complete = frames.startswith("  File") and "omitted]" not in frames
+        if is_complete:
+            stack_by_frames.setdefault(frames, stack)
+    return "\n".join(list(stack_by_frames.values())[:MAX_STACKS])

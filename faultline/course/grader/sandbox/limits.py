@@ -26,10 +26,10 @@ class Limits:
     def __init__(self, task: Task) -> None:
         self._task = task
         self._reached: set[str] = set()
-        self._too_many = f"to run more than {task.processes} processes and threads"
+        self._too_many_processes = f"to run more than {task.processes} processes and threads"
         self.memory = 0
 
-    def start(self, *words: object, stdin: int, stdout: int) -> subprocess.Popen[bytes]:
+    def start(self, *command: object, stdin: int, stdout: int) -> subprocess.Popen[bytes]:
         """Start one of the submission's programs, as its user and within the limits."""
         task = self._task
         limits = {"nproc": task.processes, "fsize": task.disk, "cpu": int(task.seconds) + 1}
@@ -37,7 +37,7 @@ class Limits:
         # The grader has to outrun the submission, except in the search, which stops time.
         nice = [] if task.test.is_search else ["nice"]
         return subprocess.Popen(
-            as_user(task.user, *nice, "prlimit", "--core=0", *options, *words),
+            as_user(task.user, *nice, "prlimit", "--core=0", *options, *command),
             cwd=HOME,
             env=variables(),
             stdin=stdin,
@@ -49,12 +49,15 @@ class Limits:
     def poll(self, of_submission: list[psutil.Process]) -> str:
         """Sample resource usage. Return why the submission must be stopped, or "" to continue."""
         task = self._task
-        self.memory = max(self.memory, _memory(of_submission + processes(task.user + 1)))
+        of_redis = processes(task.user + 1)
+        self.memory = max(self.memory, _memory(of_submission + of_redis))
+
         if _threads(task.user) >= task.processes:
-            self._reached.add(self._too_many)
+            self._reached.add(self._too_many_processes)
         for folder in FOLDERS:
             if not os.statvfs(folder).f_bavail:
                 self._reached.add(f"to write more than {task.disk >> 20} MB to {folder}")
+
         if self.memory > task.memory:
             return f"The submission and Redis used more than {task.memory >> 20} MB of memory."
         return ""
@@ -64,26 +67,24 @@ class Limits:
         refused = self._reached | _escape_attempts()
         # Polling can miss a brief spike in the number of processes.
         if any(output.could_not_fork for output in outputs):
-            refused.add(self._too_many)
+            refused.add(self._too_many_processes)
         return sorted(refused)
 
 
-def _memory(of: list[psutil.Process]) -> int:
+def _memory(running: list[psutil.Process]) -> int:
     """Return the total memory usage of the processes in bytes, counting shared pages only once."""
-    return sum(survey(of, lambda process: process.memory_full_info().pss).values())
+    return sum(survey(running, lambda process: process.memory_full_info().pss).values())
 
 
 def _threads(user: int) -> int:
     """Count a user's threads, including zombies, as the kernel does for the process limit."""
-    own = select(psutil.process_iter(), lambda process: owner(process) == user)
-    return sum(survey(own, psutil.Process.num_threads).values())
+    of_user = select(psutil.process_iter(), lambda process: owner(process) == user)
+    return sum(survey(of_user, psutil.Process.num_threads).values())
 
 
 def _escape_attempts() -> set[str]:
     """Detect attempts to reach other hosts, using the kernel's OutNoRoutes counter."""
-    names, values = (
-        line.split()[1:]
-        for line in Path("/proc/thread-self/net/snmp").read_text().splitlines()
-        if line.startswith("Ip:")
-    )
-    return {"to reach other hosts"} if int(values[names.index("OutNoRoutes")]) else set()
+    lines = Path("/proc/thread-self/net/snmp").read_text().splitlines()
+    names, values = (line.split() for line in lines if line.startswith("Ip:"))
+    counters = dict(zip(names, values, strict=True))
+    return {"to reach other hosts"} if int(counters["OutNoRoutes"]) else set()

@@ -10,45 +10,71 @@ import threading
 import time
 from contextlib import suppress
 from pathlib import Path
+from typing import NamedTuple
 
 POLL_SECONDS = 0.25
-_began, _lost = time.monotonic(), 0.0
+_started_at = time.monotonic()
+_lost_seconds = 0.0
+
+
+class ThreadTimes(NamedTuple):
+    """How many seconds a thread has run, and how many it has waited for a CPU."""
+
+    running: float = 0.0
+    waiting: float = 0.0
 
 
 def now() -> float:
     """Return the monotonic time, without the time that was spent waiting for a CPU."""
-    return time.monotonic() - _lost
+    return time.monotonic() - _lost_seconds
 
 
 def busy() -> float:
     """Return the fraction of the time so far that was lost."""
-    return round(_lost / (time.monotonic() - _began), 2)
+    return round(_lost_seconds / (time.monotonic() - _started_at), 2)
 
 
 def start() -> None:
-    threading.Thread(target=_follow, daemon=True).start()
+    """Start measuring in the background."""
+    threading.Thread(target=_measure_forever, daemon=True).start()
 
 
-def _follow() -> None:
-    global _lost  # noqa: PLW0603
-    cores, before, then = len(os.sched_getaffinity(0)), _times(), time.monotonic()
+def _measure_forever() -> None:
+    global _lost_seconds  # noqa: PLW0603
+    before = _thread_times()
+    measured_at = time.monotonic()
     while True:
         time.sleep(POLL_SECONDS)
-        after, seconds = _times(), time.monotonic() - then
-        ran, waited = (
-            [times[kind] - before.get(thread, (0, 0))[kind] for thread, times in after.items()]
-            for kind in (0, 1)
-        )
-        # Threads also wait for each other, so count only the CPU time that went elsewhere.
-        _lost += max(0, min(max(waited, default=0), seconds - sum(ran) / cores))
-        before, then = after, then + seconds
+        after = _thread_times()
+        elapsed = time.monotonic() - measured_at
+        _lost_seconds += _seconds_lost(before, after, elapsed)
+        before = after
+        measured_at += elapsed
 
 
-def _times() -> dict[Path, list[float]]:
-    """Return how many seconds each thread has run, and has waited for a CPU."""
+def _seconds_lost(
+    before: dict[Path, ThreadTimes], after: dict[Path, ThreadTimes], elapsed: float
+) -> float:
+    """Return how much of the ``elapsed`` time between two samples went to other programs."""
+    total_running = 0.0
+    longest_wait = 0.0
+    for thread, times in after.items():
+        earlier = before.get(thread, ThreadTimes())
+        total_running += times.running - earlier.running
+        longest_wait = max(longest_wait, times.waiting - earlier.waiting)
+
+    # Threads also wait for each other, so count only the CPU time that went elsewhere.
+    cores = len(os.sched_getaffinity(0))
+    spent_elsewhere = elapsed - total_running / cores
+    return max(0.0, min(longest_wait, spent_elsewhere))
+
+
+def _thread_times() -> dict[Path, ThreadTimes]:
+    """Return the times of every thread in the sandbox, by its directory in /proc."""
     times = {}
     for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
+        with suppress(OSError):  # the process has exited
             for thread in (process / "task").iterdir():
-                times[thread] = [int(n) / 1e9 for n in (thread / "schedstat").read_text().split()]
+                running_ns, waiting_ns, *_ = (thread / "schedstat").read_text().split()
+                times[thread] = ThreadTimes(int(running_ns) / 1e9, int(waiting_ns) / 1e9)
     return times

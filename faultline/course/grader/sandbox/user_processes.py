@@ -23,13 +23,13 @@ PROGRAMS = str(Path(__file__).with_name("bin"))
 T = TypeVar("T")
 
 
-def as_user(user: int, *words: object) -> list[str]:
+def as_user(user: int, *command: object) -> list[str]:
     """Return a command line that runs a program as ``user``."""
     if is_only_user():
         prefix = ["unshare", f"--map-user={user}", f"--map-group={user}"]
     else:
         prefix = ["setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups"]
-    return [*prefix, *map(str, words)]
+    return [*prefix, *map(str, command)]
 
 
 def give_access(folder: Path, user: int) -> None:
@@ -37,11 +37,11 @@ def give_access(folder: Path, user: int) -> None:
 
     The machine may have a real /home/student, from which Python is then mounted.
     """
-    words: list[object] = ["find", folder, "-xdev", "-writable", "!", "-type", "l"]
-    words += ["-exec", "chmod", "u+rwX", "{}", "+"]
+    command = ["find", str(folder), "-xdev", "-writable", "!", "-type", "l"]
+    command += ["-exec", "chmod", "u+rwX", "{}", "+"]
     if not is_only_user():
-        words += ["-exec", "chown", f"{user}:{user}", "{}", "+"]
-    subprocess.run([*map(str, words)], check=True)
+        command += ["-exec", "chown", f"{user}:{user}", "{}", "+"]
+    subprocess.run(command, check=True)
 
 
 def owner(process: psutil.Process) -> int:
@@ -55,21 +55,21 @@ def owner(process: psutil.Process) -> int:
 
 
 def survey(
-    of: Iterable[psutil.Process], read: Callable[[psutil.Process], T]
+    candidates: Iterable[psutil.Process], read: Callable[[psutil.Process], T]
 ) -> dict[psutil.Process, T]:
     """Read a value from each process, leaving out any process that exits in the meantime."""
-    found = {}
-    for process in of:
+    values = {}
+    for process in candidates:
         with suppress(psutil.Error):
-            found[process] = read(process)
-    return found
+            values[process] = read(process)
+    return values
 
 
 def select(
-    of: Iterable[psutil.Process], test: Callable[[psutil.Process], bool]
+    candidates: Iterable[psutil.Process], test: Callable[[psutil.Process], bool]
 ) -> list[psutil.Process]:
     """Return the processes that still exist and pass a test."""
-    return [process for process, passes in survey(of, test).items() if passes]
+    return [process for process, passes in survey(candidates, test).items() if passes]
 
 
 def is_alive(process: psutil.Process) -> bool:
@@ -83,36 +83,42 @@ def processes(user: int) -> list[psutil.Process]:
     )
 
 
-def workers(of: list[psutil.Process], client: int) -> list[psutil.Process]:
+def workers(candidates: list[psutil.Process], client: int) -> list[psutil.Process]:
     """Return the worker processes, excluding the client and stand-ins such as `docker`."""
-    return select(of, lambda one: one.pid != client and PROGRAMS not in " ".join(one.cmdline()))
+
+    def is_worker(process: psutil.Process) -> bool:
+        return process.pid != client and PROGRAMS not in " ".join(process.cmdline())
+
+    return select(candidates, is_worker)
 
 
 def descendants(pid: int) -> set[psutil.Process]:
     return set(psutil.Process(pid).children(recursive=True))
 
 
-def suspend(of: Iterable[psutil.Process]) -> None:
-    send_signal(of, signal.SIGSTOP)
+def suspend(targets: Iterable[psutil.Process]) -> None:
+    send_signal(targets, signal.SIGSTOP)
 
 
-def resume(of: Iterable[psutil.Process]) -> None:
-    send_signal(of, signal.SIGCONT)
+def resume(targets: Iterable[psutil.Process]) -> None:
+    send_signal(targets, signal.SIGCONT)
 
 
-def kill(of: Iterable[psutil.Process]) -> None:
-    send_signal(of, signal.SIGKILL)
+def kill(targets: Iterable[psutil.Process]) -> None:
+    send_signal(targets, signal.SIGKILL)
 
 
 def kill_all(user: int) -> None:
     """Kill all of a user's processes."""
     if not is_only_user():  # a single signal also catches processes that are forking
         subprocess.run(as_user(user, "kill", "-9", "-1"), check=False)
-    while is_only_user() and (left := processes(user)):
-        kill(left)
+        return
+
+    while survivors := processes(user):
+        kill(survivors)
 
 
-def send_signal(of: Iterable[psutil.Process], number: signal.Signals) -> None:
-    for process in of:
+def send_signal(targets: Iterable[psutil.Process], number: signal.Signals) -> None:
+    for process in targets:
         with suppress(psutil.NoSuchProcess):
             process.send_signal(number)
