@@ -9,7 +9,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
-from faultline.course.grader.sandbox.sandbox_messages import NO_CHECKPOINT, TIMED_OUT, Outcome
+from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.solution import miscounts
 from faultline.course.solution.miscounts import (
     Expected,
@@ -70,7 +70,7 @@ def cause(
         causes += (left := [*_stream(len(expected), outcome)])
         if outcome.readers and outcome.ended:
             causes.append(f"{_were(outcome.readers, 'worker')} still blocked in XREADGROUP.")
-        elif is_exact and not left and outcome.ended.startswith(TIMED_OUT):
+        elif is_exact and not left and outcome.timed_out:
             causes.append(_still_running(outcome.workers))
     if wrong and outcome.complete:
         causes += _counts(expected, total, outcome, wrong, is_own=is_own)
@@ -201,7 +201,7 @@ def _option_hint(outcome: Outcome, exception: str) -> str:
     lacking = {
         "setup": lacks_setup and not outcome.counts and not outcome.library_error,
         "takeovers": not outcome.claims and (outcome.pending or outcome.unmet),
-        "checkpoints": any(text.startswith(NO_CHECKPOINT) for text in outcome.unmet),
+        "checkpoints": outcome.lacks_checkpoint,
     }
     for duty in outcome.client_duties:
         if lacking[duty]:

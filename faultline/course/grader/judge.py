@@ -16,7 +16,7 @@ from typing import Literal, Protocol
 
 from faultline.course.grader.causes import cause, is_unrecognizable, replica_cause
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, SEARCH
-from faultline.course.grader.sandbox.sandbox_messages import MISSES, Outcome
+from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.solution.miscounts import (
     SHOWN,
     Expected,
@@ -145,8 +145,7 @@ def _unknown(files: int, outcome: Outcome, wrong: Wrong) -> str:
 
 
 def _missed(outcome: Outcome) -> str:
-    missed = [text for text in outcome.broken if text in MISSES]
-    return f"The counts are correct, but {missed[0]}." if missed else ""
+    return f"The counts are correct, but {outcome.missed}." if outcome.missed else ""
 
 
 def _needs_time(files: int, outcome: Outcome, wrong: Wrong) -> str:

@@ -12,7 +12,6 @@ from faultline.course.grader.judge import BaselineChecker, RunVerdict, judge
 from faultline.course.grader.sandbox.sandbox_messages import (
     MISSED,
     MISSED_COMMIT,
-    NO_CHECKPOINT,
     Outcome,
 )
 from faultline.course.solution.miscounts import describe_tokenizer
@@ -20,6 +19,7 @@ from faultline.course.solution.miscounts import describe_tokenizer
 FILES = {"a": Counter(x=3, y=1), "b": Counter(x=1, z=2), "c": Counter(x=1, y=5)}
 RIGHT = {"x": 5, "y": 6, "z": 2}
 TWICE_B = {"x": 6, "y": 6, "z": 4}
+NO_CHECKPOINT = {"unmet": ["The submission never saved a checkpoint."], "lacks_checkpoint": True}
 
 
 def verdict(counts: dict[str, int], ended: str = "", **found: Any) -> RunVerdict:
@@ -41,7 +41,7 @@ def test_a_run_with_exact_counts_is_judged_correct() -> None:
     [
         ({"x": 1}, {"ended": "The workers made no progress."}, "unknown"),
         ({"x": 1}, {"ended": "Exited.", "traceback": "TimeoutError"}, "unknown"),
-        (RIGHT, {"unmet": [NO_CHECKPOINT]}, "unknown"),
+        (RIGHT, NO_CHECKPOINT, "unknown"),
         ({"x": 1}, {"ended": "Exited.", "traceback": "KeyError"}, "wrong"),
         (TWICE_B, {"ended": "The workers made no progress."}, "wrong"),
         ({"x": 1}, {}, "wrong"),
@@ -150,8 +150,8 @@ def test_a_run_is_never_judged_correct_from_its_printed_counts_alone() -> None:
 
 
 def test_the_verdict_is_unknown_if_the_fault_was_never_injected() -> None:
-    assert verdict(RIGHT, broken=[MISSED]).result == "unknown"
-    assert verdict(RIGHT, broken=["2.0 s: worker 12 killed", MISSED_COMMIT]).result == "unknown"
+    assert verdict(RIGHT, missed=MISSED).result == "unknown"
+    assert verdict(RIGHT, missed=MISSED_COMMIT).result == "unknown"
 
 
 @pytest.mark.parametrize(
@@ -184,7 +184,7 @@ def test_the_explanation_says_how_text_should_be_split_into_words(
 
 
 @pytest.mark.parametrize(
-    ("duty", "found"), [("takeovers", {"pending": 1}), ("checkpoints", {"unmet": [NO_CHECKPOINT]})]
+    ("duty", "found"), [("takeovers", {"pending": 1}), ("checkpoints", NO_CHECKPOINT)]
 )
 def test_the_keep_client_option_is_suggested_only_if_it_may_help(
     duty: str, found: dict[str, Any]

@@ -36,6 +36,7 @@ from faultline.course.grader.sandbox.captured_output import (
 )
 from faultline.course.grader.sandbox.lab5 import scenarios
 from faultline.course.grader.sandbox.limits import Limits
+from faultline.course.grader.sandbox.name_recorder import NameRecorder
 from faultline.course.grader.sandbox.paused_writes import Writes
 from faultline.course.grader.sandbox.redis_service import Entries, RedisService, TooLarge
 from faultline.course.grader.sandbox.sandbox_messages import (
@@ -77,6 +78,9 @@ class Sandbox:
         may_stall = self._redis.stalls_pipelines() and installation.uses_pipelines()
         library_error = installation.load_library(self._redis.client)
         self._redis.client.config_resetstat()  # from here on, any errors come from the submission
+        recorder = NameRecorder()
+        if self._task.records_names:
+            recorder.watch("localhost")
         began = time.monotonic()
         words = (self._python, "-u", *installation.client_arguments(self._task))
         client = self._limits.start(*words, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
@@ -92,11 +96,15 @@ class Sandbox:
             at_work = seconds > self._task.seconds and activity.at_work
             left = len(workers(processes(self._task.user), client.pid))
             unmet = self._nemesis.unmet  # read this now, since killing the workers could add to it
+            lacks_checkpoint = self._nemesis.lacks_checkpoint
+            is_late = seconds > self._task.seconds or activity.has_timed_out
+            timed_out = is_late and client.poll() is None
             is_stuck = client.poll() is None and (left or not output.traceback)
             where = stacks(self._task.user) if is_stuck else ""
             kill_all(self._task.user)
             faults.result()
         output.wait()
+        names = recorder.finish()
         log = read_as(self._task.user, installation.LOG)
         report = self._report(installation.REPORT)
         traceback = output.traceback or log.traceback
@@ -133,6 +141,10 @@ class Sandbox:
             client_duties=self._client_duties,
             may_stall=may_stall,
             stacks=where,
+            missed=self._nemesis.missed,
+            timed_out=timed_out,
+            lacks_checkpoint=lacks_checkpoint,
+            names=names,
         )
 
     def _report(self, path: str) -> str:

@@ -86,7 +86,7 @@ class Activity:
 
         if self._is_livelocked(deliveries):
             return f"The workers made no progress for {LIVELOCK_SECONDS:g} s."
-        if self.idle_seconds > QUIET_SECONDS:
+        if self.has_timed_out:
             return f"{TIMED_OUT} {QUIET_SECONDS:g} s after the last file was processed."
         if self._had_workers and not has_workers and self._has_given_up(has_raised=has_raised):
             if self._has_files:
@@ -159,6 +159,11 @@ class Activity:
         if self._has_files:
             return 0.0
         return load.now() - max(self._progressed_at, self._stream_moved_at)
+
+    @property
+    def has_timed_out(self) -> bool:
+        """Whether the client should long since have noticed that the job is done."""
+        return self.idle_seconds > QUIET_SECONDS
 
     @property
     def at_work(self) -> bool:

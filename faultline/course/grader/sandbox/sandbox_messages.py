@@ -20,10 +20,6 @@ MISSED = "no fault was injected, because the grader never saw a worker processin
 MISSED_COMMIT = "the job finished before the grader could interrupt a commit"
 #: Added to the list of faults if a lab 5 test had no effect.
 NO_DIVERGENCE = "the replicas never diverged, so the fault had no effect"
-#: A run with any of these notes is inconclusive, even if its counts are correct.
-MISSES = (MISSED, MISSED_COMMIT, NO_DIVERGENCE)
-#: The prefix of the entry in `Outcome.unmet` for a submission that takes no checkpoints.
-NO_CHECKPOINT = "The submission never saved a checkpoint"
 #: The prefix of `Outcome.ended` when the client did not finish in time.
 TIMED_OUT = "The run timed out"
 #: The number of input files that the longest test in lab 5 needs.
@@ -41,6 +37,7 @@ class Task:
     - ``disk``: the size limit for each writable directory, in bytes.
     - ``keep_client``: whether to run the submission's own client.py.
     - ``doubled``: whether to provide each input file twice, under another file's name.
+    - ``records_names``: whether to record the names that the submission sends to Redis.
     - ``markers``: for each input file in lab 5, a word that occurs in no other file, and its count.
     - ``lab``, ``schedules``, ``replay``: the lab whose solution to search, the number of random
       schedules, and a schedule to run instead of searching.
@@ -56,6 +53,7 @@ class Task:
     seed: int = 1
     keep_client: bool = False
     doubled: bool = False
+    records_names: bool = False
     markers: dict[str, tuple[str, int]] = field(default_factory=dict)
     lab: int = 5
     schedules: int = SCHEDULES
@@ -134,6 +132,10 @@ class Outcome:
     - ``busy``: the fraction of the run that the submission lost to other programs on the machine.
     - ``stacks``: where the submission's processes were, if the grader gave up on them.
     - ``replies``: the errors that Redis sent to the submission, with their files and lines.
+    - ``missed``: why the test's fault had no effect, which makes correct counts inconclusive.
+    - ``timed_out``: whether the grader gave up on a client that took too long, in labs 1 to 4.
+    - ``lacks_checkpoint``: whether one of the ``unmet`` requirements is to save a checkpoint.
+    - ``names``: the names that the submission sent to Redis, if the task asked for them.
     - ``search``: the result of a search, which leaves most other fields empty.
 
     The remaining fields are only used in lab 5. In that lab, ``complete`` means that the test ran
@@ -181,3 +183,7 @@ class Outcome:
     stacks: str = ""
     replies: list[str] = field(default_factory=list)
     search: Search | None = None
+    missed: str = ""
+    timed_out: bool = False
+    lacks_checkpoint: bool = False
+    names: list[str] = field(default_factory=list)

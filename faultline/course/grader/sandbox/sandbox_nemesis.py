@@ -27,11 +27,7 @@ from faultline.course.grader.sandbox.paused_writes import (
     Writes,
 )
 from faultline.course.grader.sandbox.redis_service import Entries, RedisService
-from faultline.course.grader.sandbox.sandbox_messages import (
-    MISSED,
-    MISSED_COMMIT,
-    NO_CHECKPOINT,
-)
+from faultline.course.grader.sandbox.sandbox_messages import MISSED, MISSED_COMMIT
 from faultline.course.grader.sandbox.user_processes import descendants, is_alive, resume
 from faultline_common.waiting import attempts
 
@@ -74,11 +70,20 @@ class Nemesis:
     @property
     def done(self) -> list[str]:
         """The injected faults with their times, and a note if an essential one is missing."""
+        return [*self._done, self.missed] if self.missed else self._done
+
+    @property
+    def missed(self) -> str:
+        """A note if an essential fault has not been injected yet, and otherwise ""."""
         if not self._done:
-            return [MISSED] if self._plan else []
+            return MISSED if self._plan else ""
         if any(inject == self._kill_writer for _, inject in self._plan):
-            return [*self._done, MISSED_COMMIT]
-        return self._done
+            return MISSED_COMMIT
+        return ""
+
+    @property
+    def lacks_checkpoint(self) -> bool:
+        return bool(self._rollback.unmet)
 
     @property
     def unmet(self) -> list[str]:
@@ -215,7 +220,7 @@ class _Rollback:
         if self._waited < CHECKPOINT_SECONDS or self._has_saved:
             return []
         return [
-            f"{NO_CHECKPOINT} with BGSAVE. The grader paused the job for "
+            "The submission never saved a checkpoint with BGSAVE. The grader paused the job for "
             f"{CHECKPOINT_SECONDS:g} s to wait for one."
         ]
 

@@ -28,6 +28,8 @@ from faultline.course.grader.sandbox.lab5.cluster import (
     TimedOut,
     WrongCounts,
 )
+from faultline.course.grader.sandbox.lab5.network import ADDRESSES
+from faultline.course.grader.sandbox.name_recorder import NameRecorder
 from faultline.course.grader.sandbox.sandbox_messages import (
     NO_DIVERGENCE,
     Outcome,
@@ -166,6 +168,10 @@ def run(task: Task, python: str, server: str) -> Outcome:
     replicas = Replicas(cluster)
     output = Output(cluster.collector)
     hosts = [HOSTS[(task.seed - 1 + place) % len(HOSTS)] for place in range(len(HOSTS))]
+    recorder = NameRecorder()
+    if task.records_names:
+        for address in ADDRESSES.values():
+            recorder.watch(address)
     failure = None
     try:
         cluster.connect()
@@ -185,8 +191,10 @@ def run(task: Task, python: str, server: str) -> Outcome:
     for host in HOSTS:
         with cluster.network.inside(host):
             refused.update(cluster.limits.refused(output))
+    missed = ""
     if task.test.injects_faults and not (failure or replicas.have_diverged):
-        cluster.broken.append(NO_DIVERGENCE)
+        missed = NO_DIVERGENCE
+        cluster.broken.append(missed)
     outcome = Outcome(
         "",
         round(seconds, 1),
@@ -198,6 +206,8 @@ def run(task: Task, python: str, server: str) -> Outcome:
         stage=replicas.stage,
         added=cluster.added,
         stacks=where,
+        missed=missed,
+        names=recorder.finish(),
     )
     if not failure:
         return replace(
