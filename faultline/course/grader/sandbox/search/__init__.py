@@ -13,7 +13,9 @@ compared with the files. Nothing depends on real time, so a schedule always give
 launcher.py runs in the sandbox's own process. The rest runs in the submission's interpreter:
 
 - scheduler.py and clock.py provide threads and time.
-- processes.py simulates the operating system, and servers.py talks to Redis.
+- simulated_processes.py forks and kills processes. Each has its own globals (private_state.py) and
+  IDs (identities.py), and stdlib_patches.py connects the standard library to them.
+- servers.py talks to Redis.
 - world.py carries out one schedule, and story.py describes it.
 - schedules.py chooses the schedules and shrinks a failure, for __main__.py.
 """

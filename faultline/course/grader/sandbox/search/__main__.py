@@ -23,7 +23,7 @@ from redis import ResponseError
 
 from faultline.course.grader.sandbox.lab_tests import SEARCH
 from faultline.course.grader.sandbox.sandbox_messages import Search, Task
-from faultline.course.grader.sandbox.search import schedules, simulated_processes
+from faultline.course.grader.sandbox.search import identities, schedules, stdlib_patches
 from faultline.course.grader.sandbox.search.clock import Clock
 from faultline.course.grader.sandbox.search.schedules import FAULT_FREE, Plan, play
 from faultline.course.grader.sandbox.search.servers import Server
@@ -156,7 +156,9 @@ def main() -> None:
     clock.advance(1)
     if any(int(server.ask("TIME")[0]) != clock.time() for server in servers.values()):
         sys.exit("This Redis server does not follow the simulated clock.")
-    simulated_processes.install()
+    stdlib_patches.install({host: server.address for host, server in servers.items()})
+    if task.lab == 5:
+        identities.use_separate_hash_seeds()
     gc.freeze()
     gc.disable()  # finalizers must run at the same point every time
     setup = Setup(task.lab, servers, clock, settings["paths"], settings["count"], *clients)

@@ -12,15 +12,18 @@ from pathlib import Path
 EPOCH = 4_000_000_000
 #: The simulated monotonic time at the start, in seconds.
 UPTIME = 1000
+MICROSECONDS_PER_SECOND = 1_000_000
+#: The contents of the file that Redis reads: the Unix time in microseconds, as a 64-bit integer.
+_SHARED_TIME = struct.Struct("q")
 
 
 class Clock:
     """The simulated time. It is also written to ``file``, from which Redis reads it."""
 
     def __init__(self, file: Path) -> None:
-        file.write_bytes(bytes(8))
+        file.write_bytes(bytes(_SHARED_TIME.size))
         with file.open("r+b") as opened:
-            self._shared = mmap.mmap(opened.fileno(), 8)
+            self._shared = mmap.mmap(opened.fileno(), _SHARED_TIME.size)
         self.reset()
 
     def reset(self) -> None:
@@ -29,14 +32,15 @@ class Clock:
 
     def advance(self, seconds: float) -> None:
         """Move the time forward. No process runs in the meantime."""
-        self._microseconds += math.ceil(seconds * 1e6)
-        struct.pack_into("q", self._shared, 0, EPOCH * 10**6 + self._microseconds)
+        self._microseconds += math.ceil(seconds * MICROSECONDS_PER_SECOND)
+        unix_microseconds = EPOCH * MICROSECONDS_PER_SECOND + self._microseconds
+        _SHARED_TIME.pack_into(self._shared, 0, unix_microseconds)
 
     def monotonic(self) -> float:
-        return UPTIME + self._microseconds / 1e6
+        return UPTIME + self._microseconds / MICROSECONDS_PER_SECOND
 
     def time(self) -> float:
-        return EPOCH + self._microseconds / 1e6
+        return EPOCH + self._microseconds / MICROSECONDS_PER_SECOND
 
 
 def build_redis_clock(library: Path) -> None:

@@ -132,7 +132,9 @@ class World:
         return link
 
     def _server_at(self, address: str) -> Server | None:
-        return next((one for one in self.servers.values() if one.address == address), None)
+        return next(
+            (one for one in self.servers.values() if address in (one.address, one.host)), None
+        )
 
     def _drive(self, process: Process) -> None:
         """Do what the lab's other tests do, with the same code."""

@@ -1,0 +1,124 @@
+"""Give each simulated host and process the identity that it would have on a real cluster.
+
+A submission may build its IDs from any of these. Whether that works depends on which of them
+processes share:
+
+- The processes on a host share its name, its address and its hardware address.
+- No two processes share a process ID or a thread's native ID.
+- In lab 5, no two processes share a hash seed. See `use_separate_hash_seeds`.
+"""
+
+from __future__ import annotations
+
+import builtins
+import os
+import socket
+import sys
+import threading
+import uuid
+from collections.abc import Mapping
+from pathlib import PurePath
+from types import FrameType
+
+from faultline.course.grader.sandbox.search.private_state import HOME
+from faultline.course.grader.sandbox.search.scheduler import Function, Redirect, Task, current
+from faultline.course.grader.sandbox.search.simulated_processes import process_of
+
+#: The first two bytes of every host's hardware address. Its IP address makes up the rest.
+MAC_PREFIX = b"\x02\x42"
+
+_real_hash = hash
+
+
+class HostNames:
+    """Answers a process's questions about its host, given the address of each host by name."""
+
+    def __init__(self, addresses: Mapping[str, str]) -> None:
+        self._addresses = addresses
+
+    def redirects(self) -> list[Redirect]:
+        return [
+            Redirect(socket, "gethostname", lambda task, _: task.process.host),
+            Redirect(os, "uname", self._uname),
+            Redirect(uuid, "getnode", self._hardware_address),
+            Redirect(socket, "gethostbyname", self._resolve),
+            Redirect(socket, "getaddrinfo", self._resolve),
+            Redirect(socket, "gethostbyname_ex", self._look_up),
+            Redirect(socket, "gethostbyaddr", self._look_up),
+        ]
+
+    def _uname(self, task: Task, uname: Function) -> os.uname_result:
+        system, _, release, version, machine = uname()
+        return os.uname_result((system, task.process.host, release, version, machine))
+
+    def _hardware_address(self, task: Task, _: Function) -> int:
+        address = self._addresses[task.process.host]
+        return int.from_bytes(MAC_PREFIX + socket.inet_aton(address))
+
+    def _resolve(
+        self, _: Task, resolve: Function, host: str, *args: object, **options: object
+    ) -> object:
+        """Call a resolver with the address in place of a host's name, which it would not know."""
+        return resolve(self._addresses.get(host, host), *args, **options)
+
+    def _look_up(self, _: Task, look_up: Function, name_or_address: str) -> object:
+        """Return a host's name, aliases and addresses."""
+        for name, address in self._addresses.items():
+            if name_or_address in (name, address):
+                return name, [], [address]
+        return look_up(name_or_address)
+
+
+def _native_thread_id(task: Task, _: Function) -> int | None:
+    """Follow Linux, where the main thread has the ID of its process."""
+    return task.thread.ident if task.thread else process_of(task).pid
+
+
+PROCESS_IDS = (
+    Redirect(os, "getpid", lambda task, _: process_of(task).pid),
+    Redirect(os, "getppid", lambda task, _: process_of(task).parent_pid),
+    Redirect(threading, "get_native_id", _native_thread_id),
+)
+
+
+def use_separate_hash_seeds() -> None:
+    """Make the submission's calls to `hash` give each process different results for strings.
+
+    Python chooses a seed when it starts, and a fork inherits it. Lab 5's workers are stateless and
+    may be restarted at any time, so they cannot count on sharing one. In labs 1 to 4, the course's
+    client forks every worker, and a solution that relies on that is correct.
+
+    The interpreter itself has only one seed, so sets are in the same order in every process.
+    """
+    vars(builtins)["hash"] = _hash_with_process_seed
+
+
+def _hash_with_process_seed(value: object, /) -> int:
+    shared_hash = _real_hash(value)
+    task = current()
+    if task is None or not _may_vary_for(sys._getframe(1)) or not _depends_on_seed(value):
+        return shared_hash
+
+    return _real_hash(f"{process_of(task).hash_seed} {shared_hash}")
+
+
+def _may_vary_for(caller: FrameType) -> bool:
+    """Return whether a caller of `hash` can be given a result other than the interpreter's.
+
+    A library cannot, because all processes share its dictionaries. Nor can a `__hash__` method,
+    because its object may have to find an equal string in a dictionary.
+    """
+    if not caller.f_code.co_filename.startswith(HOME):
+        return False
+
+    frame: FrameType | None = caller
+    while frame and frame.f_code.co_name != "__hash__":
+        frame = frame.f_back
+    return frame is None
+
+
+def _depends_on_seed(value: object) -> bool:
+    if isinstance(value, tuple | frozenset):
+        return any(map(_depends_on_seed, value))
+    # The hash of an empty string is always 0.
+    return isinstance(value, str | bytes | PurePath) and bool(value)
