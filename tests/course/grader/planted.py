@@ -137,7 +137,7 @@ def endless_lua(loop: str) -> Planted:
                 'flushall(); self.rds.config_set("busy-reply-threshold", 10)',
             ),
         ),
-        sandbox_edits=(("__main__.py", "wait_for_response()", "wait_for_response(0)"),),
+        sandbox_edits=(("one_server_run.py", "wait_for_response()", "wait_for_response(0)"),),
     )
 
 
@@ -289,7 +289,7 @@ UNDER_WORKER_FAULTS = {
         "wrong",
         "straggler's file was not taken over",
         edits=(PACED, NO_TAKEOVER),
-        sandbox_edits=(("sandbox_nemesis.py", "STOPPED_SECONDS = 30.0", "STOPPED_SECONDS = 0.5"),),
+        sandbox_edits=(("sandbox_nemesis.py", "+ PATIENCE_SECONDS", "+ 0.5"),),
     ),
     "counts-a-taken-over-file-twice": Planted(
         "slow",

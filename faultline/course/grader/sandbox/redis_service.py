@@ -11,7 +11,7 @@ import socketserver
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
@@ -25,15 +25,30 @@ from redis.retry import Retry
 
 from faultline.course.grader.sandbox.user_processes import as_user, give_access
 from faultline.course.lab_contract import STREAM
+from faultline_common.waiting import Deadline
 
 FOLDER = Path("/var/lib/redis")
-SOCKET = "/run/redis.sock"
-#: The timeouts for Redis to start, and to stop or respond. The latter matches `docker stop`.
-START_SECONDS, TIMEOUT_SECONDS = 60.0, 10.0
-#: The maximum number of unread entries to count, and of pending entries to inspect.
-MAX_UNREAD, MAX_PENDING = 100_000, 1000
-#: The commands that a word count depends on, as they are named in INFO.
-NEEDED = (
+#: The socket on which the stand-ins ask for Redis to be started and stopped.
+CONTROL_SOCKET = "/run/redis.sock"
+
+START_SECONDS = 60.0
+#: How long Redis may take to stop or respond. This matches `docker stop`.
+TIMEOUT_SECONDS = 10.0
+POLL_SECONDS = 0.02
+
+#: The most unread entries to count.
+MAX_UNREAD = 100_000
+#: The most pending entries to inspect.
+MAX_PENDING = 1000
+KEYS_PER_SCAN = 1000
+WORDS_PER_REQUEST = 10_000
+#: Scores are doubles, which can represent every integer up to this value.
+MAX_EXACT_SCORE = 1 << 53
+
+#: The commands that take over an entry, as they are named in INFO.
+CLAIM_COMMANDS = ("xautoclaim", "xclaim")
+#: The commands that a word count depends on.
+ESSENTIAL_COMMANDS = (
     "function|load",
     "fcall",
     "eval",
@@ -44,11 +59,9 @@ NEEDED = (
     "zincrby",
 )
 #: Save on shutdown, as in the course, but never take periodic checkpoints.
-SAVE = ("--save", "1000000 1")
-#: Scores are doubles, which can represent every integer up to this value.
-MAX_EXACT_SCORE = 1 << 53
-#: How many words to read per request.
-BATCH = 10_000
+SAVE_OPTIONS = ("--save", "1000000 1")
+#: Since this version, Valkey can leave a pipeline unanswered after CLIENT PAUSE.
+FIRST_STALLING_VALKEY = 9
 
 
 @dataclass(frozen=True)
@@ -65,6 +78,56 @@ class Entries:
         return self.pending + self.unread
 
 
+@dataclass(frozen=True)
+class PendingEntry:
+    """An entry that a worker has read but not acknowledged."""
+
+    idle_ms: int
+    deliveries: int
+
+
+@dataclass(frozen=True)
+class Saves:
+    """How many checkpoints a server has saved since it started. A restart changes ``run_id``."""
+
+    run_id: str
+    count: int
+
+
+@dataclass(frozen=True)
+class StoredCounts:
+    """A submission's word counts. If some are not integers, ``mistake`` describes one of them."""
+
+    counts: dict[str, int]
+    mistake: str = ""
+
+
+@dataclass(frozen=True)
+class ClientConnection:
+    """A row of CLIENT LIST. ``command`` is the last one that the client sent, in lowercase."""
+
+    id: str
+    address: str
+    command: str
+    is_blocked: bool
+    is_in_transaction: bool
+
+    @classmethod
+    def decode(cls, row: Mapping[str, str]) -> ClientConnection:
+        return cls(
+            id=row["id"],
+            address=row["addr"],
+            command=row["cmd"],
+            is_blocked="b" in row["flags"],
+            is_in_transaction="x" in row["flags"],
+        )
+
+    @property
+    def port(self) -> str:
+        _, _, port = self.address.rpartition(":")
+        return port
+
+
 class TooLarge(Exception):
     """Raised when the counts would use too much memory to read."""
 
@@ -72,9 +135,8 @@ class TooLarge(Exception):
 class RedisService:
     """Runs a Redis server as the given user.
 
-    The server saves its data when it receives SIGTERM. ``errors`` counts the failed calls to each
-    command listed in `NEEDED`. Redis resets its counters when it restarts, so we keep the highest
-    value seen. The methods that query the server raise RedisError if it does not respond.
+    The server saves its data when it receives SIGTERM. The methods that query it raise RedisError
+    if it does not respond.
     """
 
     def __init__(
@@ -90,79 +152,57 @@ class RedisService:
         give_access(folder, user)
         #: The file that holds the last checkpoint.
         self.dump = folder / "dump.rdb"
-        usual = ("--dir", folder, "--logfile", folder / "log", "--protected-mode", "no", *SAVE)
-        settings = (f"{name}={value}" for name, value in (variables or {}).items())
-        self._command = as_user(user, "env", *settings, server, *usual, *options)
-        self.errors: dict[str, int] = {}
-        self._should_run = False
+
+        assignments = [f"{name}={value}" for name, value in (variables or {}).items()]
+        defaults = ("--dir", folder, "--logfile", folder / "log", "--protected-mode", "no")
+        self._command = as_user(
+            user, "env", *assignments, server, *defaults, *SAVE_OPTIONS, *options
+        )
         self._process: subprocess.Popen[bytes] | None = None
+        self._should_run = False
+        #: Hold this to keep other threads from starting or stopping the server.
         self.lock = threading.RLock()
+
+        # Redis resets its counters when it restarts, so we keep the highest values seen.
         self._claims = 0
+        #: The number of failed calls to each of the `ESSENTIAL_COMMANDS`.
+        self.errors: dict[str, int] = {}
+
         # By default, redis-py would retry a hung server ten times.
         retry = Retry(NoBackoff(), 1, (ConnectionError,))
         self.client: Any = Redis(address, protocol=2, socket_timeout=TIMEOUT_SECONDS, retry=retry)
-
-    def stalls_pipelines(self) -> bool:
-        """Return whether this server can leave a pipeline unanswered after CLIENT PAUSE."""
-        return int(str(self.client.info("server").get("valkey_version", 0)).split(".")[0]) >= 9
-
-    def checkpoint(self) -> float:
-        """Return the Unix time of the last checkpoint, or 0.0 if there is none."""
-        return self.dump.stat().st_mtime if self.dump.exists() else 0.0
 
     def start(self) -> None:
         """Start Redis if it is not running, and wait up to START_SECONDS for it to respond."""
         with self.lock:
             self._should_run = True
-            if self._runs():
+            if self._is_running():
                 return
+
             self._process = subprocess.Popen(
                 self._command, cwd=FOLDER, stdout=subprocess.DEVNULL, process_group=0
             )
             self.wait_for_response(START_SECONDS)
 
-    def _runs(self) -> bool:
-        return self._process is not None and self._process.poll() is None
-
-    def wait_for_response(self, seconds: float = TIMEOUT_SECONDS) -> str:
-        """Wait for Redis to respond. Return an error message, or "" on success."""
-        until = time.monotonic() + seconds
-        while True:
-            try:
-                self.client.ping()
-            except RedisError as error:
-                if time.monotonic() > until or not self._runs():
-                    return f"Redis is not responding. {self._endless_function() or error}"
-            else:
-                return ""
-            time.sleep(0.02)
-
-    def _endless_function(self) -> str:
-        """Describe the Lua code that is blocking Redis, or return "" if there is none."""
-        try:
-            running = self.client.function_stats()[1]
-        except RedisError as error:
-            return "It is stuck in a Lua script." if "SCRIPT KILL" in str(error) else ""
-        if not running:
-            return ""
-        return f"It is stuck in the Lua function {running[1].decode(errors='replace')}."
-
-    def stop(self, number: signal.Signals = signal.SIGTERM) -> None:
+    def stop(self, stop_signal: signal.Signals = signal.SIGTERM) -> None:
         with self.lock:
             self._should_run = False
-            if self._process:
-                self._process.send_signal(number)
-                with suppress(subprocess.TimeoutExpired):
-                    self._process.wait(TIMEOUT_SECONDS)
-                # Kill the whole group, or a background save could overwrite the checkpoint.
-                with suppress(ProcessLookupError):
-                    os.killpg(self._process.pid, signal.SIGKILL)
-                self._process.wait()
-                self._process = None
+            if not self._process:
+                return
 
-    def restart(self, number: signal.Signals = signal.SIGTERM) -> None:
+            self._process.send_signal(stop_signal)
+            with suppress(subprocess.TimeoutExpired):
+                self._process.wait(TIMEOUT_SECONDS)
+
+            # Kill the whole group, or a background save could overwrite the checkpoint.
+            with suppress(ProcessLookupError):
+                os.killpg(self._process.pid, signal.SIGKILL)
+            self._process.wait()
+            self._process = None
+
+    def restart(self, stop_signal: signal.Signals = signal.SIGTERM) -> None:
         with self.lock:
-            self.stop(number)
+            self.stop(stop_signal)
             self.start()
 
     def restart_if_dead(self) -> None:
@@ -171,79 +211,35 @@ class RedisService:
             if self._should_run:
                 self.start()
 
-    def entries(self) -> Entries:
-        """Return a summary of the stream's entries."""
-        stats = self.client.info("commandstats")
-        names = ("cmdstat_xautoclaim", "cmdstat_xclaim")
-        claims = sum(stats[name]["calls"] for name in names if name in stats)
-        claims = self._claims = max(self._claims, claims)  # a restart resets the counters
-        for name in NEEDED:
-            if failed := stats.get(f"cmdstat_{name}", {}).get("failed_calls"):
-                self.errors[name] = max(self.errors.get(name, 0), failed)
+    def _is_running(self) -> bool:
+        return self._process is not None and self._process.poll() is None
+
+    def wait_for_response(self, seconds: float = TIMEOUT_SECONDS) -> str:
+        """Wait for Redis to respond. Return an error message, or "" on success."""
+        deadline = Deadline(seconds)
+        while True:
+            try:
+                self.client.ping()
+            except RedisError as error:
+                if deadline.has_passed or not self._is_running():
+                    return f"Redis is not responding. {self._describe_endless_lua() or error}"
+            else:
+                return ""
+            time.sleep(POLL_SECONDS)
+
+    def _describe_endless_lua(self) -> str:
+        """Describe the Lua code that is blocking Redis, or return "" if there is none."""
         try:
-            groups = self.client.xinfo_groups(STREAM)
-        except ResponseError:
-            return Entries(claims=claims)
-        if not groups:
-            return Entries(unread=self.client.xlen(STREAM), claims=claims)
-        last = groups[0]["last-delivered-id"].decode()
-        unread = len(self.client.xrange(STREAM, min=f"({last}", count=MAX_UNREAD))
-        return Entries(groups[0]["pending"], unread, True, claims)
+            _label, running_function, *_ = self.client.function_stats()
+        except RedisError as error:
+            return "It is stuck in a Lua script." if "SCRIPT KILL" in str(error) else ""
+        if not running_function:
+            return ""
 
-    def pending(self) -> list[dict[str, Any]]:
-        """Return the first consumer group's pending entries (see XPENDING)."""
-        with suppress(ResponseError, IndexError):
-            group = self.client.xinfo_groups(STREAM)[0]["name"]
-            return list(self.client.xpending_range(STREAM, group, "-", "+", MAX_PENDING))
-        return []
+        _label, name, *_ = running_function
+        return f"It is stuck in the Lua function {name.decode(errors='replace')}."
 
-    def deliveries(self) -> int:
-        """Return the highest delivery count of any pending entry."""
-        return max((entry["times_delivered"] for entry in self.pending()), default=0)
-
-    def readers(self) -> int:
-        """Return the number of connections blocked in XREADGROUP."""
-        rows = self.client.client_list()
-        return sum(row["cmd"] == "xreadgroup" and "b" in row["flags"] for row in rows)
-
-    def saves(self) -> tuple[str, int]:
-        """Return the server's run ID and the number of saves since startup."""
-        info = self.client.info()
-        return info["run_id"], info["rdb_saves"]
-
-    def changes(self) -> int:
-        """Return the number of changes since the last checkpoint."""
-        return int(self.client.info("persistence")["rdb_changes_since_last_save"])
-
-    def counts(self, name: str, most: int) -> tuple[dict[str, int], str]:
-        """Return the submission's word counts, which may be malformed, and an error message.
-
-        The counts come from the sorted set ``name``. If it does not exist and Redis has exactly
-        one sorted set, that set is used instead. If neither is found, the counts are empty.
-
-        The error message is empty if all counts are integers. Raises TooLarge if the set uses more
-        than ``most`` bytes.
-        """
-        key = name.encode(errors="surrogateescape")
-        if self.client.type(key) != b"zset":
-            sets = list(islice(self.client.scan_iter(_type="zset", count=1000), 2))
-            if len(sets) != 1:
-                return {}, ""
-            (key,) = sets
-        if (size := self.client.memory_usage(key, samples=0)) > most:
-            raise TooLarge(
-                f"The sorted set uses {size >> 20} MB, but the limit is {most >> 20} MB."
-            )
-        counts, mistake = {}, ""
-        for first in range(0, self.client.zcard(key), BATCH):
-            for member, score in self.client.zrange(key, first, first + BATCH - 1, withscores=True):
-                word = member.decode(errors="surrogateescape")
-                counts[word] = int(min(max(score, -MAX_EXACT_SCORE), MAX_EXACT_SCORE))
-                if not score.is_integer():
-                    mistake = f"The count for {word[:50]!a} is {score}, which is not an integer."
-        return counts, mistake
-
-    def serve(self) -> None:
+    def serve_stand_ins(self) -> None:
         """Handle requests from the `docker` and `systemctl` stand-ins in a background thread."""
         actions: dict[str, Callable[[], None]] = {
             "start": self.start,
@@ -254,12 +250,126 @@ class RedisService:
         }
 
         class Handler(socketserver.StreamRequestHandler):
+            """Reads a stand-in's arguments, obeys the first verb, and replies with an exit code."""
+
             def handle(self) -> None:
-                words = self.rfile.readline().decode(errors="replace").split()
-                if verbs := [word for word in words if word in actions]:
+                arguments = self.rfile.readline().decode(errors="replace").split()
+                if verbs := [argument for argument in arguments if argument in actions]:
                     actions[verbs[0]]()
                 self.wfile.write(b"0\n")
 
-        server = socketserver.ThreadingUnixStreamServer(SOCKET, Handler)
-        Path(SOCKET).chmod(0o666)
+        server = socketserver.ThreadingUnixStreamServer(CONTROL_SOCKET, Handler)
+        Path(CONTROL_SOCKET).chmod(0o666)
         threading.Thread(target=server.serve_forever, daemon=True).start()
+
+    def stalls_pipelines(self) -> bool:
+        """Return whether this server can leave a pipeline unanswered after CLIENT PAUSE."""
+        version = str(self.client.info("server").get("valkey_version", 0))
+        major_version, _, _ = version.partition(".")
+        return int(major_version) >= FIRST_STALLING_VALKEY
+
+    def checkpoint_time(self) -> float:
+        """Return the Unix time of the last checkpoint, or 0.0 if there is none."""
+        return self.dump.stat().st_mtime if self.dump.exists() else 0.0
+
+    def saves(self) -> Saves:
+        info = self.client.info()
+        return Saves(info["run_id"], info["rdb_saves"])
+
+    def changes(self) -> int:
+        """Return the number of changes since the last checkpoint."""
+        return int(self.client.info("persistence")["rdb_changes_since_last_save"])
+
+    def connections(self) -> list[ClientConnection]:
+        return [ClientConnection.decode(row) for row in self.client.client_list()]
+
+    def readers(self) -> int:
+        """Return the number of connections blocked in XREADGROUP."""
+        return sum(
+            connection.command == "xreadgroup" and connection.is_blocked
+            for connection in self.connections()
+        )
+
+    def entries(self) -> Entries:
+        """Return a summary of the stream's entries, and bring ``errors`` up to date."""
+        self._update_command_counters()
+        try:
+            groups = self.client.xinfo_groups(STREAM)
+        except ResponseError:  # there is no such stream
+            return Entries(claims=self._claims)
+        if not groups:
+            return Entries(unread=self.client.xlen(STREAM), claims=self._claims)
+
+        group = groups[0]
+        last_delivered = group["last-delivered-id"].decode()
+        unread = self.client.xrange(STREAM, min=f"({last_delivered}", count=MAX_UNREAD)
+        return Entries(group["pending"], len(unread), group=True, claims=self._claims)
+
+    def _update_command_counters(self) -> None:
+        statistics = self.client.info("commandstats")
+
+        def counter(command: str, name: str) -> int:
+            return int(statistics.get(f"cmdstat_{command}", {}).get(name, 0))
+
+        claims = sum(counter(command, "calls") for command in CLAIM_COMMANDS)
+        self._claims = max(self._claims, claims)
+
+        for command in ESSENTIAL_COMMANDS:
+            if failed_calls := counter(command, "failed_calls"):
+                self.errors[command] = max(self.errors.get(command, 0), failed_calls)
+
+    def pending(self) -> list[PendingEntry]:
+        """Return the pending entries of the stream's first consumer group."""
+        try:
+            group = self.client.xinfo_groups(STREAM)[0]
+            rows = self.client.xpending_range(STREAM, group["name"], "-", "+", MAX_PENDING)
+        except (ResponseError, IndexError):  # there is no stream, or no group
+            return []
+        return [PendingEntry(row["time_since_delivered"], row["times_delivered"]) for row in rows]
+
+    def deliveries(self) -> int:
+        """Return the highest delivery count of any pending entry."""
+        return max((entry.deliveries for entry in self.pending()), default=0)
+
+    def counts(self, key_name: str, max_bytes: int) -> StoredCounts:
+        """Return the submission's word counts, which are empty if they cannot be found.
+
+        Raises TooLarge if they use more than ``max_bytes``.
+        """
+        key = self._find_sorted_set(key_name)
+        if key is None:
+            return StoredCounts({})
+
+        size = self.client.memory_usage(key, samples=0)
+        if size > max_bytes:
+            raise TooLarge(
+                f"The sorted set uses {size >> 20} MB, but the limit is {max_bytes >> 20} MB."
+            )
+
+        counts = {}
+        mistake = ""
+        for word, score in self._scores(key):
+            counts[word] = int(min(max(score, -MAX_EXACT_SCORE), MAX_EXACT_SCORE))
+            if not score.is_integer():
+                mistake = f"The count for {word[:50]!a} is {score}, which is not an integer."
+        return StoredCounts(counts, mistake)
+
+    def _find_sorted_set(self, key_name: str) -> bytes | None:
+        """Return the key of the sorted set with this name or, failing that, of the only one."""
+        key = key_name.encode(errors="surrogateescape")
+        if self.client.type(key) == b"zset":
+            return key
+
+        first_two = list(islice(self.sorted_sets(), 2))
+        return first_two[0] if len(first_two) == 1 else None
+
+    def sorted_sets(self) -> Iterator[bytes]:
+        """Yield the key of every sorted set."""
+        yield from self.client.scan_iter(_type="zset", count=KEYS_PER_SCAN)
+
+    def _scores(self, key: bytes) -> Iterator[tuple[str, float]]:
+        """Yield each member of a sorted set with its score."""
+        for first in range(0, self.client.zcard(key), WORDS_PER_REQUEST):
+            last = first + WORDS_PER_REQUEST - 1
+            for member, score in self.client.zrange(key, first, last, withscores=True):
+                yield member.decode(errors="surrogateescape"), score

@@ -11,121 +11,165 @@ from __future__ import annotations
 
 import random
 import time
-from contextlib import suppress
+from collections import deque
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
 from signal import SIGKILL
 
 import psutil
 from redis.exceptions import ResponseError
 
 from faultline.course.grader.sandbox import load
-from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
 from faultline.course.grader.sandbox.paused_writes import (
-    GET_ENTRY,
     HOLD_SECONDS,
     POLL_SECONDS,
-    Stopped,
-    Writes,
+    StoppedWorker,
+    WritePauser,
 )
-from faultline.course.grader.sandbox.redis_service import Entries, RedisService
-from faultline.course.grader.sandbox.sandbox_messages import MISSED, MISSED_COMMIT
+from faultline.course.grader.sandbox.redis_service import Entries, RedisService, Saves
+from faultline.course.grader.sandbox.sandbox_messages import MISSED, MISSED_COMMIT, Task
 from faultline.course.grader.sandbox.user_processes import descendants, is_alive, resume
+from faultline.course.lab_contract import PATIENCE_SECONDS
 from faultline_common.waiting import attempts
 
+#: A fault at a random point is injected while at least this fraction of the files is unread.
+MIN_UNREAD_FRACTION = 0.4
 #: The final kill happens when this many files are unread, just before the workers run out of work.
-LAST = 24
-#: How long the workers have to take over a straggler's file once all files have been read.
-STOPPED_SECONDS = 30.0
-NO_TAKEOVER = "The straggler's file was not taken over"
+LAST_FILES = 24
+#: We wait for a fault to become due if it is less than this fraction of the files away.
+NEARLY_DUE_FRACTION = 0.25
 #: How long to pause the job while waiting for the submission to save a checkpoint.
 CHECKPOINT_SECONDS = 8.0
+NO_TAKEOVER = "The straggler's file was not taken over"
+
+
+@dataclass(frozen=True)
+class PlannedFault:
+    """A fault that is due once only ``unread_fraction`` of the files are unread.
+
+    ``inject`` returns a description of what it did, or "" if it had no opportunity.
+    """
+
+    unread_fraction: float
+    inject: Callable[[], str]
 
 
 class Nemesis:
-    """Injects one kind of fault at random points in the job, determined by the seed.
+    """Injects a test's faults at random points in the job, determined by the seed.
 
-    See `Outcome` for the meaning of ``unmet`` and ``abandoned``.
+    ``client_pid`` is the workers' parent process.
     """
 
-    def __init__(self, fault: str, redis: RedisService, writes: Writes, seed: int) -> None:
-        self._fault, self._redis, self._writes = fault, redis, writes
-        self._rollback = _Rollback(redis, writes)
-        rng = random.Random(seed)  # noqa: S311
-        part, other = rng.uniform(0.4, 1), rng.uniform(0.4, 1)
-        #: The remaining faults, each with the fraction of files that should still be unread.
-        self._plan = {
-            "crash": [(part, self._kill_reader), (part, self._kill_writer), (0.0, self._kill_last)],
-            "slow": [(part, self._stop)],
-            "stream": [(1.0, self._kill_reader)],
-            "redis": [(max(part, other), self._kill_redis), (min(part, other), self._kill_redis)],
-        }.get(fault, [])
-        self.abandoned = 0
-        self._files = 0
+    def __init__(self, task: Task, redis: RedisService, client_pid: int) -> None:
+        self._task = task
+        self._redis = redis
+        self._client_pid = client_pid
+        self._pauser = WritePauser(redis, client_pid)
+        self._rollback = _Rollback(redis, self._pauser, client_pid)
+        self._straggler: _Straggler | None = None
+        self._plan = deque(self._make_plan())
+
         self._began = time.monotonic()
-        self._done: list[str] = []
-        self._stopped: psutil.Process | None = None
-        self._unread_at = self._waiting_since = 0.0
+        self._injected: list[str] = []
+        self._total_files = 0
         self._had_pending = False
-        self._unmet: list[str] = []
+        self._takeover_failure = ""
+        #: The number of workers that were killed while they held an entry.
+        self.abandoned = 0
+
+    def _make_plan(self) -> list[PlannedFault]:
+        rng = random.Random(self._task.seed)  # noqa: S311
+        point = rng.uniform(MIN_UNREAD_FRACTION, 1)
+        second_point = rng.uniform(MIN_UNREAD_FRACTION, 1)
+
+        plans = {
+            "crash": [
+                PlannedFault(point, self._kill_reader),
+                PlannedFault(point, self._kill_after_first_write),
+                PlannedFault(0.0, self._kill_after_second_write),
+            ],
+            "slow": [PlannedFault(point, self._create_straggler)],
+            "stream": [PlannedFault(1.0, self._kill_reader)],
+            "redis": [
+                PlannedFault(max(point, second_point), self._kill_redis),
+                PlannedFault(min(point, second_point), self._kill_redis),
+            ],
+        }
+        return plans.get(self._task.fault, [])
 
     @property
-    def done(self) -> list[str]:
-        """The injected faults with their times, and a note if an essential one is missing."""
-        return [*self._done, self.missed] if self.missed else self._done
+    def awaits_first_fault(self) -> bool:
+        return bool(self._plan) and not self._injected
 
     @property
     def missed(self) -> str:
         """A note if an essential fault has not been injected yet, and otherwise ""."""
-        if not self._done:
-            return MISSED if self._plan else ""
-        if any(inject == self._kill_writer for _, inject in self._plan):
+        if self.awaits_first_fault:
+            return MISSED
+        if any(fault.inject == self._kill_after_first_write for fault in self._plan):
             return MISSED_COMMIT
         return ""
 
     @property
+    def notes(self) -> list[str]:
+        """The injected faults with their times, and a note if an essential one is missing."""
+        return [*self._injected, self.missed] if self.missed else self._injected
+
+    @property
     def lacks_checkpoint(self) -> bool:
-        return bool(self._rollback.unmet)
+        return bool(self._rollback.checkpoint_failure)
 
     @property
     def unmet(self) -> list[str]:
-        return self._unmet + self._rollback.unmet
+        """The test's additional requirements that the submission has not met."""
+        failures = (self._takeover_failure, self._rollback.checkpoint_failure)
+        return [failure for failure in failures if failure]
 
-    def poll(self, client: int) -> None:
-        """Inject the next fault if it is due. Call this frequently.
+    @property
+    def single_write(self) -> str:
+        """A command that changed counts outside a function or transaction, if we saw one."""
+        return self._pauser.single_write
 
-        ``client`` is the PID of the workers' parent process.
+    def poll(self) -> None:
+        """Inject the faults that are due. Call this frequently.
 
         Raises RedisError if a Redis command fails.
         """
-        if not LAB_TESTS[self._fault].injects_faults:
+        if not self._task.test.injects_faults:
             return
+
         # Read the saves first, so that a checkpoint taken after the last file does not count.
-        saves = self._redis.saves() if self._fault == "redis" else None
+        saves = self._redis.saves() if self._task.fault == "redis" else None
         entries = self._redis.entries()
-        self._files = max(self._files, entries.left)
+        self._total_files = max(self._total_files, entries.left)
         self._had_pending |= bool(entries.pending)
-        if self._stopped:
-            self._follow_straggler(self._stopped, client, entries)
+
+        if self._straggler:
+            self._follow_straggler(self._straggler, entries)
         if saves and self._is_under_way(entries):
-            self._rollback.note_saves(*saves)
-        while self._plan:
-            part, inject = self._plan[0]
-            # Workers can drain a stream as fast as its files arrive, so be ready before they do.
-            is_due = self._fault == "stream" or self._is_due(max(part * self._files, LAST))
-            if not is_due or not inject(client):
+            self._rollback.note_saves(saves)
+
+        while self._plan and self._is_due(self._plan[0]):
+            description = self._plan[0].inject()
+            if not description:
                 return
-            self._plan.pop(0)
 
-    def _is_due(self, unread: float) -> bool:
-        """Return whether it is time to inject the next fault.
+            self._injected.append(f"{time.monotonic() - self._began:.1f} s: {description}")
+            self._plan.popleft()
 
-        The fault is due once the number of unread files drops to ``unread``. If the job is close to
-        that point, this waits briefly for it to get there.
-        """
+    def _is_due(self, fault: PlannedFault) -> bool:
+        """Return whether it is time for a fault. If it nearly is, wait briefly for that moment."""
+        # Workers can drain a stream as fast as its files arrive, so be ready before they do.
+        if self._task.fault == "stream":
+            return True
+
+        due_at_unread = max(fault.unread_fraction * self._total_files, LAST_FILES)
         for _ in attempts(HOLD_SECONDS, 4 * POLL_SECONDS):
             entries = self._redis.entries()
-            if entries.unread <= unread:
-                return bool(entries.unread) and self._is_under_way(entries)
-            if entries.unread > unread + self._files / 4:
+            if entries.unread <= due_at_unread:
+                return entries.unread > 0 and self._is_under_way(entries)
+            if entries.unread > due_at_unread + NEARLY_DUE_FRACTION * self._total_files:
                 return False
         return False
 
@@ -135,141 +179,188 @@ class Nemesis:
         Entries read with NOACK never become pending, so a partly read stream also counts as a job
         in progress.
         """
-        return bool(entries.pending) or 0 < entries.unread < self._files
+        return entries.pending > 0 or 0 < entries.unread < self._total_files
 
-    def _note(self, text: str) -> None:
-        self._done.append(f"{time.monotonic() - self._began:.1f} s: {text}")
-
-    def _kill_reader(self, client: int) -> bool:
+    def _kill_reader(self) -> str:
         """Kill a worker that holds an entry, so that another worker has to take it over."""
-        if found := self._writes.stop_with_entry(client):
-            found.worker.kill()
-            self.abandoned += 1
-            self._note(f"worker {found.worker.pid} killed after reading an entry")
-        return bool(found)
+        reader = self._pauser.stop_with_entry()
+        if not reader:
+            return ""
 
-    def _kill_writer(self, client: int) -> bool:
+        reader.process.kill()
+        self.abandoned += 1
+        return f"worker {reader.process.pid} killed after reading an entry"
+
+    def _kill_after_first_write(self) -> str:
         """Kill a worker after the first command of its commit."""
-        if found := self._writes.stop_in_commit(client):
-            self._kill(found)
-        return bool(found)
+        writer = self._pauser.stop_in_commit()
+        return _kill_writer(writer) if writer else ""
 
-    def _kill_last(self, client: int) -> bool:
+    def _kill_after_second_write(self) -> str:
         """Kill a worker after the second command of its commit, or a reader if there is none."""
-        if not (found := self._writes.stop_in_commit(client)):
-            return False
-        second = self._writes.step(found)
-        if not second or second.command.lower() in GET_ENTRY:
-            return self._kill_reader(client)  # this also resumes the stopped worker
-        self._kill(second)
-        return True
+        writer = self._pauser.stop_in_commit()
+        if not writer:
+            return ""
 
-    def _kill(self, stopped: Stopped) -> None:
-        stopped.worker.kill()
-        self._note(f"worker {stopped.worker.pid} killed after sending {stopped.command}")
+        writer = self._pauser.step(writer)
+        if not writer or writer.was_fetching:
+            return self._kill_reader()  # this also resumes the stopped worker
+        return _kill_writer(writer)
 
-    def _kill_redis(self, client: int) -> bool:
-        if note := self._rollback.kill_redis(client, later=bool(self._done)):
-            self._note(note)
-        return bool(note)
+    def _kill_redis(self) -> str:
+        """Kill Redis after the first command of a commit and, the next time, after the second."""
+        return self._rollback.kill_redis(after_second_write=bool(self._injected))
 
-    def _stop(self, client: int) -> bool:
-        """Create a straggler by pausing a worker just as it receives a file to count."""
-        if found := self._writes.stop_with_entry(client):
-            self._stopped, self._unread_at = found.worker, time.monotonic()
-            self._waiting_since = load.now()
-            self._note(f"worker {found.worker.pid} paused until the other workers finish")
-        return bool(found)
+    def _create_straggler(self) -> str:
+        """Pause a worker just as it receives a file to count."""
+        reader = self._pauser.stop_with_entry()
+        if not reader:
+            return ""
 
-    def _follow_straggler(self, straggler: psutil.Process, client: int, entries: Entries) -> None:
+        self._straggler = _Straggler(reader.process)
+        return f"worker {reader.process.pid} paused until the other workers finish"
+
+    def _follow_straggler(self, straggler: _Straggler, entries: Entries) -> None:
         """Resume the paused worker once the other workers have had a chance to take over.
 
         If none of them took over its file, record this as an unmet requirement.
         """
-        now = time.monotonic()
         if entries.unread:
-            self._unread_at, self._waiting_since = now, load.now()
-        has_others = any(map(is_alive, descendants(client) - {straggler}))
-        if entries.left and has_others and load.now() < self._waiting_since + STOPPED_SECONDS:
+            straggler.restart_clocks()
+
+        other_workers = descendants(self._client_pid) - {straggler.process}
+        has_other_workers = any(is_alive(worker) for worker in other_workers)
+        if entries.left and has_other_workers and not straggler.is_overdue:
             return
-        # Only the straggler's entry can have been idle for this long.
-        idle_ms = 1000 * (now - self._unread_at) - 1
+
         if not self._had_pending:
-            self._unmet = [f"{NO_TAKEOVER}. No entry was ever pending, probably because of NOACK."]
-        elif any(entry["time_since_delivered"] >= idle_ms for entry in self._redis.pending()):
-            when = (
-                f"within {STOPPED_SECONDS:g} s" if has_others else "before the other workers exited"
+            self._takeover_failure = (
+                f"{NO_TAKEOVER}. No entry was ever pending, probably because of NOACK."
             )
-            hint = "" if entries.claims else " No worker called XAUTOCLAIM."
-            self._unmet = [f"{NO_TAKEOVER} {when}.{hint}"]
-        self._stopped = None
-        resume([straggler])
+        elif straggler.still_holds_its_entry(self._redis):
+            self._takeover_failure = _explain_no_takeover(entries, has_other_workers)
+
+        self._straggler = None
+        resume([straggler.process])
+
+
+def _kill_writer(writer: StoppedWorker) -> str:
+    writer.process.kill()
+    return f"worker {writer.process.pid} killed after sending {writer.command}"
+
+
+def _explain_no_takeover(entries: Entries, has_other_workers: bool) -> str:
+    if has_other_workers:
+        explanation = f"{NO_TAKEOVER} within {PATIENCE_SECONDS:g} s."
+    else:
+        explanation = f"{NO_TAKEOVER} before the other workers exited."
+
+    if not entries.claims:
+        explanation += " No worker called XAUTOCLAIM."
+    return explanation
+
+
+class _Straggler:
+    """A paused worker, whose file must be taken over soon after all other files have been read."""
+
+    def __init__(self, process: psutil.Process) -> None:
+        self.process = process
+        self.restart_clocks()
+
+    def restart_clocks(self) -> None:
+        """Note that some files are still unread."""
+        self._had_unread_at = time.monotonic()
+        self._takeover_due_at = load.now() + PATIENCE_SECONDS
+
+    @property
+    def is_overdue(self) -> bool:
+        return load.now() >= self._takeover_due_at
+
+    def still_holds_its_entry(self, redis: RedisService) -> bool:
+        # Only the straggler's entry can have been idle for this long. Redis rounds the time down.
+        min_idle_ms = 1000 * (time.monotonic() - self._had_unread_at) - 1
+        return any(entry.idle_ms >= min_idle_ms for entry in redis.pending())
 
 
 class _Rollback:
     """Kills Redis so that it restarts from a checkpoint taken at the worst possible moment."""
 
-    def __init__(self, redis: RedisService, writes: Writes) -> None:
-        self._redis, self._writes = redis, writes
-        #: For each Redis run ID, the number of saves to ignore because they preceded the job.
-        self._saves: dict[str, int] = {}
-        self._has_saved, self._waited = False, 0.0
+    def __init__(self, redis: RedisService, pauser: WritePauser, client_pid: int) -> None:
+        self._redis = redis
+        self._pauser = pauser
+        self._client_pid = client_pid
+        #: The first reading of the server's saves. These preceded the job, so they do not count.
+        self._early_saves: Saves | None = None
+        self._has_saved = False
+        self._waited_seconds = 0.0
 
     @property
-    def unmet(self) -> list[str]:
-        if self._waited < CHECKPOINT_SECONDS or self._has_saved:
-            return []
-        return [
+    def checkpoint_failure(self) -> str:
+        """A complaint if we waited in vain for the submission to save a checkpoint, or else ""."""
+        if self._has_saved or self._waited_seconds < CHECKPOINT_SECONDS:
+            return ""
+        return (
             "The submission never saved a checkpoint with BGSAVE. The grader paused the job for "
             f"{CHECKPOINT_SECONDS:g} s to wait for one."
-        ]
+        )
 
-    def kill_redis(self, client: int, *, later: bool) -> str:
+    def note_saves(self, saves: Saves) -> None:
+        """Record whether the submission has saved a checkpoint since the job began."""
+        if self._early_saves is None:
+            self._early_saves = saves
+
+        has_restarted = saves.run_id != self._early_saves.run_id
+        ignored_saves = 0 if has_restarted else self._early_saves.count
+        if saves.count > ignored_saves:
+            self._has_saved = True
+
+    def kill_redis(self, *, after_second_write: bool) -> str:
         """Kill Redis during a commit. Describe the fault, or return "" if nobody is committing.
 
         If the submission saves checkpoints, Redis restarts from a checkpoint taken during that
         commit. This is a fair test, because the submission could have saved one at the same moment.
-        If ``later`` is true, the worker is first allowed to send one more command.
         """
-        with self._redis.lock:  # the client restarts Redis, too
+        # The client restarts Redis too, so hold the lock throughout.
+        with self._redis.lock, ExitStack() as suspended:
             self._await_checkpoint()
-            if not (found := self._writes.stop_in_commit(client)):
+            writer = self._pauser.stop_in_commit()
+            if not writer:
                 return ""
-            paused = [found.worker]
-            try:
-                if later:
-                    found = self._writes.step(found) or found
-                if self._has_saved:
-                    # The rollback makes this worker's entry pending again after it has moved on.
-                    if reader := self._writes.stop_with_entry(client, skip=found.worker):
-                        paused.append(reader.worker)
-                    parent = psutil.Process(client)
-                    paused.append(parent)
-                    parent.suspend()  # its next checkpoint would overwrite ours
-                    self._lose_work(found, reader)
-                self._redis.restart(SIGKILL)
-            finally:
-                resume(paused)
-        if self._has_saved:
-            return f"Redis killed and rolled back to just after a worker sent {found.command}"
-        return "Redis killed"
 
-    def note_saves(self, start: str, saves: int) -> None:
-        self._has_saved |= saves > self._saves.setdefault(start, 0 if self._saves else saves)
+            suspended.callback(resume, [writer.process])
+            if after_second_write:
+                writer = self._pauser.step(writer) or writer
+
+            if not self._has_saved:
+                self._redis.restart(SIGKILL)
+                return "Redis killed"
+
+            # The rollback makes this worker's entry pending again after it has moved on.
+            reader = self._pauser.stop_with_entry(skip=writer.process)
+            if reader:
+                suspended.callback(resume, [reader.process])
+
+            client = psutil.Process(self._client_pid)
+            suspended.callback(resume, [client])
+            client.suspend()  # its next checkpoint would overwrite ours
+
+            self._lose_work(writer, reader)
+            self._redis.restart(SIGKILL)
+            return f"Redis killed and rolled back to just after a worker sent {writer.command}"
 
     def _await_checkpoint(self) -> None:
         """Pause the job while waiting for the submission to save a checkpoint.
 
         Otherwise, the job could finish before its first checkpoint.
         """
-        with self._writes.hold():
-            while not self._has_saved and self._waited < CHECKPOINT_SECONDS:
+        with self._pauser.pause():
+            while not self._has_saved and self._waited_seconds < CHECKPOINT_SECONDS:
                 began = load.now()
                 time.sleep(10 * POLL_SECONDS)
-                self.note_saves(*self._redis.saves())
-                self._waited += load.now() - began
+                self.note_saves(self._redis.saves())
+                self._waited_seconds += load.now() - began
 
-    def _lose_work(self, writer: Stopped, reader: Stopped | None) -> None:
+    def _lose_work(self, writer: StoppedWorker, reader: StoppedWorker | None) -> None:
         """Make sure that some work will be lost when Redis is killed.
 
         This saves a checkpoint, then waits briefly for another file to be counted. Each paused
@@ -279,14 +370,18 @@ class _Rollback:
         The writer goes last, so that any checkpoint that the submission saves in the meantime also
         contains the unfinished commit.
         """
-        saved, left = -1.0, 0
+        saved_at: float | None = None
+        files_left_when_saved = 0
         for _ in attempts(2 * HOLD_SECONDS, POLL_SECONDS):
-            if self._redis.checkpoint() != saved:  # any process can save a checkpoint
+            # Any process can save a checkpoint, in which case we have to start again.
+            if self._redis.checkpoint_time() != saved_at:
                 with suppress(ResponseError):  # a save is already in progress
                     self._redis.client.save()
-                    saved, left = self._redis.checkpoint(), self._redis.entries().left
+                    saved_at = self._redis.checkpoint_time()
+                    files_left_when_saved = self._redis.entries().left
                     if reader:
-                        self._writes.step(reader)
-            elif self._redis.entries().left < left:
+                        self._pauser.step(reader)
+            elif self._redis.entries().left < files_left_when_saved:
                 break
-        self._writes.step(writer)
+
+        self._pauser.step(writer)
