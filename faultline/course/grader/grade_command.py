@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 from collections.abc import Sequence
 from dataclasses import replace
@@ -22,6 +21,7 @@ from faultline.course.grader.grading import Grader, grade_all
 from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import BUSY
 from faultline.course.grader.sandbox.lab_tests import GRADED_LABS, LAB_TESTS, SEARCH, names_for_lab
+from faultline.course.grader.sandbox.search.actions import InvalidAction, parse_schedule
 from faultline.course.grader.starter_overlay import lay_over_starter
 from faultline.course.grader.submissions import find
 from faultline.course.solution.tweets import make_data
@@ -37,11 +37,6 @@ from provision.software.extras import install_command
 
 #: The faults that are tested by default.
 DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
-#: See sandbox/search/world.py.
-ACTION = re.compile(
-    r"h[123]((r|w\d+)(:kill|:(send|request|reply)(:\d+)?)?"
-    r"|:(add:([abcd]|twin|big)|save|restore|last|wait))"
-)
 ROOTLESS = (
     "Without root, the sandbox cannot run a submission as a separate user. The submission cannot "
     "use the network or change your files, but it could tamper with its own grade and with the "
@@ -177,13 +172,17 @@ def schedule_to_replay(replay: TextOption, faults: Sequence[str]) -> str:
     """Check the value of --replay. Raises UsageError if it is not a schedule."""
     if replay and (len(faults) > 1 or not LAB_TESTS[faults[0]].is_search):
         raise UsageError("--replay needs a single test that searches, such as --faults search.")
-    for action in replay.split(",") if replay else ():
-        if not ACTION.fullmatch(action):
-            raise UsageError(
-                f"--replay contains {action!r}, which is not a step of a schedule. Copy the "
-                "command that the search printed."
-            )
-    return replay or ""
+    if not replay:
+        return ""
+
+    try:
+        parse_schedule(replay)
+    except InvalidAction as error:
+        raise UsageError(
+            f"--replay contains {error.text!r}, which is not a step of a schedule. Copy the "
+            "command that the search printed."
+        ) from None
+    return replay
 
 
 def default_runs(faults: Sequence[str]) -> int:

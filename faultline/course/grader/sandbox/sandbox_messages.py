@@ -3,17 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from itertools import product
 from typing import Literal, Required, TypedDict
 
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, LabTest
 
 #: How many random schedules the search tries by default.
 SCHEDULES = 400
-#: The name and text of each file in a search. "twin" has the same base name and text as "a".
-FILES = {word[0]: (word[0], f"the {word} the") for word in ("ant", "bee", "cat", "dog")}
-FILES["twin"] = "old/a", FILES["a"][1]
-FILES["big"] = "big", "the elk the " + " ".join(map("".join, product("klmnopqrstu", repeat=3)))
 #: Reported in place of the list of faults if there was no opportunity to inject one.
 MISSED = "no fault was injected, because the grader never saw a worker processing a file"
 #: Added to the list of faults if the "crash" test ended before it could interrupt a commit.

@@ -16,6 +16,8 @@ launcher.py runs in the sandbox's own process. The rest runs in the submission's
 - simulated_processes.py forks and kills processes. Each has its own globals (private_state.py) and
   IDs (identities.py), and stdlib_patches.py connects the standard library to them.
 - servers.py talks to Redis.
-- world.py carries out one schedule, and story.py describes it.
-- schedules.py chooses the schedules and shrinks a failure, for __main__.py.
+- simulated_network.py delivers or loses commands, and process_runner.py gives processes turns.
+- world.py carries out the actions in actions.py, with a subclass for each lab. It reports the
+  events in world_events.py, from which story.py describes a failure.
+- search_strategies.py says which schedules each test tries, and searcher.py tries them.
 """

@@ -17,76 +17,148 @@ from faultline.course.grader.sandbox.captured_output import Output
 from faultline.course.grader.sandbox.lab5.network import ADDRESSES
 from faultline.course.grader.sandbox.limits import Limits
 from faultline.course.grader.sandbox.redis_service import FOLDER, RedisService
-from faultline.course.grader.sandbox.sandbox_messages import FILES, Outcome, Search, Task
+from faultline.course.grader.sandbox.sandbox_messages import Outcome, Search, Task
 from faultline.course.grader.sandbox.search.clock import Clock, build_redis_clock
+from faultline.course.grader.sandbox.search.search_files import CLIENT_FILES, FILES
+from faultline.course.grader.sandbox.search.search_settings import (
+    LANES,
+    SearchSettings,
+    real_address,
+)
 from faultline.course.grader.sandbox.user_processes import give_access, kill_all, processes
 
-#: DEBUG loads checkpoints. Rehashing in the background would reorder keys at random times.
-OPTIONS = ("--enable-debug-command", "yes", "--activerehashing", "no", "--hz", "1")
-INPUT, LIBRARY = "/in", Path("/run/redis_clock.so")
-TWEET = "tweet_id,author_id,inbound,created_at,text\n1,1,True,,{}\n"
-PACKAGES = {"PYTHONPATH": "/greenlet"}
-#: How long the search may take to notice that its time is up, and the most that it may report.
-GRACE_SECONDS, MAX_RESULT = 60, 5 << 20
+REDIS_OPTIONS = (
+    *("--enable-debug-command", "yes"),  # DEBUG loads checkpoints
+    *("--activerehashing", "no", "--hz", "1"),  # rehashing would reorder keys at random times
+    *("--loglevel", "warning"),  # or the log would fill the disk
+)
+INPUT = "/in"
+CLOCK_LIBRARY = Path("/run/redis_clock.so")
+GREENLET = "/greenlet"
+#: How long the search may take to notice that its time is up.
+GRACE_SECONDS = 60
+POLL_SECONDS = 0.25
+MAX_RESULT_BYTES = 5 << 20
+
+
+class NoResult(Exception):
+    """Raised if the search ended without a verdict. ``output`` is what it printed."""
+
+    def __init__(self, reason: str, output: str) -> None:
+        super().__init__(reason)
+        self.output = output
 
 
 def run(task: Task, python: str, server: str) -> Outcome:
-    began, formats = time.monotonic(), {path.suffix for path in installation.input_files(task)}
-    suffix = ".csv" if ".csv" in formats else ".txt"
+    """Search a submission, with the given Python interpreter and Redis server."""
+    began = time.monotonic()
+    if problem := _missing_requirement(python):
+        return Outcome(problem, 0.0, grader_failed=True)
+
+    settings = _install(task)
+    library_error = _start_servers(settings, server)
+    limits = Limits(settings.task)
+    try:
+        search = _search(settings, python, limits, deadline=began + task.seconds + GRACE_SECONDS)
+    except NoResult as error:
+        reason = f"The search could not finish. {error}"
+        return Outcome(reason, 0.0, output=error.output, grader_failed=True)
+
+    if search["result"] == "wrong" and library_error:
+        search["cause"] += f" Redis rejected {library_error}"
+    if search["result"] == "wrong" and task.keep_client:
+        search["result"] = "unknown"
+        search["cause"] += " However, the search cannot run client.py, which may prevent this."
+
+    seconds = round(time.monotonic() - began, 1)
+    output = search.pop("output", "")
+    return Outcome("", seconds, limits.memory, output=output, search=search)
+
+
+def _missing_requirement(python: str) -> str:
+    """Say what the search needs that this machine lacks, or return "" if it can run."""
     if not shutil.which("cc"):
-        return _unknown("The search needs a C compiler to simulate time. Install gcc.")
-    check = "import greenlet, sys; sys.exit(sys.version_info < (3, 11))"
-    if subprocess.call([python, "-c", check], env=PACKAGES, stderr=subprocess.DEVNULL):
-        return _unknown("The search needs Python 3.11 or later, with the greenlet package.")
+        return "The search needs a C compiler to simulate time. Install gcc."
+
+    check = [python, "-c", "import greenlet, sys; sys.exit(sys.version_info < (3, 11))"]
+    if subprocess.call(check, env={"PYTHONPATH": GREENLET}, stderr=subprocess.DEVNULL):
+        return "The search needs Python 3.11 or later, with the greenlet package."
+    return ""
+
+
+def _install(task: Task) -> SearchSettings:
+    """Write the search's input files in the format of the task's data, and install the code."""
+    has_tweets = any(path.suffix == ".csv" for path in installation.input_files(task))
+    suffix = ".csv" if has_tweets else ".txt"
+    is_replicated = task.lab == 5
+
+    paths = {}
+    for key in FILES if is_replicated else CLIENT_FILES:
+        path = Path(INPUT, FILES[key].stem + suffix)
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(FILES[key].contents(suffix))
+        paths[key] = str(path)
+
     task = replace(task, data=f"{INPUT}/*{suffix}")
-    paths = {key: f"{INPUT}/{FILES[key][0]}{suffix}" for key in (FILES if task.lab == 5 else "ab")}
-    for key, path in paths.items():
-        Path(path).parent.mkdir(exist_ok=True)
-        Path(path).write_text((TWEET if suffix == ".csv" else "{}").format(FILES[key][1]))
-    count = installation.install(task)
-    build_redis_clock(LIBRARY)
-    hosts = [*ADDRESSES][: None if task.lab == 5 else 1]
-    lanes = [[(h, ADDRESSES[h], f"127.0.{lane}.{h[1:]}") for h in hosts] for lane in (1, 2)]
-    for number, lane in enumerate(lanes):
-        Clock(clock := FOLDER / f"clock{number}")
-        give_access(FOLDER, task.user)
-        variables = {"LD_PRELOAD": LIBRARY, "STEPPED_CLOCK": clock, "STEPPED_SEED": "/dev/zero"}
-        for *_, address in lane:
-            options = ["--bind", address, "--unixsocket", FOLDER / address / "socket", *OPTIONS]
-            options += ["--loglevel", "warning"]  # or the log would fill the disk
-            redis = RedisService(server, task.user, address, options, variables)
+    count_key = installation.install(task)
+    addresses = dict(ADDRESSES) if is_replicated else {"h1": ADDRESSES["h1"]}
+    return SearchSettings(task, addresses, str(FOLDER), paths, count_key)
+
+
+def _start_servers(settings: SearchSettings, server: str) -> str:
+    """Start every lane's servers. Return the error, if any, from loading the Lua library."""
+    user = settings.task.user
+    build_redis_clock(CLOCK_LIBRARY)
+
+    library_error = ""
+    for lane in range(LANES):
+        clock_file = settings.clock_file(lane)
+        Clock(clock_file)  # this creates the file
+        give_access(FOLDER, user)
+        variables = {
+            "LD_PRELOAD": CLOCK_LIBRARY,
+            "STEPPED_CLOCK": clock_file,
+            "STEPPED_SEED": "/dev/zero",
+        }
+
+        for host in settings.addresses:
+            address = real_address(lane, host)
+            options = ["--bind", address, "--unixsocket", FOLDER / address / "socket"]
+            redis = RedisService(server, user, address, [*options, *REDIS_OPTIONS], variables)
             redis.start()
             library_error = installation.load_library(redis.client)
-    settings = dict(task=vars(task), lanes=lanes, folder=str(FOLDER), paths=paths, count=count)  # noqa: C408
-    words = ["env", "PYTHONHASHSEED=0", f"PYTHONPATH={installation.CLIENTS}:/grader:/greenlet"]
-    _, client_settings = installation.client_arguments(replace(task, keep_client=False))
-    words += [python, "-P", "-m", "faultline.course.grader.sandbox.search"]
-    words += [client_settings, json.dumps(settings)]
-    limits, reason = Limits(task), ""
-    with tempfile.TemporaryFile() as file:
-        search = limits.start(*words, stdin=file.fileno(), stdout=subprocess.PIPE)
-        output = Output(search)
-        while search.poll() is None and not reason:
-            reason = limits.poll(processes(task.user))
-            if time.monotonic() > began + task.seconds + GRACE_SECONDS:
-                reason = "The submission waited for something that the search cannot simulate."
-            time.sleep(0.25)
-        kill_all(task.user)
+    return library_error
+
+
+def _search(settings: SearchSettings, python: str, limits: Limits, deadline: float) -> Search:
+    """Run the search as the submission's user, and return its verdict. Raises NoResult."""
+    user = settings.task.user
+    with tempfile.TemporaryFile() as result_file:
+        command = _command(settings, python)
+        process = limits.start(*command, stdin=result_file.fileno(), stdout=subprocess.PIPE)
+        output = Output(process)
+
+        stop_reason = ""
+        while process.poll() is None and not stop_reason:
+            stop_reason = limits.poll(processes(user))
+            if time.monotonic() > deadline:
+                stop_reason = "The submission waited for something that the search cannot simulate."
+            time.sleep(POLL_SECONDS)
+        kill_all(user)
         output.wait()
-        file.seek(0)
-        try:
-            found = msgspec.convert(json.loads(file.read(MAX_RESULT)), Search)
-        except (ValueError, msgspec.ValidationError):
-            last = "".join(output.text.strip().splitlines()[-1:])
-            return _unknown(f"The search could not finish. {reason or last}", output.text)
-    if found["result"] == "wrong" and library_error:
-        found["cause"] += f" Redis rejected {library_error}"
-    if found["result"] == "wrong" and task.keep_client:
-        found["result"] = "unknown"
-        found["cause"] += " However, the search cannot run client.py, which may prevent this."
-    seconds, text = round(time.monotonic() - began, 1), found.pop("output", "")
-    return Outcome("", seconds, limits.memory, output=text, search=found)
+
+        result_file.seek(0)
+        result = result_file.read(MAX_RESULT_BYTES)
+
+    try:
+        return msgspec.convert(json.loads(result), Search)
+    except (ValueError, msgspec.ValidationError):
+        last_line = output.text.strip().rpartition("\n")[2]
+        raise NoResult(stop_reason or last_line, output.text) from None
 
 
-def _unknown(reason: str, output: str = "") -> Outcome:
-    return Outcome(reason, 0.0, output=output, grader_failed=True)
+def _command(settings: SearchSettings, python: str) -> list[str]:
+    variables = ["PYTHONHASHSEED=0", f"PYTHONPATH={installation.CLIENTS}:/grader:{GREENLET}"]
+    program = [python, "-P", "-m", "faultline.course.grader.sandbox.search"]
+    _, client_settings = installation.client_arguments(replace(settings.task, keep_client=False))
+    return ["env", *variables, *program, client_settings, settings.to_json()]

@@ -1,146 +1,150 @@
-"""Choose the schedules to try, simplest first, and shrink one that fails.
+"""Choose the schedules to try, simplest first.
 
-A plan is a function that takes actions in a `World`. A script is a list of actions in which `h1w1!`
-runs a process until it is idle, and `h1w1!23` also loses its requests to h2 and h3.
+A script is a comma-separated list of actions and bursts. The burst `h1w1!` runs a process until it
+is idle, and `h1w1!23` also loses its requests to h2 and h3.
 """
 
 from __future__ import annotations
 
-import random
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
-from itertools import groupby, product
+from itertools import product
 
-from faultline.course.grader.sandbox.search.world import World
+from faultline.course.grader.sandbox.search.actions import Action, Verb
+from faultline.course.grader.sandbox.search.world import CallSite, ChooseVerb, Plan, World
 
-Plan = Callable[[World], None]
-#: The most commands in a row from one process, and the most iterations of a loop that get faults.
-BURST, ITERATIONS = 300, 3
+#: A function that carries out a plan without letting the job finish, and returns its world.
+Rehearse = Callable[[Plan], World]
+#: The most commands in a row from one process.
+MAX_BURST = 300
+#: How many iterations of a loop get faults.
+ITERATIONS = 3
+HOSTS = ("h1", "h2", "h3")
+
+
+@dataclass(frozen=True)
+class Situation:
+    """A script that gives ``process`` some work, and the scripts that may interrupt that work.
+
+    In an interruption, P stands for the process.
+    """
+
+    script: str
+    process: str
+    interruptions: tuple[str, ...]
+
+
+ONE_FILE = "h1:add:a"
 #: In the last of these scripts, the files differ only in their host or their directory.
-FAULT_FREE = ("h1:add:a", "h1:add:a,h1:add:b,h2:add:c", "h1:add:a,h2:add:a,h1:add:twin")
-#: The situations in which single faults are tried, as (script, the process that gets the faults).
-WRITES = [("h1:add:a", "h1w1")]
-REPAIRS = [
-    ("h1:add:a,h1w1!23,h2:add:b,h2w1!13,h3:add:c,h3w1!12", "h1r"),
-    ("h1:add:a,h1w1!,h1:add:b,h1w1!2", "h3r"),
+FAULT_FREE = (ONE_FILE, "h1:add:a,h1:add:b,h2:add:c", "h1:add:a,h2:add:a,h1:add:twin")
+
+_KILL = "P:kill"
+_LOSSES_AND_KILL = ("P:request", "P:reply", _KILL)
+#: A rival that starts after a wait takes over the work.
+_TAKEOVER = "h1:wait,h1w2!"
+_REMOTE_ROLLBACK = "h2:save,P!,h2:restore"
+_LOCAL_ROLLBACK = "h1:save,P!,h1:restore"
+_DURING_WRITE = (
+    *_LOSSES_AND_KILL,
+    _TAKEOVER,
+    "P:request,P:request,P:request",
+    "h2r!",
+    _REMOTE_ROLLBACK,
+    _LOCAL_ROLLBACK,
+)
+_DURING_REPAIR = (
+    *_LOSSES_AND_KILL,
+    "h2r!",
+    "h1:wait,h2r!",
+    "h2:add:d,h2w2!",
+    "h2:add:d,h2w2!13",
+    "h1:add:d,h1w2!23",
+)
+
+
+def _repairs(interruptions: tuple[str, ...]) -> list[Situation]:
+    each_has_one_file = "h1:add:a,h1w1!23,h2:add:b,h2w1!13,h3:add:c,h3w1!12"
+    one_missed_a_file = "h1:add:a,h1w1!,h1:add:b,h1w1!2"
+    return [
+        Situation(each_has_one_file, "h1r", interruptions),
+        Situation(one_missed_a_file, "h3r", interruptions),
+    ]
+
+
+#: The situations in which each test tries single faults.
+LAB_2_SEARCH = [Situation("", "h1w1", (*_LOSSES_AND_KILL, _TAKEOVER))]
+LAB_5_SEARCH = [
+    Situation(ONE_FILE, "h1w1", _DURING_WRITE),
+    *_repairs((*_DURING_REPAIR, _REMOTE_ROLLBACK)),
 ]
-#: The scripts that may interrupt process P. A rival that starts after a wait takes over its work.
-ANY = ("P:request", "P:reply", "P:kill")
-ROLLBACKS = ("h2:save,P!,h2:restore", "h1:save,P!,h1:restore")
-IN_WRITE = (*ANY, "h1:wait,h1w2!", "P:request,P:request,P:request", "h2r!", *ROLLBACKS)
-IN_REPAIR = (*ANY, "h2r!", "h1:wait,h2r!", "h2:add:d,h2w2!", "h2:add:d,h2w2!13", "h1:add:d,h1w2!23")
-#: Each test's situations and faults, by its name and lab.
-SINGLE: dict[tuple[str, int], list[tuple[list[tuple[str, str]], tuple[str, ...]]]] = {
-    ("search", 5): [(WRITES, IN_WRITE), (REPAIRS, (*IN_REPAIR, ROLLBACKS[0]))],
-    ("search", 2): [([("", "h1w1")], IN_WRITE[:4])],
-    ("killed", 5): [([*WRITES, ("h1:add:big", "h1w1")], ("P:kill",))],
-    ("repairs", 5): [(REPAIRS, IN_REPAIR)],
-}
+LAB_5_KILLED = [Situation(ONE_FILE, "h1w1", (_KILL,)), Situation("h1:add:big", "h1w1", (_KILL,))]
+LAB_5_REPAIRS = _repairs(_DURING_REPAIR)
+
+
+def replay(actions: Iterable[Action], world: World) -> None:
+    for action in actions:
+        world.act(action)
 
 
 def play(script: str, world: World) -> None:
-    for action in filter(None, script.split(",")):
-        name, is_burst, lost = action.partition("!")
+    for part in filter(None, script.split(",")):
+        name, is_burst, lost_host_numbers = part.partition("!")
         if is_burst:
-            _burst(world, name, BURST, lambda host: "request" * (host[1] in lost))  # noqa: B023
+            unreachable = [f"h{number}" for number in lost_host_numbers]
+            burst(world, name, partial(_lose_requests_to, unreachable))
         else:
-            world.act(action)
+            world.act(Action.parse(part))
 
 
-def _burst(
-    world: World, name: str, limit: int, fault: Callable[[str], str], thread: int = 0
+def _lose_requests_to(unreachable: Sequence[str], host: str) -> Verb:
+    return Verb.LOSE_REQUEST if host in unreachable else Verb.SEND
+
+
+def burst(
+    world: World, name: str, choose_verb: ChooseVerb, limit: int = MAX_BURST, thread: int = 0
 ) -> None:
-    """Run a process until it is idle. ``fault`` chooses the fate of a command for a given host."""
+    """Run a process until it is idle, or has sent ``limit`` commands."""
     for _ in range(limit):
-        if not world.step(name, fault, thread) or not world.is_busy(name):
+        if not world.step(name, choose_verb, thread) or not world.is_busy(name):
             return
 
 
-def single_faults(test: str, lab: int, rehearse: Callable[[Plan], World]) -> Iterator[Plan]:
+def interrupt(actions: Sequence[Action], script: str, world: World) -> None:
+    """Carry out the actions that lead up to a fault, and then the script that injects it."""
+    replay(actions, world)
+    play(script, world)
+
+
+def single_faults(situations: Iterable[Situation], rehearse: Rehearse) -> Iterator[Plan]:
     """Yield a plan for each fault at each step, which ``rehearse`` finds by running without one."""
-    for situations, faults in SINGLE[test, lab]:
-        for script, name in situations:
-            start = len(rehearse(partial(play, script)).actions)
-            world = rehearse(partial(play, f"{script},{name}!"))
-            seen: Counter[object] = Counter()
-            for at in range(start, len(world.actions)):
-                seen[place := world.places.get(at)] += 1
-                for number, fault in enumerate(faults if seen[place] <= ITERATIONS else ()):
-                    steps = [*world.actions[:at], fault.replace("P", name)]
-                    yield partial(play, f"{','.join(steps)},h{(at + number) % 3 + 1}:last")
+    for situation in situations:
+        first_step = len(rehearse(partial(play, situation.script)).actions)
+        world = rehearse(partial(play, f"{situation.script},{situation.process}!"))
+
+        for step in _early_iterations(world, first_step):
+            for number, interruption in enumerate(situation.interruptions):
+                fault = interruption.replace("P", situation.process)
+                last_repair_host = HOSTS[(step + number) % len(HOSTS)]
+                yield partial(interrupt, world.actions[:step], f"{fault},{last_repair_host}:last")
 
 
-def two_rounds() -> Iterator[Plan]:
+def _early_iterations(world: World, first_step: int) -> Iterator[int]:
+    """Yield the indexes of a world's actions, except for the later iterations of each loop."""
+    visits: Counter[CallSite | None] = Counter()
+    for step in range(first_step, len(world.actions)):
+        call_site = world.call_sites.get(step)
+        visits[call_site] += 1
+        if visits[call_site] <= ITERATIONS:
+            yield step
+
+
+def two_partitions() -> Iterator[Plan]:
     """Count two files on any side of a partition, with a repair or a rollback in between."""
     sides = ("h1:add:{},h1w1!", "h1:add:{},h1w1!23", "h2:add:{},h2w1!", "h2:add:{},h2w1!13")
-    for first, *between, second in product(sides, ("", "h3r!"), ("", "h1:restore"), sides):
-        yield partial(play, ",".join(["h1:save", first.format("a"), *between, second.format("b")]))
-
-
-def at_random(seed: str, world: World) -> None:
-    """Count files and run repairs, which may stop halfway and continue later.
-
-    Each schedule has its own few kinds of fault (swarm testing), and aims most of them at one host.
-    """
-    rng = random.Random(seed)  # noqa: S311
-    victim = rng.choice(hosts := [*world.servers])
-    cuts, losses, pauses = (rng.choice((0, rate, 2 * rate)) for rate in (0.35, 0.1, 0.3))
-    moves = ["count", "count", "repair"] if world.setup.lab == 5 else ["takeover"]
-    moves += [move for move in ("kill", "takeover", "restore", "repair") if rng.random() < 0.4]
-    world.act(f"{rng.choice(hosts)}:last")
-    for turn in range(rng.randint(3, 12)):
-        if "restore" in moves and (not turn or rng.random() < 0.1):
-            world.act(f"{victim}:save")
-        busy = [name for name in world.processes if world.is_busy(name)]
-        move = rng.choice(moves + ["resume"] * len(busy)) if turn else moves[0]
-        host = rng.choice([victim, victim, *hosts])
-        if move in ("restore", "kill"):
-            world.act(f"{rng.choice(busy)}:kill" if busy and move == "kill" else f"{victim}:{move}")
-            continue
-        for file in "abcd"[len(world.files) :][: rng.choice((1, 1, 1, 2)) * (move == "count")]:
-            world.act(f"{host}:add:{file}")
-        if move == "takeover":
-            world.act(f"{host}:wait")
-        workers = [name for name in world.workers if name.startswith(host)]
-        name = rng.choice({"repair": [f"{host}r"], "resume": busy}.get(move, workers))
-        is_cut = rng.random() < cuts
-        lost = [one for one in hosts if is_cut and rng.random() < (0.2 if one == host else 0.7)]
-
-        def fault(server: str, lost: list[str] = lost) -> str:
-            chosen = rng.choice(("request", "reply")) if rng.random() < losses else ""
-            return "request" if server in lost else chosen
-
-        limit = rng.randint(1, rng.choice((4, 8, 16, 32))) if rng.random() < pauses else BURST // 3
-        _burst(world, name, limit, fault, rng.randrange(3))
-
-
-def shrink(actions: list[str], fails: Callable[[list[str]], list[str] | None]) -> list[str]:
-    """Simplify a failing schedule until no action can be removed.
-
-    ``fails`` returns the actions that were possible if a schedule still fails, and otherwise None.
-    """
-    tried = {tuple(actions)}
-    while True:
-        for candidate in _simplifications(actions):
-            if tuple(candidate) not in tried:
-                tried.add(tuple(candidate))
-                if (shorter := fails(candidate)) is not None:
-                    actions = shorter
-                    break
-        else:
-            return actions
-
-
-def _simplifications(actions: list[str]) -> Iterator[list[str]]:
-    """Remove runs of one subject's actions, then ever smaller parts of them, and then faults."""
-    runs = [[*run] for _, run in groupby(actions, lambda action: action.partition(":")[0])]
-    for size in (4, 2, 1):
-        for at in reversed(range(len(runs))):
-            yield [action for run in runs[:at] + runs[at + size :] for action in run]
-    for size in (16, 4, 2, 1):
-        for at in reversed(range(0, len(actions), max(1, size // 2))):
-            yield actions[:at] + actions[at + size :]
-    for at, action in enumerate(actions):
-        if action[2] != ":":
-            yield [*actions[:at], action.partition(":")[0], *actions[at + 1 :]]
+    repairs = ("", "h3r!")
+    rollbacks = ("", "h1:restore")
+    for first, repair, rollback, second in product(sides, repairs, rollbacks, sides):
+        parts = ["h1:save", first.format("a"), repair, rollback, second.format("b")]
+        yield partial(play, ",".join(parts))

@@ -7,11 +7,13 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from faultline.course.grader.sandbox.sandbox_messages import FILES, Replica, Step
+from faultline.course.grader.sandbox.sandbox_messages import Replica, Step
+from faultline.course.grader.sandbox.search import world_events as events
+from faultline.course.grader.sandbox.search.replicated_world import repair
 from faultline.course.grader.sandbox.search.scheduler import current
-from faultline.course.grader.sandbox.search.servers import Error, Request, pairs
+from faultline.course.grader.sandbox.search.servers import Error, pairs
 from faultline.course.grader.sandbox.search.simulated_processes import HOME, Failure, Process
-from faultline.course.grader.sandbox.search.world import Setup, World, repair
+from faultline.course.grader.sandbox.search.world import Setup
 from faultline_common.reporting.formats import format_list, format_times
 from faultline_common.wording import plural
 
@@ -42,13 +44,17 @@ def _aside(what: str) -> Step:
     return Step(who="", where=[], what=what, server="", reply="", fault="", replicas={})
 
 
-class NarratedWorld(World):
-    """A patient world that records its ``steps``."""
+def _title(process: Process) -> str:
+    return f"repair on {process.host}" if process.call is repair else process.name
+
+
+class Narrator:
+    """Observes a patient ``world``, and records its ``steps``."""
 
     def __init__(self, setup: Setup) -> None:
-        super().__init__(setup, is_patient=True)
+        self.world = setup.new_world(is_patient=True, observer=self._observe)
         self.steps: list[Step] = []
-        self._is_recording = self._is_ending = False
+        self._is_ending = False
         self._keys: dict[str, dict[str, list[str]]] = {}
         self._dumps: list[tuple[str, bytes, Replica]] = []
         #: Each process's steps since it last changed anything or slept. They may just be polling.
@@ -56,51 +62,72 @@ class NarratedWorld(World):
         self._hidden: set[int] = set()
         self._times: dict[int, float] = {}
 
-    def start(self) -> None:
-        super().start()
-        self._is_recording = True
+    def _observe(self, event: events.Event) -> None:  # noqa: C901, PLR0912
+        match event:
+            case events.CommandSent():
+                self._note_command(event)
+            case events.TurnEnded(process):
+                self._hidden.update(map(id, self._unsure.pop(process, ())))
+            case events.ProcessNoted(process, what, where):
+                self._note_process(process, what, where)
+            case events.ProcessExited(process):
+                self._unsure.pop(process, None)
+                self._note(_title(process), "exits")
+            case events.ProcessKilled(process, where):
+                self._note_process(process, "is killed", where, fault="kill")
+            case events.ProcessStuck(process, where):
+                self._note_process(process, "is here when the grader gives up", where)
+            case events.WorkerReplaced(process):
+                self._note(process.name, "is replaced by a new process")
+            case events.FileAdded(process, file):
+                contents = file.source.text[:40]
+                self._note_process(process, f"adds {file.path}, which contains {contents!r}")
+            case events.RepairStarted(process, is_final):
+                what = "starts the final read repair" if is_final else "starts read repair"
+                self._note(f"repair on {process.host}", what)
+            case events.CheckpointSaved(host):
+                self._note(f"server on {host}", "saves a checkpoint")
+            case events.ServerRolledBack(host):
+                self._note(f"server on {host}", "restarts from its checkpoint", fault="restore")
+            case events.ProcessesStalled():
+                self._note("", "all processes stall", fault="wait")
+            case events.FaultsEnded():
+                self._is_ending = True
+                self._note("", "no more faults: all processes run, and idle polling is not shown")
 
-    def finish(self) -> bool:
-        self._is_ending = True
-        return super().finish()
-
-    def _turn(self, process: Process) -> None:
-        super()._turn(process)
-        self._hidden.update(map(id, self._unsure.pop(process, ())))
-
-    def note(
-        self, who: Process | str, text: str, where: Iterable[str] = (), **details: Any
+    def _note_process(
+        self, process: Process, text: str, where: Iterable[str] = (), **details: Any
     ) -> None:
-        if isinstance(who, Process):
-            if who.is_quiet() and text != "exits":
-                return
-            self._unsure.pop(who, None)
-            is_repair = "repair" in text or who.call is repair
-            who = who.name.replace("driver", "repair") if is_repair else who.name
+        if not process.is_quiet():
+            self._unsure.pop(process, None)
+            self._note(_title(process), text, where, **details)
+
+    def _note(self, who: str, text: str, where: Iterable[str] = (), **details: Any) -> None:
         lines = []
         for place in [*where][:4]:
             path, _, number = place.rpartition(":")
             lines.append((place, linecache.getline(HOME + path, int(number)).strip()[:LINE]))
         self.steps.append(step := _aside(text))
         step.update(who=who, where=lines, **details)  # type: ignore[call-arg]
-        self._times[id(step)] = self.clock.monotonic()
+        self._times[id(step)] = self.world.clock.monotonic()
         if not current():  # a simulated thread cannot reach the real servers
             self._look()
 
-    def note_command(self, process: Process, request: Request, reply: Any, fault: str) -> None:
-        if not self._is_recording or process.name.startswith("reader"):
-            return
+    def _note_command(self, event: events.CommandSent) -> None:
+        process, request, reply = event.process, event.request, event.reply
+        fault = event.loss or ""
         commands = [" ".join(text(word, WORD) for word in words) for words in request.commands]
         what = "; ".join(one[:LINE] + "..." * (len(one) > LINE) for one in commands[:8])
         unsure = self._unsure.get(process, [])
-        self.note(process, what, request.where, server=request.link.server.host, fault=fault)
+        host = request.link.server.host
+        self._note_process(process, what, request.where, server=host, fault=fault)
         self.steps[-1]["reply"] = FATES.get(fault) or text(reply)
         if not self.steps[-1]["replicas"] and not process.call and not isinstance(reply, Error):
             self._unsure[process] = [*unsure, self.steps[-1]] if self._is_ending else []
 
     def _look(self) -> None:
         """Attach the servers that have changed to the last step."""
-        for host, server in self.servers.items():
+        for host, server in self.world.servers.items():
             keys = {}
             for key, kind, value in server.contents():
                 rows = [*pairs(value)] if kind in (b"hash", b"zset") else []
@@ -126,23 +153,21 @@ class NarratedWorld(World):
                 gap["replicas"] |= step["replicas"]
             steps[STEPS - 10 : -10] = [gap]
         shown = {id(replica) for step in steps for replica in step["replicas"].values()}
-        while self.processes:
-            self.processes.popitem()[1].kill()
-        self._is_recording = False
+        self.world.kill_processes()
         # get_counts() may write, so it could not be called while the schedule ran.
         for host, checkpoint, replica in self._dumps:
-            if id(replica) in shown and host in self._drivers:
-                self.servers[host].restart(checkpoint)
+            if id(replica) in shown and host in self.world.drivers:
+                self.world.servers[host].restart(checkpoint)
                 with suppress(Failure):
-                    replica["counts"] = self.read(host)
+                    replica["counts"] = self.world.read(host)
         return steps
 
     def conclusion(self) -> str:
         """Say how the replicas differ from the files."""
-        expected, sentences = self.expected(), []
-        wrong = [counts for counts in self.replicas.values() if counts != expected]
+        expected, sentences = self.world.expected(), []
+        wrong = [counts for counts in self.world.replicas.values() if counts != expected]
         for counts in [one for at, one in enumerate(wrong) if one not in wrong[:at]]:
-            hosts = [host for host, found in self.replicas.items() if found == counts]
+            hosts = [host for host, found in self.world.replicas.items() if found == counts]
             words = [w for w in sorted({*expected, *counts}) if expected[w] != counts.get(w, 0)]
             found = format_list(f"{w[:WORD]}={counts.get(w, 0)}" for w in words[:6])
             right = format_list(f"{w[:WORD]}={expected[w]}" for w in words[:6])
@@ -154,10 +179,10 @@ class NarratedWorld(World):
         return " ".join(sentences)
 
     def _explain(self, word: str, number: int) -> str:
-        files = [(host, name) for host, name in self.files if FILES[name][1].split()[1] == word]
-        names = [self.setup.paths[name] for _, name in files]
+        files = [file for file in self.world.files if file.source.marker == word]
+        names = [file.path for file in files]
         if len(files) > 1:
-            names = [f"{name} on {host}" for name, (host, _) in zip(names, files, strict=True)]
+            names = [f"{file.path} on {file.host}" for file in files]
             return f"{format_list(names)} are different files, and each must be counted once"
         how = f"was added {format_times(number)}" if number else "is missing"
         return f"{names[0]} {how}" if names else ""

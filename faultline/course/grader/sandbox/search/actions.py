@@ -1,0 +1,112 @@
+"""The actions that a schedule consists of, and their notation in `--replay`.
+
+An action is a subject and an optional verb and argument, joined by colons:
+
+    h1w2, h1r     Worker 2 on h1, or the repair in h1's driver, sends its next command.
+      :send:1     The same, but for another thread. The next two verbs also take a number.
+      :request    The command is lost.
+      :reply      The command runs, but its reply is lost.
+      :kill       The process is killed. A new one takes its place when it is needed.
+    h1:add:a      The driver on h1 adds a file.
+    h1:save       The server saves a checkpoint, to which h1:restore returns it.
+    h1:last       The final repair will run on this host.
+    h1:wait       So much time passes that all leases expire.
+
+An action that is impossible is skipped, so any action can be removed from a schedule.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass
+from enum import StrEnum
+
+from faultline.course.grader.sandbox.search.search_files import FILES
+
+
+class Verb(StrEnum):
+    SEND = "send"
+    LOSE_REQUEST = "request"
+    LOSE_REPLY = "reply"
+    KILL = "kill"
+    ADD = "add"
+    SAVE = "save"
+    RESTORE = "restore"
+    REPAIR_LAST = "last"
+    WAIT = "wait"
+
+
+#: The verbs that make a process send its next command.
+SENDING_VERBS = (Verb.SEND, Verb.LOSE_REQUEST, Verb.LOSE_REPLY)
+PROCESS_VERBS = (*SENDING_VERBS, Verb.KILL)
+_NOTATION = re.compile(
+    r"(?P<subject>h[123](?P<process>r|w\d+)?)(:(?P<verb>[a-z]+)(:(?P<argument>\w+))?)?", re.ASCII
+)
+
+
+class InvalidAction(ValueError):
+    """Raised if ``text`` is not the notation of an action."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(f"{text!r} is not an action.")
+        self.text = text
+
+
+@dataclass(frozen=True)
+class Action:
+    """Something that happens to ``subject``, which is the name of a host or of a process.
+
+    ``thread`` selects one of the commands that a process is waiting to send, and ``file`` is the
+    key in `FILES` of the file to add.
+    """
+
+    subject: str
+    verb: Verb = Verb.SEND
+    thread: int = 0
+    file: str = ""
+
+    @classmethod
+    def parse(cls, text: str) -> Action:
+        """Return the action that ``text`` stands for. Raises InvalidAction if there is none."""
+        match = _NOTATION.fullmatch(text)
+        if not match or match["verb"] not in (None, *Verb):
+            raise InvalidAction(text)
+
+        subject = match["subject"]
+        verb = Verb(match["verb"] or Verb.SEND)
+        argument = match["argument"]
+        if bool(match["process"]) != (verb in PROCESS_VERBS):
+            raise InvalidAction(text)
+
+        if verb is Verb.ADD and argument in FILES:
+            return cls(subject, verb, file=argument)
+        if verb is not Verb.ADD and argument is None:
+            return cls(subject, verb)
+        if verb in SENDING_VERBS and argument.isdigit():
+            return cls(subject, verb, thread=int(argument))
+        raise InvalidAction(text)
+
+    def __str__(self) -> str:
+        if argument := self.file or self.thread:
+            return f"{self.subject}:{self.verb}:{argument}"
+        if self.verb is Verb.SEND:
+            return self.subject
+        return f"{self.subject}:{self.verb}"
+
+
+def parse_schedule(text: str) -> list[Action]:
+    """Return the actions in a comma-separated list. Raises InvalidAction."""
+    return [Action.parse(part) for part in text.split(",")]
+
+
+def format_schedule(actions: Iterable[Action]) -> str:
+    return ",".join(str(action) for action in actions)
+
+
+def driver_name(host: str) -> str:
+    return f"{host}r"
+
+
+def worker_name(host: str, number: int) -> str:
+    return f"{host}w{number}"

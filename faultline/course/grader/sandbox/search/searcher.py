@@ -1,0 +1,211 @@
+"""Try a test's plans in order, and explain the first one that fails."""
+
+from __future__ import annotations
+
+import gc
+import mmap
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import count, islice
+
+from faultline.course.grader.sandbox.sandbox_messages import Search, Task
+from faultline.course.grader.sandbox.search.actions import (
+    Action,
+    Verb,
+    format_schedule,
+    parse_schedule,
+)
+from faultline.course.grader.sandbox.search.schedule_shrinking import shrink
+from faultline.course.grader.sandbox.search.schedules import replay
+from faultline.course.grader.sandbox.search.search_settings import LANES
+from faultline.course.grader.sandbox.search.search_strategies import Stage, strategy_for
+from faultline.course.grader.sandbox.search.simulated_processes import Hang, Unsearchable
+from faultline.course.grader.sandbox.search.story import Narrator
+from faultline.course.grader.sandbox.search.world import Plan, Setup, World
+from faultline_common.reporting.formats import format_list
+from faultline_common.wording import plural
+
+#: More plans than any test has, apart from its random ones.
+MAX_SYSTEMATIC_PLANS = 100_000
+#: The worlds in which to run a plan, by whether they are patient.
+QUICKLY = (False,)
+PATIENTLY = (True,)
+QUICKLY_THEN_PATIENTLY = (False, True)
+#: --replay cannot be empty, so a schedule without actions is printed as one that has no effect.
+EMPTY_SCHEDULE = [Action("h1", Verb.REPAIR_LAST)]
+
+
+class Scoreboard:
+    """Which plans have passed, in memory that is shared with the lanes that are forked later."""
+
+    def __init__(self, task: Task) -> None:
+        self._passed = mmap.mmap(-1, task.schedules + MAX_SYSTEMATIC_PLANS)
+        self._is_closed = mmap.mmap(-1, 1)
+
+    def mark_passed(self, number: int) -> None:
+        self._passed[number] = 1
+
+    def has_passed(self, number: int) -> bool:
+        return bool(self._passed[number])
+
+    def close(self) -> None:
+        """Tell the other lanes to stop."""
+        self._is_closed[0] = 1
+
+    @property
+    def is_closed(self) -> bool:
+        return bool(self._is_closed[0])
+
+
+@dataclass(frozen=True)
+class Trial:
+    """A plan, its position among all plans, and the stage that it belongs to."""
+
+    number: int
+    stage: Stage
+    plan: Plan
+
+
+class Searcher:
+    """Searches in one lane."""
+
+    def __init__(self, task: Task, setup: Setup, scoreboard: Scoreboard) -> None:
+        self._task = task
+        self._setup = setup
+        self._scoreboard = scoreboard
+        self._deadline = time.monotonic() + task.seconds
+        self._has_hung = False
+        self._tried: Counter[str] = Counter()
+
+    def run_share(self, lane: int) -> None:
+        """Run this lane's share of the plans, until any lane finds one that does not pass."""
+        try:
+            for trial in islice(self._trials(), lane, None, LANES):
+                should_stop = self._scoreboard.is_closed or self._is_out_of_time()
+                if should_stop or self._failing_actions(trial.plan) is not None:
+                    self._scoreboard.close()
+                    return
+                self._scoreboard.mark_passed(trial.number)
+        except Unsearchable:
+            self._scoreboard.close()
+
+    def conclude(self) -> Search:
+        """Run the plans that have not passed yet, and return the verdict.
+
+        The first plan that fails is reported, so that the result does not depend on timing.
+        """
+        try:
+            result = self._first_failure()
+        except Unsearchable as reason:
+            result = _unknown(f"The submission cannot be searched, because it {reason}.")
+
+        result["covered"] = _coverage(self._tried)
+        return result
+
+    def _first_failure(self) -> Search:
+        for trial in self._trials():
+            has_passed = self._scoreboard.has_passed(trial.number)
+            if not has_passed and self._is_out_of_time():
+                return _unknown("The search ran out of time. Try a longer --timeout.")
+
+            self._tried[trial.stage.description] += 1
+            if has_passed:
+                continue
+            if (actions := self._failing_actions(trial.plan)) is not None:
+                is_first = trial.number == 0
+                return self._explain(actions if is_first else self._shrink(actions), is_first)
+
+        if self._task.replay:
+            return _unknown("This schedule passes. Leave out --replay to try the others.")
+        return Search(result="correct", cause="", covered="")
+
+    def _trials(self) -> Iterator[Trial]:
+        numbers = count()
+        for stage in self._stages():
+            for plan in stage.plans:
+                yield Trial(next(numbers), stage, plan)
+
+    def _stages(self) -> Iterator[Stage]:
+        if self._task.replay:
+            yield Stage("from --replay", [partial(replay, parse_schedule(self._task.replay))])
+        else:
+            yield from strategy_for(self._task).stages(self._task, self._rehearse)
+
+    def _is_out_of_time(self) -> bool:
+        return time.monotonic() > self._deadline
+
+    def _rehearse(self, plan: Plan) -> World:
+        with self._setup.new_world() as world:
+            world.run(plan, finish=False)
+        return world
+
+    def _failing_actions(
+        self, plan: Plan, worlds: Sequence[bool] = QUICKLY_THEN_PATIENTLY
+    ) -> list[Action] | None:
+        """Return the actions that a plan takes if it fails in every world, and otherwise None."""
+        for is_patient in worlds:
+            gc.collect()
+            with self._setup.new_world(is_patient=is_patient) as world:
+                failure = world.run(plan)
+            if not failure:
+                return None
+
+            self._has_hung |= isinstance(failure, Hang)
+            if self._has_hung:
+                break
+            plan = partial(replay, world.actions)
+        return world.actions
+
+    def _shrink(self, actions: list[Action]) -> list[Action]:
+        def fails(worlds: Sequence[bool], plan: Plan) -> list[Action] | None:
+            if self._has_hung or self._is_out_of_time():
+                return None
+            return self._failing_actions(plan, worlds)
+
+        def shrink_in(worlds: Sequence[bool]) -> list[Action]:
+            return shrink(actions, lambda candidate: fails(worlds, partial(replay, candidate)))
+
+        simplest = next(self._trials())  # it has passed before
+        if fails(PATIENTLY, simplest.plan) is not None:
+            raise Unsearchable("keeps state outside of Redis from one schedule to the next")
+
+        # Shrinking quickly may end at a schedule that only fails for lack of patience.
+        shortest = shrink_in(QUICKLY)
+        return fails(PATIENTLY, partial(replay, shortest)) or shrink_in(QUICKLY_THEN_PATIENTLY)
+
+    def _explain(self, actions: list[Action], is_first: bool) -> Search:
+        narrator = Narrator(self._setup)
+        with narrator.world as world:
+            failure = world.run(partial(replay, actions))
+            if not failure:
+                raise Unsearchable("failed once, but not when the same schedule ran again")
+
+            is_simplest = is_first and not self._task.replay
+            if is_simplest and not failure.args and world.has_wrong_words():
+                raise Unsearchable("does not count the right words. Fix the words test first")
+
+            return Search(
+                result="wrong",
+                cause=str(failure) or narrator.conclusion(),
+                covered="",
+                output="\n".join(world.system.output),
+                expected=world.expected(),
+                schedule=format_schedule(actions or EMPTY_SCHEDULE),
+                steps=narrator.story(),
+            )
+
+
+def _unknown(cause: str) -> Search:
+    return Search(result="unknown", cause=cause, covered="")
+
+
+def _coverage(tried: Counter[str]) -> str:
+    total = plural(tried.total(), "schedule")
+    if not tried:
+        return f"Tried {total}."
+
+    stages = format_list(f"{number:,} {description}" for description, number in tried.items())
+    return f"Tried {total}: {stages}."
