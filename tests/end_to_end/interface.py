@@ -65,8 +65,9 @@ PARSERS = (
 )
 #: The names that the manual and the labs use, besides those in docs/reference/python.md.
 OTHER_NAMES = {
+    "faultline.course.experiments.arm": "Arm",
     "faultline.course.experiments.lab.LabCluster": (
-        "cluster explain fab long_text seconds stream text"
+        "cluster explain fab long_text seconds stream text timed_job"
     ),
     "faultline.course.experiments.model": "Arms experiment",
     "faultline.course.experiments.theory": "HIGHER LOWER about figure ratio",

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import statistics
 from collections.abc import Sequence
-from math import comb, inf
+from math import comb
 from typing import Literal, NamedTuple
 
-from faultline.course.experiments.experiment_result import UNKNOWN, WORDS_COUNTED, ExperimentResult
+from faultline.course.experiments.experiment_result import UNKNOWN, ExperimentResult, divide
+from faultline.course.experiments.impossible_figures import noise_factor
 
 Finding = Literal["yes", "no", "not clear"]
+#: How a figure differs from another. It is "unclear" if the difference is within the noise.
+Change = Literal["rose", "fell", "same", "unclear"]
 #: The target confidence level for intervals. Reaching it takes at least six runs.
 CONFIDENCE = 0.95
 #: Ratios below this are treated as no difference.
@@ -59,13 +62,19 @@ def _confidence_level(size: int, trimmed: int) -> float:
 
 
 class Comparison(NamedTuple):
-    """How the arm ``label`` compares with its baseline, and what that means for the question."""
+    """How the arm ``key`` compares with another, and what that means for the question."""
 
-    label: str
+    key: str
     baseline: str
     ratio: float
     interval: Interval
+    change: Change
     finding: Finding
+
+    @property
+    def factor(self) -> float:
+        """The size of the difference, as the ratio of the larger figure to the smaller."""
+        return max(self.ratio, divide(1, self.ratio))
 
 
 def compare(result: ExperimentResult) -> list[Comparison]:
@@ -77,33 +86,43 @@ def compare(result: ExperimentResult) -> list[Comparison]:
         return []
 
     comparisons = []
-    for label, baseline in result.base.items():
-        have_both_run = result.figures[label] and result.figures[baseline]
-        are_both_valid = result.is_valid(label) and result.is_valid(baseline)
-        if label != baseline and have_both_run and are_both_valid:
-            comparisons.append(_compare_arm(result, label, baseline))
+    for key, baseline in result.base.items():
+        if key != baseline and result.has_valid_figures(key) and result.has_valid_figures(baseline):
+            comparisons.append(compare_arms(result, key, baseline))
     return comparisons
 
 
-def _compare_arm(result: ExperimentResult, label: str, baseline: str) -> Comparison:
-    ratios = _ratios_by_round(result.figures[label], result.figures[baseline])
-    median = statistics.median(ratios)
+def compare_arms(result: ExperimentResult, key: str, baseline: str) -> Comparison:
+    """Compare two arms. A difference only counts if it exceeds the noise that the result shows."""
+    ratios = result.ratios(key, baseline)
+    ratio = statistics.median(ratios)
     confidence = interval(ratios)
-    finding = differs(direction=result.yes, ratio=median, confidence=confidence)
-    return Comparison(label, baseline, median, confidence, finding)
+    comparison = Comparison(
+        key=key,
+        baseline=baseline,
+        ratio=ratio,
+        interval=confidence,
+        change=_change(ratio, confidence),
+        finding=differs(result.yes, ratio, confidence),
+    )
+
+    noise = noise_factor(result)
+    noise_could_hide_a_change = comparison.change != "same" or noise >= MIN_RATIO
+    if comparison.factor <= noise and noise_could_hide_a_change:
+        return comparison._replace(change="unclear", finding="not clear")
+    return comparison
 
 
-def _ratios_by_round(values: Sequence[float], baseline_values: Sequence[float]) -> list[float]:
-    """Divide each run by the baseline's run from the same round, which saw a similar load."""
-    pairs = zip(values, baseline_values, strict=False)
-    return [_ratio(value, baseline_value) for value, baseline_value in pairs]
-
-
-def _ratio(numerator: float, denominator: float) -> float:
-    """Divide two measurements. Two zeros are equal, and anything else is infinitely above zero."""
-    if denominator:
-        return numerator / denominator
-    return inf if numerator else 1.0
+def _change(ratio: float, confidence: Interval) -> Change:
+    is_higher = differs("higher", ratio, confidence)
+    is_lower = differs("lower", ratio, confidence)
+    if is_higher == "yes":
+        return "rose"
+    if is_lower == "yes":
+        return "fell"
+    if is_higher == is_lower == "no":
+        return "same"
+    return "unclear"
 
 
 def differs(direction: str, ratio: float, confidence: Interval) -> Finding:
@@ -113,9 +132,9 @@ def differs(direction: str, ratio: float, confidence: Interval) -> Finding:
 
     # A ratio is below 1 if its reciprocal is above 1.
     reciprocal_confidence = Interval(
-        low=_ratio(1, confidence.high), high=_ratio(1, confidence.low), level=confidence.level
+        low=divide(1, confidence.high), high=divide(1, confidence.low), level=confidence.level
     )
-    return _exceeds_one(_ratio(1, ratio), reciprocal_confidence)
+    return _exceeds_one(divide(1, ratio), reciprocal_confidence)
 
 
 def _exceeds_one(ratio: float, confidence: Interval) -> Finding:
@@ -158,15 +177,15 @@ def verdicts_by_arm(result: ExperimentResult) -> dict[str, Verdicts]:
     tests_correctness = result.asks_about_correctness and result.compared
     if not tests_correctness:
         return {}
-    if result.unit == WORDS_COUNTED:
+    if result.measures_counts:
         # The measurements already show the outcome, and some arms undercount on purpose.
         return {}
 
     verdicts = {}
-    for label, values in result.figures.items():
-        problems = result.problems_of(label)
+    for key, values in result.figures.items():
+        problems = result.problems_of(key)
         inconclusive = [problem for problem in problems if _is_inconclusive(problem)]
-        verdicts[label] = Verdicts(
+        verdicts[key] = Verdicts(
             correct=len(values) - len(problems),
             wrong=len(problems) - len(inconclusive),
             unknown=len(inconclusive),
@@ -186,5 +205,5 @@ def verdict_of_counts(result: ExperimentResult) -> Finding:
 
 
 def _is_inconclusive(problem: str) -> bool:
-    """Return whether a problem has the form "LABEL: unknown: REASON"."""
+    """Return whether a problem has the form "KEY: unknown: REASON"."""
     return f": {UNKNOWN}: " in problem

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import statistics
 from dataclasses import dataclass, field, fields
+from math import inf
 from typing import Any, Literal, NamedTuple, Self, TypedDict
 
-from faultline.course.experiments.display_names import arm_display_name, unit_display_name
+from faultline.course.experiments.arm import Arm
+from faultline.course.experiments.metric import RUNNING_TIME, WORDS_COUNTED, Metric, metric_for_unit
 from faultline.course.experiments.replica_divergence import Divergence
 
 #: When an experiment answers yes: if an arm's result is higher or lower than its baseline's, or if
@@ -13,17 +16,22 @@ from faultline.course.experiments.replica_divergence import Divergence
 Yes = Literal["higher", "lower", "right"]
 #: A run is "disturbed" if other programs use more than this fraction of the CPU.
 BUSY_THRESHOLD = 0.1
-#: The unit for experiments that measure the counts themselves.
-WORDS_COUNTED = "counted words"
 #: The prefix for problems that make a run inconclusive rather than wrong.
 UNKNOWN = "unknown"
+
+
+def divide(numerator: float, denominator: float) -> float:
+    """Divide two measurements. Two zeros are equal, and anything else is infinitely above zero."""
+    if denominator:
+        return numerator / denominator
+    return inf if numerator else 1.0
 
 
 class RunId(NamedTuple):
     """One run of an experiment. Every arm runs once in each round, and rounds count from 0."""
 
     round: int
-    label: str
+    key: str
 
 
 class Expected(TypedDict):
@@ -42,10 +50,11 @@ class Expected(TypedDict):
 class ExperimentResult:
     """The stored result of an experiment. `run_and_report.Report` describes the fields.
 
-    Their names are the keys of the JSON file, so they cannot change. Every dict is keyed by arm
-    label, and each message in ``wrong`` starts with its arm's label. ``timelines`` and
-    ``divergence`` come from each arm's last run that recorded them. ``scale`` is how much the
-    workload was scaled up so that the faults would affect it.
+    Their names are the keys of the JSON file, so they cannot change. Every dict is indexed by the
+    arms' keys, and each message in ``wrong`` starts with its arm's key. ``arms`` leaves out those
+    that were declared as plain strings. ``timelines`` and ``divergence`` come from each arm's last
+    run that recorded them. ``scale`` is how much the workload was scaled up so that the faults
+    would affect it.
     """
 
     name: str
@@ -74,17 +83,32 @@ class ExperimentResult:
     estimated: bool = False
     divergence: dict[str, Divergence] = field(default_factory=dict)
     code: str = ""
+    metric: Metric = RUNNING_TIME
+    quantity: str = ""
+    arms: dict[str, Arm] = field(default_factory=dict)
 
     @classmethod
     def from_json(cls, stored: dict[str, Any]) -> Self:
         """Decode a stored result, ignoring derived keys such as its answer."""
         names = {declared.name for declared in fields(cls)}
-        return cls(**{name: value for name, value in stored.items() if name in names})
+        result = cls(**{name: value for name, value in stored.items() if name in names})
+
+        result.arms = {key: Arm(**arm) for key, arm in stored.get("arms", {}).items()}
+        if "metric" in stored:
+            result.metric = Metric(**stored["metric"])
+        else:
+            result.metric = metric_for_unit(result.unit)
+        return result
 
     @property
     def asks_about_correctness(self) -> bool:
         """Whether the question is if the counts are right, rather than how the arms compare."""
         return self.yes == "right"
+
+    @property
+    def measures_counts(self) -> bool:
+        """Whether the figures are the word counts themselves."""
+        return self.unit == WORDS_COUNTED.key
 
     @property
     def is_complete(self) -> bool:
@@ -103,20 +127,20 @@ class ExperimentResult:
     @property
     def disturbed_runs(self) -> list[RunId]:
         """The runs that had too much background load."""
-        if self.unit == WORDS_COUNTED:  # load cannot skew a count
+        if self.measures_counts:  # load cannot skew a count
             return []
 
         disturbed = []
-        for label, loads in self.others.items():
+        for key, loads in self.others.items():
             for round_number, load in enumerate(loads):
                 if load is not None and load > BUSY_THRESHOLD:
-                    disturbed.append(RunId(round_number, label))
+                    disturbed.append(RunId(round_number, key))
         return disturbed
 
     @property
     def disturbed_arms(self) -> set[str]:
-        """The labels of the arms that had too much background load in any run."""
-        return {run.label for run in self.disturbed_runs}
+        """The keys of the arms that had too much background load in any run."""
+        return {run.key for run in self.disturbed_runs}
 
     @property
     def is_withheld(self) -> bool:
@@ -127,23 +151,60 @@ class ExperimentResult:
         return not self.asks_about_correctness and bool(self.disturbed_runs)
 
     @property
-    def unit_name(self) -> str:
-        """The unit as it is displayed in reports."""
-        return unit_display_name(self.unit)
+    def groups(self) -> list[list[str]]:
+        """The keys of the arms in each group, starting with its baseline."""
+        first_key = next(iter(self.figures), "")
 
-    @property
-    def is_duration(self) -> bool:
-        """Whether a ratio reads "2 times as long" rather than "2 times as high"."""
-        return self.unit.startswith("seconds")
+        keys_by_baseline: dict[str, list[str]] = {}
+        for key in self.figures:
+            baseline = self.base.get(key, first_key)  # the oldest results have no baselines
+            keys_by_baseline.setdefault(baseline, []).append(key)
+        return list(keys_by_baseline.values())
 
-    def arm_name(self, label: str) -> str:
-        """Return the display name for an arm of the experiment."""
-        return arm_display_name(self.name, label)
+    def arm(self, key: str) -> Arm:
+        """Return an arm's declaration, or make one up for an arm that is a plain string."""
+        if key in self.arms:
+            return self.arms[key]
 
-    def problems_of(self, label: str) -> list[str]:
+        # In an experiment about speed-up, the string starts with the number of workers.
+        first_word, _, _ = key.partition(" ")
+        if self.speed_up and first_word.isdecimal():
+            return Arm(key, value=int(first_word), max_figure=1)
+        return Arm(key)
+
+    def label_in_sentence(self, key: str) -> str:
+        """Return an arm's label. A plain string is quoted, because it may not fit the sentence."""
+        return self.arms[key].label if key in self.arms else f'"{key}"'
+
+    def name_in_sentence(self, key: str) -> str:
+        """Return `label_in_sentence`, followed by the arm's series if it has one."""
+        return self.arms[key].name if key in self.arms else f'"{key}"'
+
+    def curve(self, keys: list[str]) -> dict[str, float]:
+        """Return the value of each of the given arms that has one, in ascending order."""
+        values = {}
+        for key in keys:
+            value = self.arm(key).value
+            if value is not None:
+                values[key] = value
+        return {key: values[key] for key in sorted(values, key=values.__getitem__)}
+
+    def median(self, key: str) -> float:
+        return statistics.median(self.figures[key])
+
+    def ratios(self, key: str, baseline: str) -> list[float]:
+        """Divide each run by the baseline's run from the same round, which saw a similar load."""
+        pairs = zip(self.figures[key], self.figures[baseline], strict=False)
+        return [divide(figure, baseline_figure) for figure, baseline_figure in pairs]
+
+    def problems_of(self, key: str) -> list[str]:
         """Return a message for each of an arm's runs that was wrong or inconclusive."""
-        return [problem for problem in self.wrong if problem.startswith(f"{label}: ")]
+        return [problem for problem in self.wrong if problem.startswith(f"{key}: ")]
 
-    def is_valid(self, label: str) -> bool:
+    def is_valid(self, key: str) -> bool:
         """Return whether all runs of an arm are valid."""
-        return not self.problems_of(label)
+        return not self.problems_of(key)
+
+    def has_valid_figures(self, key: str) -> bool:
+        """Return whether an arm has run, and all of its runs are valid."""
+        return bool(self.figures[key]) and self.is_valid(key)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import random
-import statistics
 import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import asdict, dataclass
@@ -18,11 +17,12 @@ from typing import Any, TypeVar
 
 from faultline.cluster.runs.this_machine import describe_machine
 from faultline.course.experiments.background_load import Meter
-from faultline.course.experiments.conclusions import answer, format_share
+from faultline.course.experiments.conclusions import answer
 from faultline.course.experiments.experiment_result import BUSY_THRESHOLD, ExperimentResult, RunId
 from faultline.course.experiments.lab import FaultMissed, LabCluster
-from faultline.course.experiments.model import Experiment, Measure, arm_groups
-from faultline.course.experiments.old_results import is_older_wording
+from faultline.course.experiments.metric import format_share
+from faultline.course.experiments.model import ArmTable, Experiment, Measure, arms_of
+from faultline.course.experiments.old_results import add_declarations, is_older_wording
 from faultline.course.experiments.questions.lab4 import predates_raft
 from faultline.course.experiments.theory import agrees, explanation
 from faultline_common.reporting.exit_codes import UsageError
@@ -100,7 +100,7 @@ def _empty_result(experiment: Experiment, plan: Plan, scale: int = 1) -> Experim
         name=experiment.name,
         lab=experiment.lab,
         question=experiment.question,
-        unit=experiment.unit,
+        unit=experiment.metric.key or experiment.metric.heading,
         quick=plan.quick,
         seed=plan.seed,
         runs=plan.runs,
@@ -117,41 +117,53 @@ def _empty_result(experiment: Experiment, plan: Plan, scale: int = 1) -> Experim
 def _set_up_arms(
     experiment: Experiment, lab: LabCluster, result: ExperimentResult
 ) -> dict[str, Measure]:
-    """Prepare the lab and ``result`` for an experiment, and return its arms by label.
+    """Prepare the lab and ``result`` for an experiment, and return its arms by key.
 
-    Raises UsageError if there are fewer than two arms.
+    Raises UsageError if there are too few arms, or if their values do not fit the quantity.
     """
     lab.scale = result.scale
     lab.conditions.clear()
     lab.explain("")  # forget the previous experiment's theory
 
-    arms: dict[str, Measure] = {}
-    baselines = {}
-    for group in arm_groups(experiment.arms(lab)):
-        arms.update(group)
-        labels = list(group)
-        for label in labels:
-            baselines[label] = labels[0]  # the first arm of a group is its baseline
+    arms = arms_of(experiment, lab)
+    _check_arms(experiment, arms)
 
-    if len(arms) < 2:
+    result.metric = experiment.metric
+    result.quantity = experiment.quantity
+    result.arms = arms.declared
+    result.base = arms.baselines
+    result.figures = {key: result.figures.get(key, []) for key in arms.measures}
+    result.others = {key: _stored_background_loads(result, key) for key in arms.measures}
+    return arms.measures
+
+
+def _check_arms(experiment: Experiment, arms: ArmTable) -> None:
+    if len(arms.measures) < 2:
         raise UsageError(
             f"The {experiment.name} experiment needs at least two arms to compare, but it has "
-            f"{len(arms)}."
+            f"{len(arms.measures)}."
         )
 
-    result.base = baselines
-    result.figures = {label: result.figures.get(label, []) for label in arms}
-    result.others = {label: _stored_background_loads(result, label) for label in arms}
-    return arms
+    values = [arm.value for arm in arms.declared.values() if arm.value is not None]
+    if experiment.quantity and len(values) < 2:
+        raise UsageError(
+            f"The {experiment.name} experiment has a quantity, so at least two of its arms need a "
+            'value. Declare them like Arm("8 files", value=8).'
+        )
+    if values and not (experiment.quantity or experiment.speed_up):
+        raise UsageError(
+            f"The arms of the {experiment.name} experiment have values, but it has no quantity. "
+            'Declare it like @experiment(quantity="number of files").'
+        )
 
 
-def _stored_background_loads(result: ExperimentResult, label: str) -> list[float | None]:
+def _stored_background_loads(result: ExperimentResult, key: str) -> list[float | None]:
     """Return the background load during each run that an arm has completed so far."""
-    if loads := result.others.get(label):
+    if loads := result.others.get(key):
         return loads
 
     # Results from older versions have figures, but no background load to go with them.
-    return [None for _ in result.figures[label]]
+    return [None for _ in result.figures[key]]
 
 
 @dataclass(frozen=True)
@@ -210,16 +222,16 @@ class _Runner:
     def _describe_run(self, run_id: RunId, *, is_repeat: bool) -> str:
         result = self.result
         action = "repeating run" if is_repeat else "run"
-        arm = result.arm_name(run_id.label)
+        arm = result.arm(run_id.key).name
         return f"{result.name}: {action} {run_id.round + 1} of {result.runs} ({arm})"
 
     def _schedule(self, repeats: list[RunId]) -> list[RunId]:
         """Return the missing runs and the ``repeats``, in the order in which to measure them."""
         runs = []
         for round_number in range(self.result.runs):
-            for label in _round_order(self.arms, self.result.seed, round_number):
-                run_id = RunId(round_number, label)
-                is_missing = round_number >= len(self.result.figures[label])
+            for key in _round_order(self.arms, self.result.seed, round_number):
+                run_id = RunId(round_number, key)
+                is_missing = round_number >= len(self.result.figures[key])
                 if is_missing or run_id in repeats:
                     runs.append(run_id)
         return runs
@@ -235,16 +247,16 @@ class _Runner:
         """Run an arm once, and record its figure together with what the lab observed."""
         result = self.result
         lab = self.lab
-        label = run_id.label
+        key = run_id.key
 
         lab.effects.clear()
         lab.compared = False
         with lab.meter.measuring():
-            figure = float(self.arms[label]())
+            figure = float(self.arms[key]())
 
-        background_loads = result.others[label]
-        effects = result.effects.setdefault(label, [])
-        _replace_or_append(result.figures[label], run_id.round, figure)
+        background_loads = result.others[key]
+        effects = result.effects.setdefault(key, [])
+        _replace_or_append(result.figures[key], run_id.round, figure)
         _replace_or_append(background_loads, run_id.round, lab.meter.share)
         _replace_or_append(effects, run_id.round, list(lab.effects))
 
@@ -253,27 +265,27 @@ class _Runner:
         for condition in lab.conditions:
             if condition not in result.conditions:
                 result.conditions.append(condition)
-        self._take_problems_and_charts(label)
+        self._take_problems_and_charts(key)
 
-    def _take_problems_and_charts(self, label: str) -> None:
+    def _take_problems_and_charts(self, key: str) -> None:
         """Move the latest run's problems and charts from the lab to the result."""
         result = self.result
         lab = self.lab
 
         if lab.wrong:
             problems = " ".join(sentence(problem) for problem in lab.wrong)
-            result.wrong.append(f"{label}: {problems}")
+            result.wrong.append(f"{key}: {problems}")
             lab.wrong.clear()
 
         if lab.timeline:
-            arm_number = list(self.arms).index(label) + 1
+            arm_number = list(self.arms).index(key) + 1
             file_name = f"{result.name}-{arm_number}.png"
             (self.folder / file_name).write_bytes(lab.timeline)
-            result.timelines[label] = file_name
+            result.timelines[key] = file_name
             lab.timeline = b""
 
         if lab.divergence:
-            result.divergence[label] = lab.divergence
+            result.divergence[key] = lab.divergence
             lab.divergence = None
 
 
@@ -291,9 +303,9 @@ def _round_order(arms: Iterable[str], seed: int, round_number: int) -> list[str]
     use the same cluster settings, so keeping them together avoids slow reprovisioning.
     """
     rng = random.Random(f"{seed} {round_number}")  # noqa: S311 - must be reproducible
-    labels = list(arms)
-    start = rng.randrange(len(labels))
-    order = labels[start:] + labels[:start]
+    keys = list(arms)
+    start = rng.randrange(len(keys))
+    order = keys[start:] + keys[:start]
 
     is_reversed = rng.choice((False, True))
     if is_reversed:
@@ -303,7 +315,7 @@ def _round_order(arms: Iterable[str], seed: int, round_number: int) -> list[str]
 
 def _add_theory(result: ExperimentResult, lab: LabCluster) -> None:
     """Add the predictions to a result. Raises UsageError if they refer to an unknown arm."""
-    medians = {label: statistics.median(values) for label, values in result.figures.items()}
+    medians = {key: result.median(key) for key in result.figures}
     expected = lab.expected(medians) if callable(lab.expected) else lab.expected
 
     if unknown_arms := expected.keys() - medians.keys():
@@ -378,7 +390,10 @@ def load_result(folder: Path, name: str) -> ExperimentResult | None:
         text = (folder / f"{name}.json").read_text()
     except FileNotFoundError:
         return None
-    return ExperimentResult.from_json(json.loads(text))
+
+    result = ExperimentResult.from_json(json.loads(text))
+    add_declarations(result)
+    return result
 
 
 def as_dict(result: ExperimentResult) -> dict[str, Any]:

@@ -8,6 +8,7 @@ small machines, and makes jobs last long enough to inject faults into them.
 
 from __future__ import annotations
 
+import os
 import shlex
 import shutil
 import subprocess
@@ -56,11 +57,19 @@ POLL_SECONDS = 0.02
 UNREPORTED_SETTINGS = ("per_host", "raft_server", "raft_module")
 #: The most that a workload is scaled up when jobs finish before their faults are injected.
 MAX_SCALE = 8
+#: The size of the job that warms up a new cluster.
+WARM_UP_MEGABYTES = 1
 #: The exit codes of a command that has an answer, whether it is good, bad or unknown.
 ANY_VERDICT = (0, 1, 2)
 #: The settings in one table of an inventory, such as [redis].
 Table = dict[str, Any]
 T = TypeVar("T")
+
+
+def _usable_cores() -> int:
+    if hasattr(os, "sched_getaffinity"):  # macOS does not have it
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
 
 
 def host_in_rotation(turn: int) -> str:
@@ -74,6 +83,14 @@ def equal_files(count: int) -> tuple[float, ...]:
 
 
 DEFAULT_SIZES = equal_files(16)
+
+
+def _run_script(name: str, pattern: str, *arguments: str) -> bytes:
+    """Run a script from labs/ on the files that match ``pattern``, and return its output."""
+    labs = DATA / "labs"
+    command = [sys.executable, str(labs / name), *arguments, str(Path.cwd() / pattern)]
+    # Unless it forks, multiprocessing imports modules from the working directory.
+    return subprocess.check_output(command, cwd=labs)
 
 
 @dataclass(frozen=True)
@@ -96,6 +113,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
     - ``quick``: whether to use less input and shorter runs.
     - ``scale``: a multiplier for the size of the workload.
     - ``workers``: the number of workers in the cluster.
+    - ``cores``: the number of cores that the experiment can use.
     - ``conditions``: descriptions of the input, cluster and limits, for the report.
     - ``meter``: measures background CPU load. It is paused during setup.
 
@@ -121,6 +139,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         self.scale = 1
         self.conditions: list[str] = []
         self.workers = 0
+        self.cores = _usable_cores()
         self.meter = Meter(name)
         self.inventory = folder / "inventory.toml"
         self.why = ""
@@ -138,10 +157,12 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         #: The cluster's settings, or None unless provisioning has finished.
         self._settings: ClusterSettings | None = None
         self._is_slow = False
+        #: True from provisioning until the cluster is warmed up.
+        self._is_cold = False
         self._unchecked_faults: list[Injection] = []
         self._job_count = 0
-        #: What the first script printed for each input.
-        self._first_outputs: dict[str, bytes] = {}
+        #: What labs/serial.py printed for each input.
+        self._serial_outputs: dict[str, bytes] = {}
 
     def __exit__(self, *_: object) -> None:
         self.reset()
@@ -202,6 +223,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         """Delete the generated files, which can take up several gigabytes."""
         for folder in self.folder.glob("text-*"):
             shutil.rmtree(folder)
+        self._serial_outputs.clear()  # files that are generated again need another warm-up
 
     def long_text(self) -> str:
         """Generate enough input to keep slow workers busy for several seconds. Return its glob.
@@ -236,6 +258,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
                 self.limit_workers()
         self._settings = settings
         self._is_slow = slow
+        self._is_cold = True
 
     def _add_cluster_conditions(self, settings: ClusterSettings, workers_per_host: int) -> None:
         workers = plural(workers_per_host, "worker")
@@ -441,15 +464,34 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         return float(self.job(pattern, *options, faults=faults, heal=heal)["seconds"])
 
     def timed_job(
-        self, pattern: str, *options: str, faults: Sequence[str] = (), **settings: Any
+        self,
+        pattern: str,
+        *options: str,
+        faults: Sequence[str] = (),
+        slow: bool = False,
+        hosts: int = HOSTS,
+        **tables: Table,
     ) -> Callable[[], float]:
         """Return an arm that times a job, on a `cluster` with the given settings."""
 
         def measure() -> float:
-            self.cluster(**settings)
+            self.cluster(slow=slow, hosts=hosts, **tables)
+            self.warm_up()
             return self.seconds(pattern, *options, faults=faults)
 
         return measure
+
+    def warm_up(self) -> None:
+        """Run a small job on a new cluster, so that the next job does not pay for a cold start."""
+        if not self._is_cold:
+            return
+
+        with self.meter.paused():
+            folder = self.folder / "text-warm-up"
+            name = self.start(self._generate_files(folder, WARM_UP_MEGABYTES, DEFAULT_SIZES))
+            self.follow(name)
+            self.fab("delete-job", "--job", name)
+        self._is_cold = False
 
     def stream(self, rate: float, *options: str, faults: Sequence[str] = ()) -> Answer:
         """Stream small files, verify the counts, and return the output of `stream --json`.
@@ -515,20 +557,20 @@ class LabCluster(AbstractContextManager["LabCluster"]):
     def script(self, name: str, pattern: str, *arguments: str) -> float:
         """Run a script from labs/ and return its duration in seconds.
 
-        The run is invalid if its output differs from that of an earlier run on the same files.
+        The run is invalid if its output differs from that of labs/serial.py. That script first
+        counts the files once without being timed, which also warms up the caches.
         """
-        labs = DATA / "labs"
-        command = [sys.executable, str(labs / name), *arguments, str(Path.cwd() / pattern)]
+        if pattern not in self._serial_outputs:
+            with self.meter.paused():
+                self._serial_outputs[pattern] = _run_script("serial.py", pattern)
 
         began = time.monotonic()
-        # Unless it forks, multiprocessing imports modules from the working directory.
-        output = subprocess.check_output(command, cwd=labs)
+        output = _run_script(name, pattern, *arguments)
         seconds = time.monotonic() - began
 
         self.compared = True
-        first_output = self._first_outputs.setdefault(pattern, output)
-        if output != first_output:
-            self.wrong.append(f"{name} printed counts that do not match the first run.")
+        if output != self._serial_outputs[pattern]:
+            self.wrong.append(f"{name} printed counts that do not match the serial count.")
         return seconds
 
     def commit_ms(self, host_name: str) -> float:

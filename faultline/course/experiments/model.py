@@ -9,22 +9,26 @@ import sys
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from importlib import import_module
 from pathlib import Path
-from typing import get_args
+from typing import Any, get_args
 
+from faultline.course.experiments.arm import Arm
 from faultline.course.experiments.experiment_result import Yes
 from faultline.course.experiments.lab import LabCluster
+from faultline.course.experiments.metric import Metric, metric_for_unit
 from faultline.imports import installed_first
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from provision.text_files import read_text
 
 #: A function that takes one measurement, in the experiment's unit. It may raise CommandError.
 Measure = Callable[[], float]
-#: Maps each arm's label to its measurement function. The first arm is the baseline. Use a sequence
-#: of mappings to define several groups, each with its own baseline.
-Arms = Mapping[str, Measure] | Sequence[Mapping[str, Measure]]
+#: Maps each arm, or just its label, to its measurement function. The first arm is the baseline.
+#: The keys are `Arm | str`, but that type would reject a dict that has only one of the two.
+ArmGroup = Mapping[Any, Measure]
+#: One group of arms, or several groups that each have their own baseline.
+Arms = ArmGroup | Sequence[ArmGroup]
 #: The modules in ``experiments/questions``, in course order.
 LABS = ("lab0", "lab1", "lab2", "lab3", "lab4", "lab5", "mapreduce")
 #: The heading under which custom experiments are listed.
@@ -35,9 +39,10 @@ CUSTOM_HEADING = "Your own questions"
 class Experiment:
     """An experiment defined with the `experiment` decorator.
 
-    - ``unit``: the unit of measurement.
-    - ``speed_up``: whether the experiment measures parallel efficiency. If so, each arm's label
-      must start with the number of workers.
+    - ``metric``: what it measures.
+    - ``quantity``: what it varies, or "" if its arms are not values of one quantity.
+    - ``speed_up``: whether the experiment measures parallel efficiency. If so, each arm's value is
+      its number of workers, and an arm that is a plain string must start with that number.
     - ``file``: the file that defines the experiment, or "" if it is built in.
     - ``code``: the solution that it measures, or "" for faultline's own word count.
     """
@@ -45,7 +50,8 @@ class Experiment:
     name: str
     lab: str
     question: str
-    unit: str
+    metric: Metric
+    quantity: str
     yes: Yes
     speed_up: bool
     arms: Callable[[LabCluster], Arms]
@@ -54,7 +60,12 @@ class Experiment:
 
 
 def experiment(
-    lab: str = CUSTOM_HEADING, unit: str = "seconds", *, yes: Yes = "higher", speed_up: bool = False
+    lab: str = CUSTOM_HEADING,
+    unit: str | Metric = "seconds",
+    *,
+    yes: Yes = "higher",
+    quantity: str = "",
+    speed_up: bool = False,
 ) -> Callable[[Callable[[LabCluster], Arms]], Experiment]:
     """Turn a function into an experiment, using its docstring as the question.
 
@@ -63,18 +74,23 @@ def experiment(
     - "higher" or "lower": an arm's result is higher (or lower) than the first arm's result.
     - "right": all word counts are correct.
 
+    If the arms are values of one ``quantity``, such as "number of files", give each `Arm` its
+    value. The report then draws a curve and describes its trend.
+
     Raises ValueError if ``yes`` has any other value, or if the docstring is missing.
     """
     choices = get_args(Yes)
     if yes not in choices:
         raise ValueError(f"The `yes` argument must be one of {', '.join(choices)}, got {yes!r}.")
 
+    metric = unit if isinstance(unit, Metric) else metric_for_unit(unit)
+
     def declare(arms: Callable[[LabCluster], Arms]) -> Experiment:
         name = arms.__name__.replace("_", "-")
         question = on_one_line(arms.__doc__ or "")
         if not question:
             raise ValueError(f"{arms.__name__}() needs a docstring that states the question.")
-        return Experiment(name, lab, question, unit, yes, speed_up, arms)
+        return Experiment(name, lab, question, metric, quantity, yes, speed_up, arms)
 
     return declare
 
@@ -83,9 +99,36 @@ def on_one_line(text: str) -> str:
     return " ".join(text.split())
 
 
-def arm_groups(arms: Arms) -> list[Mapping[str, Measure]]:
-    """Return an experiment's arms as a list of groups. Only arms in the same group are compared."""
-    return [arms] if isinstance(arms, Mapping) else list(arms)
+@dataclass
+class ArmTable:
+    """An experiment's arms by their keys. ``declared`` leaves out those that are plain strings."""
+
+    measures: dict[str, Measure] = field(default_factory=dict)
+    baselines: dict[str, str] = field(default_factory=dict)
+    declared: dict[str, Arm] = field(default_factory=dict)
+
+    def add_group(self, group: ArmGroup) -> None:
+        """Add arms that are compared with each other. The first one is their baseline."""
+        keys = []
+        for arm, measure in group.items():
+            key = arm.key if isinstance(arm, Arm) else arm
+            keys.append(key)
+
+            self.measures[key] = measure
+            self.baselines[key] = keys[0]
+            if isinstance(arm, Arm):
+                self.declared[key] = arm
+
+
+def arms_of(experiment: Experiment, lab: LabCluster) -> ArmTable:
+    """Call an experiment's function, which prepares its input in ``lab``, and return its arms."""
+    arms = experiment.arms(lab)
+    groups = [arms] if isinstance(arms, Mapping) else arms
+
+    table = ArmTable()
+    for group in groups:
+        table.add_group(group)
+    return table
 
 
 def all_experiments(labs: Sequence[str] = LABS) -> dict[str, Experiment]:

@@ -1,8 +1,15 @@
-"""Recognize the experiment names and questions that older versions used."""
+"""Recognize the results that older versions stored, and add what they left out."""
 
 from __future__ import annotations
 
+import sys
+from collections.abc import Sequence
+from pathlib import Path
 from zlib import crc32
+
+from faultline.course.experiments.experiment_result import ExperimentResult
+from faultline.course.experiments.lab import LabCluster
+from faultline.course.experiments.model import LABS, all_experiments, arms_of
 
 #: Maps the old names of renamed experiments to their current names.
 RENAMED = {"thief": "duplicate-commits"}
@@ -19,3 +26,29 @@ OLDER_QUESTIONS = {
 def is_older_wording(experiment: str, question: str) -> bool:
     """Return whether an older version of a built-in experiment used this question text."""
     return crc32(f"{experiment} {question}".encode()) in OLDER_QUESTIONS
+
+
+class _LabWithoutInput(LabCluster):
+    """A lab in which an experiment can declare its arms without generating any files."""
+
+    def _generate_files(self, folder: Path, megabytes: float, sizes: Sequence[float]) -> str:  # noqa: ARG002
+        return ""
+
+
+def add_declarations(result: ExperimentResult) -> None:
+    """Give a result that has only keys the labels and values that its experiment declares."""
+    if result.arms or result.file:  # it has them already, or the experiment is not built in
+        return
+
+    experiments = all_experiments(["any_solution"] if result.code else LABS)
+    experiment = experiments.get(RENAMED.get(result.name, result.name))
+    if experiment is None:
+        return
+
+    lab = _LabWithoutInput(Path(), result.name, quick=result.quick)
+    lab.cores = sys.maxsize  # the result may come from a machine with any number of cores
+    declared = arms_of(experiment, lab).declared
+    result.arms = {key: arm for key, arm in declared.items() if key in result.figures}
+    result.quantity = experiment.quantity
+    if result.unit == experiment.metric.key:
+        result.metric = experiment.metric

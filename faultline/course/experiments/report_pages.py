@@ -3,24 +3,20 @@
 from __future__ import annotations
 
 import shlex
-import statistics
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby
+from math import inf
 from pathlib import Path
 from textwrap import fill
 
 from faultline.course.experiments.arm_comparison import Comparison, compare, verdicts_by_arm
-from faultline.course.experiments.conclusions import (
-    BUSY_MARK,
-    answer,
-    format_number,
-    format_ratio,
-    format_share,
-)
+from faultline.course.experiments.conclusions import BUSY_MARK, answer
 from faultline.course.experiments.experiment_result import ExperimentResult, RunId
-from faultline.course.experiments.theory import explanation
+from faultline.course.experiments.impossible_figures import impossible_figures
+from faultline.course.experiments.metric import format_number, format_ratio, format_share
+from faultline.course.experiments.theory import describe_prediction, explanation
 from faultline_common.reporting.formats import format_times
 from faultline_common.reporting.output import with_program_name
 from faultline_common.wording import plural
@@ -112,7 +108,7 @@ def _markdown_section(section: _Section) -> Iterator[str]:
     yield _markdown_paragraph(section.method)
 
     for timeline in section.timelines:
-        yield f'Timeline for "{timeline.arm}":\n'
+        yield f"Timeline with {timeline.arm}:\n"
         yield f"![{timeline.arm}]({timeline.file_name})\n"
     yield f"To reproduce this experiment, run `{section.command}`.\n"
 
@@ -168,9 +164,9 @@ def _chapters(results: Sequence[ExperimentResult]) -> list[_Chapter]:
 def _section(result: ExperimentResult) -> _Section:
     header, *rows = table(result)
     timelines = [
-        _TimelineImage(arm=result.arm_name(label), file_name=result.timelines[label])
-        for label in result.figures
-        if label in result.timelines
+        _TimelineImage(arm=result.name_in_sentence(key), file_name=result.timelines[key])
+        for key in result.figures
+        if key in result.timelines
     ]
     return _Section(
         name=result.name,
@@ -190,63 +186,96 @@ def table(result: ExperimentResult) -> list[list[str]]:
     header = [
         "",
         "counts",
-        result.unit_name,
+        result.metric.heading,
         "individual runs",
         "ratio",
         "baseline",
+        "prediction",
+        "noise",
         "background CPU load",
         "faults in the last run",
     ]
-    comparisons = {comparison.label: comparison for comparison in compare(result)}
-    rows = [_table_row(result, label, comparisons.get(label)) for label in result.figures]
+    comparisons = {comparison.key: comparison for comparison in compare(result)}
+    rows = [_table_row(result, key, comparisons.get(key)) for key in result.figures]
     return _without_empty_columns(header, rows)
 
 
-def _table_row(result: ExperimentResult, label: str, comparison: Comparison | None) -> list[str]:
+def _table_row(result: ExperimentResult, key: str, comparison: Comparison | None) -> list[str]:
     """Return the cells for one arm. ``comparison`` is None if the arm has no ratio."""
-    verdicts = verdicts_by_arm(result).get(label)
-    median = format_number(statistics.median(result.figures[label]))
-    effects_by_run = result.effects.get(label)
+    verdicts = verdicts_by_arm(result).get(key)
+    effects_by_run = result.effects.get(key)
     last_effects = effects_by_run[-1] if effects_by_run else []
 
     ratio_cell = ""
     baseline_cell = ""
-    if comparison is not None:
+    if comparison is not None and comparison.ratio != inf:  # or else the baseline is zero
         ratio_cell = _ratio_cell(result, comparison)
-        baseline_cell = result.arm_name(comparison.baseline)
+        baseline_cell = result.arm(comparison.baseline).label
 
     return [
-        result.arm_name(label),
+        result.arm(key).name,
         "" if verdicts is None else str(verdicts),
-        _marked(median, is_disturbed=label in result.disturbed_arms),
-        _individual_runs_cell(result, label),
+        _median_cell(result, key),
+        _individual_runs_cell(result, key),
         ratio_cell,
         baseline_cell,
-        _background_load_cell(result, label),
+        describe_prediction(result, key) if key in result.expected else "",
+        _noise_cell(result, key),
+        _background_load_cell(result, key),
         "; ".join(last_effects),
     ]
 
 
-def _individual_runs_cell(result: ExperimentResult, label: str) -> str:
-    values = result.figures[label]
+def figures_table(result: ExperimentResult) -> list[list[str]]:
+    """Return the columns of `table` that a terminal has room for: the arms and their figures."""
+    rows = [["", result.metric.heading]]
+    for key in result.figures:
+        rows.append([result.arm(key).name, _median_cell(result, key)])
+    return rows
+
+
+def _median_cell(result: ExperimentResult, key: str) -> str:
+    median = format_number(result.median(key))
+    return _marked(median, is_disturbed=key in result.disturbed_arms)
+
+
+def _individual_runs_cell(result: ExperimentResult, key: str) -> str:
+    values = result.figures[key]
     if len(values) <= 1:  # the median says it all
         return ""
 
     figures = []
     for round_number, value in enumerate(values):
-        is_disturbed = RunId(round_number, label) in result.disturbed_runs
+        is_disturbed = RunId(round_number, key) in result.disturbed_runs
         figures.append(_marked(format_number(value), is_disturbed=is_disturbed))
     return ", ".join(figures)
 
 
 def _ratio_cell(result: ExperimentResult, comparison: Comparison) -> str:
+    ratio = format_ratio(comparison.ratio)
+    confidence = comparison.interval
+    if confidence.level:
+        ratio += f" ({format_ratio(confidence.low)} to {format_ratio(confidence.high)})"
+
     disturbed = result.disturbed_arms
-    is_disturbed = comparison.label in disturbed or comparison.baseline in disturbed
-    return _marked(format_ratio(comparison.ratio), is_disturbed=is_disturbed)
+    is_disturbed = comparison.key in disturbed or comparison.baseline in disturbed
+    return _marked(ratio, is_disturbed=is_disturbed)
 
 
-def _background_load_cell(result: ExperimentResult, label: str) -> str:
-    loads = result.others.get(label, [])
+def _noise_cell(result: ExperimentResult, key: str) -> str:
+    remarks = []
+    for figure in impossible_figures(result):
+        if figure.key != key:
+            continue
+        if figure.is_ratio:
+            remarks.append(f"a ratio of {format_ratio(figure.measured)} is impossible")
+        else:
+            remarks.append(f"{result.metric.format(figure.measured)} is impossible")
+    return "; ".join(remarks)
+
+
+def _background_load_cell(result: ExperimentResult, key: str) -> str:
+    loads = result.others.get(key, [])
     return ", ".join("?" if load is None else format_share(load) for load in loads)
 
 
@@ -263,13 +292,15 @@ def _without_empty_columns(header: list[str], rows: list[list[str]]) -> list[lis
 def method(result: ExperimentResult) -> str:
     """Return the report's "Method" paragraph, which describes how a result was measured."""
     sentences = []
+    if result.metric.definition:
+        sentences.append(result.metric.definition.removesuffix("."))
     if result.conditions:
-        sentences.append(f"The setup was {'; '.join(result.conditions)}")
+        sentences.append(f"Between them, the arms used {'; '.join(result.conditions)}")
 
     times = format_times(result.runs)
-    sentences.append(f"The arms ran {times} each, in random order (seed {result.seed})")
-    if compare(result):
-        sentences.append("Ratios were computed within each round")
+    sentences.append(f"Each arm ran {times}, in random order (seed {result.seed})")
+    if result.runs > 1:
+        sentences.append(_describe_statistics(result))
 
     sentences.append(_describe_background_load(result))
     if result.compared:
@@ -277,6 +308,15 @@ def method(result: ExperimentResult) -> str:
 
     sentences.append(f"Measured on {result.machine}")
     return f"Method: {'. '.join(sentences)}."
+
+
+def _describe_statistics(result: ExperimentResult) -> str:
+    text = "Each arm's figure is the median of its runs"
+    if comparisons := compare(result):
+        level = min(comparison.interval.level for comparison in comparisons)
+        text += ". Ratios were computed within each round"
+        text += f", and their ranges are {level:.0%} confidence intervals"
+    return text
 
 
 def _describe_background_load(result: ExperimentResult) -> str:

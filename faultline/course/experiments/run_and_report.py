@@ -15,7 +15,7 @@ from typing import Any, TypedDict
 from faultline.cluster.dispatch.temporary_cluster import enter_host_namespaces
 from faultline.course.experiments import report_pages
 from faultline.course.experiments.background_load import open_proc
-from faultline.course.experiments.conclusions import answer
+from faultline.course.experiments.conclusions import answer, describe_problems
 from faultline.course.experiments.experiment_result import ExperimentResult
 from faultline.course.experiments.experiment_runner import (
     Plan,
@@ -31,8 +31,8 @@ from faultline.course.experiments.old_results import RENAMED
 from faultline.course.experiments.subject import Subject, current_subject
 from faultline.course.experiments.theory import explanation
 from faultline_common.reporting.exit_codes import CommandError, UsageError, handle_hangup
+from faultline_common.reporting.formats import columns
 from faultline_common.reporting.result import Listener, Result, reasons
-from faultline_common.wording import sentence
 from provision.system_programs import is_linux
 
 
@@ -58,7 +58,7 @@ class Report(TypedDict):
     #: The result of each experiment, with these keys:
     #:
     #: - `name`, `lab`, `question`: the experiment, as `experiments` lists it.
-    #: - `answer`: the conclusion and the median of each arm, as text.
+    #: - `answer`: the conclusion and the trend of the figures, as text.
     #: - `explanation`: the theory and how the measurements compare with it, as text. `why` has only
     #:   the theory.
     #: - `agrees`: whether the measurements match the predictions, or None if the runs cannot tell
@@ -66,6 +66,9 @@ class Report(TypedDict):
     #: - `expected`: the prediction for each arm. Its `kind` is `ratio` (to the baseline) or
     #:   `figure`, with a range from `low` to `high`, or just the direction `higher` or `lower`.
     #: - `figures`, `unit`: each arm's measurements, one for each run, and their unit.
+    #: - `metric`, `quantity`: what the experiment measures, and what it varies, if anything.
+    #: - `arms`: for each arm's key, its `label` and `series` in the report, its `value` of the
+    #:   quantity, and the limits beyond which a figure is noise.
     #: - `base`: the baseline arm that each arm is compared with.
     #: - `wrong`: a message for each run whose counts were wrong or could not be verified.
     #: - `compared`: whether the counts were checked against a serial count.
@@ -293,7 +296,8 @@ def _with_position(show: Show, position: int, total: int) -> Show:
 
 def _summary(result: ExperimentResult) -> list[str]:
     paragraphs = (result.question, answer(result), explanation(result))
-    return [paragraph for paragraph in paragraphs if paragraph]
+    figures = columns(report_pages.figures_table(result), sides="<>")
+    return [paragraph for paragraph in paragraphs if paragraph] + figures
 
 
 def _report_lines(
@@ -309,7 +313,7 @@ def _report_lines(
 
 def _problems(results: Sequence[ExperimentResult]) -> str:
     """Describe the runs that were wrong or inconclusive, or return "" if there were none."""
-    return " ".join(sentence(problem) for result in results for problem in result.wrong)
+    return " ".join(problem for result in results for problem in describe_problems(result))
 
 
 def _warn_about_errors(errors: Mapping[str, CommandError], listener: Listener) -> None:

@@ -78,6 +78,9 @@ class SolutionLab(LabCluster):
     def _await_workers(self) -> None:
         """A solution's job only begins once its workers are ready."""
 
+    def warm_up(self) -> None:
+        """Skip the extra job, in which a solution could get stuck before it is measured."""
+
     def recover(self) -> None:
         """End all faults, and let restarted workers start at full speed."""
         with self.meter.paused():

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import statistics
 from collections.abc import Callable, Mapping
 from math import inf
 from typing import NamedTuple
 
 from faultline.course.experiments.arm_comparison import (
+    MIN_RATIO,
     Finding,
     Interval,
     compare,
@@ -15,15 +15,17 @@ from faultline.course.experiments.arm_comparison import (
     interval,
     verdict_of_counts,
 )
-from faultline.course.experiments.conclusions import format_number, format_ratio
 from faultline.course.experiments.experiment_result import Expected, ExperimentResult
-from faultline_common.reporting.formats import format_list
+from faultline.course.experiments.impossible_figures import impossible_figures, noise_factor
+from faultline.course.experiments.metric import format_number, format_ratio
+from faultline_common.wording import plural
 
 #: The relative error allowed between a measurement and its prediction.
 TOLERANCE = 0.1
 #: Predict that an arm differs from its baseline, without saying by how much.
 HIGHER = Expected(kind="higher", low=None, high=None)
 LOWER = Expected(kind="lower", low=None, high=None)
+DIRECTIONS = {"higher": "above the baseline", "lower": "below the baseline"}
 #: The prediction for each arm, or a function that computes the predictions from the arms' medians.
 Expectations = Mapping[str, Expected] | Callable[[Mapping[str, float]], Mapping[str, Expected]]
 
@@ -62,17 +64,15 @@ def _check_predictions(result: ExperimentResult) -> dict[str, _Check]:
     A prediction of the kind "figure" is about the arm's own measurements. The other kinds are about
     its ratio to the baseline.
     """
-    comparisons = {comparison.label: comparison for comparison in compare(result)}
+    comparisons = {comparison.key: comparison for comparison in compare(result)}
 
     checks = {}
-    for label, expected in result.expected.items():
-        if expected["kind"] == "figure" and result.is_valid(label):
-            values = result.figures[label]
-            checks[label] = _check(expected, statistics.median(values), interval(values))
-        elif label in comparisons:
-            comparison = comparisons[label]
-            checks[label] = _check(expected, comparison.ratio, comparison.interval)
-    return checks
+    for key, expected in result.expected.items():
+        if expected["kind"] == "figure" and result.is_valid(key):
+            checks[key] = _check(expected, result.median(key), interval(result.figures[key]))
+        elif key in comparisons:
+            comparison = comparisons[key]
+            checks[key] = _check(expected, comparison.ratio, comparison.interval)
     return checks
 
 
@@ -115,13 +115,29 @@ def agrees(result: ExperimentResult) -> bool | None:
 def _findings_of_predictions(result: ExperimentResult) -> list[Finding]:
     """Return "yes", "no" or "not clear" for each prediction, according to whether it came true."""
     checks = _check_predictions(result)
+    noise = noise_factor(result)
 
     findings: list[Finding] = []
-    for label in result.expected:
-        findings.append(checks[label].matches if label in checks else "not clear")
+    for key in result.expected:
+        findings.append(
+            _in_view_of_noise(checks[key].matches, noise) if key in checks else "not clear"
+        )
     if result.asks_about_correctness:
         findings.append(verdict_of_counts(result))
     return findings
+
+
+def _in_view_of_noise(finding: Finding, noise: float) -> Finding:
+    """Weaken a finding if some figures are impossible, by a factor of up to ``noise``.
+
+    Such runs confirm nothing. They can still refute a prediction, if the noise is too small to
+    count as a difference.
+    """
+    if noise == 1:
+        return finding
+    if finding == "no" and noise < MIN_RATIO:
+        return finding
+    return "not clear"
 
 
 def explanation(result: ExperimentResult) -> str:
@@ -129,93 +145,72 @@ def explanation(result: ExperimentResult) -> str:
     if not result.why or not result.is_complete:
         return ""
 
-    predictions = _describe_predictions(result)
-    if not predictions:
-        return f"In theory: {result.why}"
-
-    theory = f"{result.why} By this reasoning, {format_list(predictions)}."
     agreement = agrees(result)
-    if agreement is None:
-        return f"In theory: {theory} These runs neither confirm nor refute the prediction."
-    if agreement:
-        return f"Why: {theory} {_describe_agreement(result)}"
-    return f"{_describe_disagreement(result)} Expected behavior: {theory}"
+    if agreement is False:
+        return f"{_describe_disagreement(result)} In theory: {result.why}"
+
+    opening = "Why" if agreement else "In theory"
+    if not result.expected:
+        return f"{opening}: {result.why}"
+    return f"{opening}: {result.why} {_describe_support(result, agreement=bool(agreement))}"
 
 
-def _describe_predictions(result: ExperimentResult) -> list[str]:
-    """Return a clause for each prediction, such as '"one host" should take longer'."""
-    clauses = []
-    if result.asks_about_correctness:
-        clauses.append("the counts should be exact in every run")
+def _describe_support(result: ExperimentResult, *, agreement: bool) -> str:
+    """Say how well the measurements support predictions that they do not contradict."""
+    predictions = "the prediction" if len(result.expected) == 1 else "the predictions"
+    if impossible_figures(result):
+        return f"These runs are too noisy to confirm {predictions}."
+    if not agreement:
+        return f"These runs neither confirm nor refute {predictions}."
 
-    verb = "take" if result.is_duration else "be"
-    for label, expected in result.expected.items():
-        bounds = _describe_bounds(result, expected)
-        clauses.append(f"{_describe_arm(result, label)} should {verb} {bounds}")
-    return clauses
-
-
-def _describe_agreement(result: ExperimentResult) -> str:
     kinds = {expected["kind"] for expected in result.expected.values()}
     if "ratio" in kinds or "figure" in kinds:
-        return f"The measurements agree to within {TOLERANCE:.0%}."
-    return "The measurements agree."
+        return f"The measurements agree with {predictions} to within {TOLERANCE:.0%}."
+    return f"The measurements agree with {predictions}."
 
 
 def _describe_disagreement(result: ExperimentResult) -> str:
-    """Say what was measured for the arms that contradict their predictions."""
-    verb = "took" if result.is_duration else "was"
-    contradictions = []
-    for label, check in _check_predictions(result).items():
-        if check.matches == "no":
-            quantity = _describe_quantity(result, result.expected[label], check.measured)
-            contradictions.append(f"{_describe_arm(result, label)} {verb} {quantity}")
+    """Say what was measured for the first arm that contradicts its prediction."""
+    opening = "The measurements disagree with the theory"
+    checks = _check_predictions(result)
+    contradicted = [key for key, check in checks.items() if check.matches == "no"]
+    if not contradicted:  # the only other prediction is that the counts are exact
+        return f"{opening}: the counts were wrong."
 
-    if not contradictions:  # the only other prediction is that the counts are exact
-        return "The measurement disagrees with theory: the counts were wrong."
-
-    text = f"The measurement disagrees with theory: {format_list(contradictions)}."
+    key, *other_keys = contradicted
+    measured = _describe_amount(result, result.expected[key], checks[key].measured)
+    text = (
+        f"{opening}: with {result.name_in_sentence(key)}, {result.metric.name} was {measured}, "
+        f"but should be {describe_prediction(result, key)}."
+    )
+    if other_keys:
+        text += f" The table shows {plural(len(other_keys), 'other prediction')} that failed."
     if result.runs == 1:
         text += " With only one run, this may be due to chance."
     return text
 
 
-def _describe_arm(result: ExperimentResult, label: str) -> str:
-    arm = f'"{result.arm_name(label)}"'
-    return arm if result.is_duration else f"the result for {arm}"
-
-
-def _describe_bounds(result: ExperimentResult, expected: Expected) -> str:
-    """Describe a prediction, such as "longer", "at least 20 seconds" or "1 to 3 seconds"."""
+def describe_prediction(result: ExperimentResult, key: str) -> str:
+    """Describe an arm's prediction, such as "above the baseline" or "1 to 3 s"."""
+    expected = result.expected[key]
     low = expected["low"]
     high = expected["high"]
     if low is None:
         if high is None:
-            return _describe_direction(result, expected)
-        return f"at most {_describe_quantity(result, expected, high)}"
+            return DIRECTIONS.get(expected["kind"], "anything")
+        return f"at most {_describe_amount(result, expected, high)}"
     if high is None:
-        return f"at least {_describe_quantity(result, expected, low)}"
+        return f"at least {_describe_amount(result, expected, low)}"
     if low == high:
-        return _describe_quantity(result, expected, high)
+        return f"about {_describe_amount(result, expected, high)}"
 
     # Only the upper end of a range carries the unit.
     lower_end = format_number(low) if expected["kind"] == "figure" else format_ratio(low)
-    return f"{lower_end} to {_describe_quantity(result, expected, high)}"
+    return f"{lower_end} to {_describe_amount(result, expected, high)}"
 
 
-def _describe_direction(result: ExperimentResult, expected: Expected) -> str:
-    if result.is_duration and expected["kind"] == "higher":
-        return "longer"
-    if result.is_duration and expected["kind"] == "lower":
-        return "less time"
-    return expected["kind"]
-
-
-def _describe_quantity(result: ExperimentResult, expected: Expected, value: float) -> str:
-    """Describe a value in a prediction's terms, such as "20 seconds" or "1.50 times as long"."""
+def _describe_amount(result: ExperimentResult, expected: Expected, value: float) -> str:
+    """Describe a value in a prediction's terms, such as "20 s" or "1.50 times the baseline"."""
     if expected["kind"] == "figure":
-        _, _, unit = result.unit.rpartition(", ")  # just the "ms" of "time of a commit, ms"
-        return f"{format_number(value)} {unit}"
-
-    adjective = "long" if result.is_duration else "high"
-    return f"{format_ratio(value)} times as {adjective}"
+        return result.metric.format(value)
+    return f"{format_ratio(value)} times the baseline"

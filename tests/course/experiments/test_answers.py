@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from selenium import webdriver
 
+from faultline.course.experiments import report_pages
 from faultline.course.experiments.arm_comparison import interval
 from faultline.course.experiments.conclusions import answer, conclusion
 from faultline.course.experiments.experiment_result import ExperimentResult, Yes
@@ -37,20 +38,24 @@ def result(yes: Yes = "higher", **figures: list[float]) -> ExperimentResult:
 
 def test_the_answer_compares_each_arm_with_the_baseline() -> None:
     found = result(none=[2.0, 4.0, 3.0], same=[2.0, 4.1, 3.0], slow=[3.0, 6.0, 4.5])
-    text = answer(found)
-    assert re.match(r'Yes: "slow" .*1.50 times as long as "none" \(1.50 to 1.50\)', text)
-    assert re.search(r'No: "same" .*1.00 times .*\(1.00 to 1.02\)', text)
-    assert re.search("75% confidence.* 3 runs", text)
-    for fact in ("(seconds)", '3 for "none"', '3 for "same"', '4.5 for "slow"', "correct in all 9"):
-        assert fact in text
-    assert conclusion(result(none=[1, 1, 1], noisy=[0.8, 1.3, 1.4])).startswith('Not clear: "noisy')
-    assert conclusion(result("lower", none=[4.0, 4.0], fast=[1.0, 2.0])).startswith('Yes: "fast"')
-    assert re.match('Yes: .*0 for "none".* not for "two"', conclusion(result(none=[0], two=[2])))
+    assert answer(found) == (
+        'In some cases: the running time was 3 s with "none". It rose to 4.5 s with "slow", and '
+        'hardly changed with "same". The counts were correct in all 9 runs.'
+    )
+    assert "1.00 (1.00 to 1.02)" in report_pages.table(found)[2]
+    assert "75% confidence intervals" in report_pages.method(found)
+
+    assert conclusion(result(none=[1, 1, 1], noisy=[0.8, 1.3, 1.4])).startswith("Not clear: ")
+    assert re.match("Yes: .* fell", conclusion(result("lower", none=[4.0, 4.0], fast=[1.0, 2.0])))
+    assert re.match("No: .* fell", conclusion(result(none=[4.0, 4.0], fast=[1.0, 2.0])))
+    assert re.match("Yes: .* rose from 0 s", conclusion(result(none=[0], two=[2])))
 
 
 def test_a_single_run_has_no_confidence_interval() -> None:
-    text = answer(result(none=[2.0], slow=[3.0]))
-    assert re.match('Yes: "slow" .*1.50 times as long[^(]*no confidence interval', text)
+    single_run = result(none=[2.0], slow=[3.0])
+    assert re.match("Yes: .*from a single run", answer(single_run))
+    assert "1.50" in report_pages.table(single_run)[2]
+    assert "confidence" not in report_pages.method(single_run)
 
 
 def test_an_inconclusive_run_prevents_an_answer_unless_another_run_had_wrong_counts() -> None:
@@ -58,7 +63,7 @@ def test_an_inconclusive_run_prevents_an_answer_unless_another_run_had_wrong_cou
     found.wrong.append("two: unknown: the work ended before this fault")
     assert conclusion(found) == "No answer."
     found.yes = "right"
-    assert re.match("No answer: only 1 of 2 .*two: unknown", conclusion(found))
+    assert re.match("No answer: only 1 of 2 .*two.: unknown", conclusion(found))
     found.wrong.append("none: invalid: 3 words differ")
     assert conclusion(found).startswith("No: ")
 
@@ -92,7 +97,7 @@ def test_an_experiment_restarts_with_more_work_if_a_fault_comes_too_late(tmp_pat
         lab.meter = ScriptedMeter()
         found = run(load_custom(str(file)), lab, Plan(tmp_path, True, 2, 1), lambda _: None)
     assert (found.scale, found.figures) == (4, {"none": [4.0, 4.0], "late": [8.0, 8.0]})
-    assert re.match('Yes: "late" .*2.00 times', conclusion(found))
+    assert re.match('Yes: .* to 8 s with "late"', conclusion(found))
     assert found.effects["late"] == [["injected at scale 4"]] * 2
 
 
@@ -153,7 +158,7 @@ def test_an_interrupted_experiment_resumes_and_writes_a_report(
     assert len(browser.find_elements("css selector", "td:first-child")) == len(answered["figures"])
     text = browser.find_element("tag name", "body").text
     assert "fab experiment workers --quick --runs 1 --seed" in text
-    assert '"2 workers" should be at most' in answered["explanation"]
+    assert "at most " in text  # the predictions
     assert answered["explanation"] in text
     assert "Other programs used up to" in text
     requests = "return performance.getEntriesByType('resource').map(entry => entry.name)"

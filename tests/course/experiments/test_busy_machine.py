@@ -18,9 +18,10 @@ from faultline.cluster.dispatch import command_process
 from faultline.course.experiments import experiment_runner, report_pages
 from faultline.course.experiments.background_load import Meter
 from faultline.course.experiments.conclusions import answer
-from faultline.course.experiments.experiment_result import WORDS_COUNTED, ExperimentResult, Yes
+from faultline.course.experiments.experiment_result import ExperimentResult, Yes
 from faultline.course.experiments.experiment_runner import Plan
 from faultline.course.experiments.lab import LabCluster
+from faultline.course.experiments.metric import WORDS_COUNTED
 from faultline.course.experiments.model import Arms, experiment
 from faultline.course.experiments.theory import about, explanation
 from tests.course.experiments.scripted_meter import ScriptedMeter
@@ -153,7 +154,7 @@ def measured(
 def test_a_run_is_repeated_if_background_load_disturbed_it(tmp_path: Path) -> None:
     result = measured(tmp_path, 0.5, 0, 0, 0)
     assert (result.figures, result.repeated) == ({"single": [1], "double": [2]}, 1)
-    assert answer(result).startswith('Yes: "double" took 2.00 times')
+    assert answer(result).startswith('Yes: the running time rose from 1 s with "single" to 2 s')
     assert "1 run had to be repeated" in report_pages.method(result)
 
 
@@ -226,7 +227,7 @@ def test_word_counts_are_verified_even_on_a_busy_machine(tmp_path: Path) -> None
 def test_a_ratio_of_disturbed_times_is_marked_but_numbers_of_words_are_not(tmp_path: Path) -> None:
     result = measured(tmp_path, 0.5, 0.5, yes="right")
     assert "2.00†" in report_pages.table(result)[2]
-    result.unit = WORDS_COUNTED
+    result.unit = WORDS_COUNTED.key
     assert "†" not in str(report_pages.table(result))
     assert "not comparable" not in answer(result)
 

@@ -13,7 +13,7 @@ import faultline
 from faultline.all_commands import COMMANDS
 from faultline.course.experiments import report_pages
 from faultline.course.experiments.experiment_result import ExperimentResult
-from faultline.course.experiments.experiment_runner import Plan, answers_question, as_dict, save
+from faultline.course.experiments.experiment_runner import Plan, answers_question, save
 from faultline.course.experiments.model import all_experiments
 
 #: An experiment's result, in the format of an older version of faultline.
@@ -45,12 +45,6 @@ def test_a_stored_result_is_reused_if_its_question_was_only_reworded() -> None:
     crashes = all_experiments()["crashes"]
     assert answers_question(CRASHES, crashes)
     assert not answers_question(replace(CRASHES, question="How long does a crash take?"), crashes)
-
-
-def test_an_arm_keeps_its_json_key_if_the_report_displays_another_label() -> None:
-    result = replace(CRASHES, name="partitions", figures={"0 cuts": [1], "1 cut": [2]}, wrong=[])
-    assert [row[0] for row in report_pages.table(result)[1:]] == ["0 partitions", "1 partition"]
-    assert list(as_dict(result)["figures"]) == ["0 cuts", "1 cut"]
 
 
 def test_a_stored_result_is_not_reused_if_the_user_asks_for_more_runs_or_another_seed() -> None:

@@ -8,10 +8,11 @@ from pathlib import Path
 import pytest
 
 from faultline.cluster.jobs import generated_text
+from faultline.course.experiments import report_pages
 from faultline.course.experiments.experiment_result import Expected, ExperimentResult
 from faultline.course.experiments.experiment_runner import Plan, run
 from faultline.course.experiments.lab import LabCluster
-from faultline.course.experiments.model import Arms, all_experiments, arm_groups, experiment
+from faultline.course.experiments.model import Arms, all_experiments, arms_of, experiment
 from faultline.course.experiments.theory import (
     HIGHER,
     LOWER,
@@ -37,27 +38,31 @@ def result(expected: Expected, *slow: float) -> ExperimentResult:
 @pytest.mark.parametrize(
     ("expected", "slow", "prediction", "agreed"),
     [
-        (about(1.09), [11], "1.09 times as long", True),
-        (about(1.09), [56], "1.09 times as long", False),
-        (about(1.09), [11, 14, 15], "1.09 times as long", None),
-        (ratio(1, 3), [8, 8.5, 8.9], "1.00 to 3.00 times as long", False),
-        (ratio(None, 0.5), [1], "at most 0.50 times as long", True),
-        (figure(20, None), [21], "at least 20 seconds", True),
-        (figure(20, None), [10], "at least 20 seconds", False),
-        (HIGHER, [15], "longer", True),
-        (HIGHER, [10], "longer", False),
-        (LOWER, [5, 6, 12], "less time", None),
+        (about(1.09), [11], "about 1.09 times the baseline", True),
+        (about(1.09), [56], "about 1.09 times the baseline", False),
+        (about(1.09), [11, 14, 15], "about 1.09 times the baseline", None),
+        (ratio(1, 3), [8, 8.5, 8.9], "1.00 to 3.00 times the baseline", False),
+        (ratio(None, 0.5), [1], "at most 0.50 times the baseline", True),
+        (figure(20, None), [21], "at least 20 s", True),
+        (figure(20, None), [10], "at least 20 s", False),
+        (HIGHER, [15], "above the baseline", True),
+        (HIGHER, [10], "above the baseline", False),
+        (LOWER, [5, 6, 12], "below the baseline", None),
     ],
 )
 def test_the_explanation_says_whether_the_measurements_agree_with_the_theory(
     expected: Expected, slow: list[float], prediction: str, agreed: bool | None
 ) -> None:
     found = result(expected, *slow)
-    begins = {True: "Why: ", None: "In theory: ", False: "The measurement disagrees with theory: "}
+    begins = {
+        True: "Why: ",
+        None: "In theory: ",
+        False: "The measurements disagree with the theory",
+    }
     assert agrees(found) is agreed
     assert explanation(found).startswith(begins[agreed])
     assert "A cause." in explanation(found)
-    assert f'"slow" should take {prediction}.' in explanation(found)
+    assert prediction in report_pages.table(found)[2]
 
 
 def test_a_theory_is_not_confirmed_if_a_run_had_wrong_counts() -> None:
@@ -65,7 +70,7 @@ def test_a_theory_is_not_confirmed_if_a_run_had_wrong_counts() -> None:
     found.wrong.append("slow: invalid: 3 words differ")
     assert agrees(found) is None
     found.yes, found.expected = "right", {}
-    assert "disagrees with theory: the counts were wrong" in explanation(found)
+    assert "disagree with the theory: the counts were wrong" in explanation(found)
 
 
 @pytest.mark.parametrize("quick", [True, False])
@@ -76,7 +81,7 @@ def test_every_question_has_an_explanation_and_valid_predictions(
     values = {}
     for name, question in all_experiments().items():
         lab = LabCluster(tmp_path, "unused", quick=quick)
-        arms = {label for group in arm_groups(question.arms(lab)) for label in group}
+        arms = arms_of(question, lab).measures.keys()
         expected = lab.expected(defaultdict(lambda: 6)) if callable(lab.expected) else lab.expected
         assert lab.why.count(". ") == 1, name
         assert expected.keys() <= arms, name

@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple, cast
 
+from faultline.course.experiments.arm import Arm
 from faultline.course.experiments.lab import (
     HOSTS,
     WORKERS,
@@ -18,6 +19,7 @@ from faultline.course.experiments.lab import (
     equal_files,
     host_in_rotation,
 )
+from faultline.course.experiments.metric import RUNNING_TIME, Metric
 from faultline.course.experiments.model import Arms, Experiment, on_one_line
 from faultline.course.experiments.questions import lab1, lab2, lab3, lab4, lab5
 from faultline.course.experiments.solution_lab import SolutionLab
@@ -32,23 +34,26 @@ LATE_SECONDS = 2.0
 PARTITION_SECONDS = 3.0
 KILL_TWO = "kill-worker --host h2 --all"
 KILL_ALL = "kill-worker --all"
+TOTAL_REPAIR_TIME = Metric("the total repair time", "s", key="seconds spent in read repair")
+TWO_KILLED = Arm("two workers killed", value=2, min_ratio=1)
 SolutionArms = Callable[[SolutionLab], Arms]
 
 
 def variant_of(
-    original: Experiment, *, name: str = "", unit: str = ""
+    original: Experiment, *, name: str = "", metric: Metric | None = None, quantity: str = ""
 ) -> Callable[[SolutionArms], Experiment]:
     """Turn a function into the variant of a built-in experiment that measures a solution.
 
-    The variant has the original's name, unit and question, unless they are replaced by the
-    arguments and by the function's docstring.
+    The variant has the original's name, metric, quantity and question, unless they are replaced by
+    the arguments and by the function's docstring.
     """
 
     def declare(arms: SolutionArms) -> Experiment:
         return replace(
             original,
             name=name or original.name,
-            unit=unit or original.unit,
+            metric=metric or original.metric,
+            quantity=quantity or original.quantity,
             question=on_one_line(arms.__doc__ or original.question),
             # These experiments only ever run in a SolutionLab (see subject.py).
             arms=cast(Callable[[LabCluster], Arms], arms),
@@ -63,7 +68,7 @@ def time_job(lab: SolutionLab, text: str, *faults: str) -> float:
     return lab.seconds(text, faults=faults)
 
 
-@variant_of(lab1.cluster, name="workers")
+@variant_of(lab1.cluster, name="workers", quantity="number of workers")
 def workers(lab: SolutionLab) -> Arms:
     """Does a job finish sooner with more workers?"""
     megabytes = lab.pick(quick=2, full=8)
@@ -77,8 +82,12 @@ def workers(lab: SolutionLab) -> Arms:
         lab.recover()
         return seconds
 
-    worker_counts = lab.pick(quick=(1, 3, 6), full=(1, 2, 4, 6))
-    return {plural(count, "worker"): partial(time_with, count) for count in worker_counts}
+    arms = {}
+    for count in lab.pick(quick=(1, 3, 6), full=(1, 2, 4, 6)):
+        # The speed-up cannot exceed the number of workers.
+        arm = Arm(plural(count, "worker"), value=count, min_ratio=1 / count)
+        arms[arm] = partial(time_with, count)
+    return arms
 
 
 def _stop_spare_workers(lab: SolutionLab, keep: int) -> None:
@@ -101,7 +110,9 @@ def file_sizes(lab: SolutionLab) -> Arms:
         return megabytes * lab.scale / time_job(lab, text)
 
     sizes = {"1 MB": 1, "30 kB": 0.03, "1 kB": 0.001}
-    return {label: partial(throughput, size) for label, size in sizes.items()}
+    return {
+        lab1.files_of_size(label, size): partial(throughput, size) for label, size in sizes.items()
+    }
 
 
 @variant_of(lab1.skew)
@@ -111,26 +122,27 @@ def skew(lab: SolutionLab) -> Arms:
     # The large file comes last, which is the worst case.
     skewed_text = lab.text(megabytes, (*equal_files(100), 10))
     return {
-        "110 equal files": partial(time_job, lab, even_text),
-        "one large file": partial(time_job, lab, skewed_text),
+        Arm("110 equal files"): partial(time_job, lab, even_text),
+        Arm("one large file"): partial(time_job, lab, skewed_text),
     }
 
 
 half_speed = lab1.half_speed
 
 
-@variant_of(lab2.crashes)
+@variant_of(lab2.crashes, quantity="number of workers killed")
 def crashes(lab: SolutionLab) -> Arms:
     """Are the counts correct if workers are killed in the middle of a job?"""
     text = lab.long_text()
+    all_killed = Arm("all workers killed", value=WORKERS, min_ratio=1)
     return {
-        "no crash": partial(time_job, lab, text),
-        "two workers killed": partial(time_job, lab, text, KILL_TWO),
-        "all workers killed": partial(time_job, lab, text, KILL_ALL),
+        Arm("no crash", value=0): partial(time_job, lab, text),
+        TWO_KILLED: partial(time_job, lab, text, KILL_TWO),
+        all_killed: partial(time_job, lab, text, KILL_ALL),
     }
 
 
-@variant_of(lab2.duplicate_commits, unit="seconds")
+@variant_of(lab2.duplicate_commits, metric=RUNNING_TIME)
 def duplicate_commits(lab: SolutionLab) -> Arms:
     """Are the counts correct if workers freeze, and only resume once the others are done?"""
     text = lab.long_text()
@@ -147,8 +159,8 @@ def duplicate_commits(lab: SolutionLab) -> Arms:
         return float(answer["seconds"])
 
     return {
-        "no straggler": partial(time_job, lab, text),
-        "two workers paused": time_with_paused_workers,
+        Arm("no straggler"): partial(time_job, lab, text),
+        Arm("two workers paused", min_ratio=1): time_with_paused_workers,
     }
 
 
@@ -162,14 +174,14 @@ def latency(lab: SolutionLab, statistic: str, rate: float, *faults: str) -> floa
 @variant_of(lab3.rates)
 def rates(lab: SolutionLab) -> Arms:
     files_per_second = lab.pick(quick=(20, RATE, 300), full=(20, RATE, 150, 300))
-    return {f"{rate} files/s": partial(latency, lab, "p99_ms", rate) for rate in files_per_second}
+    return {lab3.rate_arm(rate): partial(latency, lab, "p99_ms", rate) for rate in files_per_second}
 
 
-@variant_of(lab3.failed_workers)
+@variant_of(lab3.failed_workers, quantity="number of workers killed")
 def failed_workers(lab: SolutionLab) -> Arms:
     return {
-        "no crash": partial(latency, lab, "max_ms", RATE),
-        "two workers killed": partial(latency, lab, "max_ms", RATE, KILL_TWO),
+        Arm("no crash", value=0): partial(latency, lab, "max_ms", RATE),
+        TWO_KILLED: partial(latency, lab, "max_ms", RATE, KILL_TWO),
     }
 
 
@@ -181,12 +193,12 @@ def redis_crash(lab: SolutionLab) -> Arms:
     """Does a job finish with correct counts if its only Redis server crashes?"""
     text = lab.long_text()
     return {
-        "no crash": partial(time_job, lab, text),
-        "one crash": partial(time_job, lab, text, lab4.KILL),
+        Arm("no crash"): partial(time_job, lab, text),
+        Arm("one crash", min_ratio=1): partial(time_job, lab, text, lab4.KILL),
     }
 
 
-@variant_of(lab4.before_reading, unit="seconds")
+@variant_of(lab4.before_reading, metric=RUNNING_TIME)
 def before_reading(lab: SolutionLab) -> Arms:
     megabytes = lab.pick(quick=2, full=4)
     text = lab.text(megabytes, equal_files(50))
@@ -201,8 +213,8 @@ def before_reading(lab: SolutionLab) -> Arms:
         return float(answer["seconds"])
 
     return {
-        "no crash": partial(count_and_read, crash=False),
-        "one crash": partial(count_and_read, crash=True),
+        Arm("no crash"): partial(count_and_read, crash=False),
+        Arm("one crash"): partial(count_and_read, crash=True),
     }
 
 
@@ -232,13 +244,13 @@ def failure_sizes(lab: SolutionLab) -> Arms:
             sizes=equal_files(lab.pick(quick=30, full=60)),
         ),
     }
-    return [
-        {
-            f"{name}, no crash": partial(time_job, lab, text),
-            f"{name}, one crash": partial(time_job, lab, text, lab4.KILL),
-        }
-        for name, text in texts.items()
-    ]
+
+    groups = []
+    for name, text in texts.items():
+        no_crash, one_crash = lab4.crash_arms(name)
+        job = partial(time_job, lab, text)
+        groups.append({no_crash: job, one_crash: partial(job, lab4.KILL)})
+    return groups
 
 
 @variant_of(lab4.kills)
@@ -250,9 +262,9 @@ def kills(lab: SolutionLab) -> Arms:
         repeated_kills = f"{lab4.KILL} --every {interval} --for 10m"
         return lab.seconds(text, faults=[repeated_kills], heal=f"{lab4.KILL} --off")
 
-    arms = {"no crash": partial(time_job, lab, text)}
+    arms = {Arm("no crash", value=0): partial(time_job, lab, text)}
     for interval in lab.pick(quick=(4,), full=(8, 4)):
-        arms[f"Redis killed every {interval} s"] = partial(time_under_kills, interval)
+        arms[lab4.kills_arm(interval)] = partial(time_under_kills, interval)
     return arms
 
 
@@ -264,7 +276,10 @@ def replicas(lab: SolutionLab) -> Arms:
         # Each host has one replica. The total number of workers stays the same.
         return lab.timed_job(text, slow=True, hosts=hosts, workers={"per_host": WORKERS // hosts})
 
-    return {"one Redis": timed_job_on(1), "three replicas": timed_job_on(HOSTS)}
+    return {
+        Arm("one Redis server", key="one Redis", value=1): timed_job_on(1),
+        Arm("three replicas", value=HOSTS): timed_job_on(HOSTS),
+    }
 
 
 def heal_and_repair(lab: SolutionLab) -> float:
@@ -296,7 +311,7 @@ def isolated_job(lab: SolutionLab, text: str) -> Durations:
     return Durations(job=answer["seconds"], repair=repair_seconds)
 
 
-@variant_of(lab5.repair)
+@variant_of(lab5.repair, quantity="number of files counted during the partition")
 def repair(lab: SolutionLab) -> Arms:
     megabytes_per_file = 0.04
 
@@ -305,13 +320,21 @@ def repair(lab: SolutionLab) -> Arms:
         return isolated_job(lab, text).repair
 
     file_counts = lab.pick(quick=(6, 60), full=(6, 30, 150))
-    return {plural(count, "file"): partial(time_repair, count) for count in file_counts}
+    return {
+        Arm(plural(count, "file"), value=count, min_ratio=1): partial(time_repair, count)
+        for count in file_counts
+    }
 
 
-@variant_of(lab5.partitions, unit="seconds spent in read repair")
+@variant_of(lab5.partitions, metric=TOTAL_REPAIR_TIME)
 def partitions(lab: SolutionLab) -> Arms:
     counts = lab.pick(quick=(1, 3), full=(1, 3, 6))
-    return {plural(count, "partition"): partial(_time_repairs, lab, count) for count in counts}
+    return {
+        Arm(plural(count, "partition"), value=count, min_ratio=1): partial(
+            _time_repairs, lab, count
+        )
+        for count in counts
+    }
 
 
 def _time_repairs(lab: SolutionLab, partition_count: int) -> float:
@@ -341,6 +364,6 @@ def _time_repairs(lab: SolutionLab, partition_count: int) -> float:
 def sides(lab: SolutionLab) -> Arms:
     text = lab.text(megabytes=1.2, sizes=equal_files(30))
     return {
-        "no partition": lab.timed_job(text),
-        "one host isolated": lambda: isolated_job(lab, text).job,
+        Arm("no partition"): lab.timed_job(text),
+        Arm("one host isolated"): lambda: isolated_job(lab, text).job,
     }

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from functools import partial
 from math import ceil
 
 from faultline.cluster.jobs.build_spec import SPLITS_PER_WORKER
+from faultline.course.experiments.arm import Arm
 from faultline.course.experiments.lab import WORKERS, LabCluster, equal_files
+from faultline.course.experiments.metric import Metric
 from faultline.course.experiments.model import Arms, experiment
 from faultline.course.experiments.theory import LOWER, about, ratio
 
@@ -23,24 +24,30 @@ FILE_SIZES = {
     "100 B": 1e-4,
 }
 QUICK_FILE_SIZES = {label: FILE_SIZES[label] for label in ("10 MB", "100 kB", "1 kB", "100 B")}
+THROUGHPUT = Metric("throughput", "MB/s", key="MB a second")
+
+
+def files_of_size(size: str, megabytes: float) -> Arm:
+    """Return the arm of `file_sizes` for a size such as "10 kB"."""
+    return Arm(f"{size} files", key=size, value=megabytes * 1000)
 
 
 @experiment("Lab 1", yes="lower")
 def cluster(lab: LabCluster) -> Arms:
     """Does using two processes, or the cluster, beat a serial count?"""
     text = lab.text(megabytes=lab.pick(quick=50, full=300))
-    usable_cores = min(2, len(os.sched_getaffinity(0)))
+    best_ratio = 1 / min(2, lab.cores)
     lab.explain(
         "Two processes can at best halve the time, provided that each has its own core. The "
         "cluster uses fast C code where possible, but has the overhead of job startup, queues and "
         "three replicas, so it could be either faster or slower than a single process.",
-        {"2 processes": ratio(low=1 / usable_cores, high=None)},
+        {"2 processes": ratio(low=best_ratio, high=None)},
     )
 
     return {
-        "serial": partial(lab.script, "serial.py", text),
-        "2 processes": partial(lab.script, "parallel.py", text, "2"),
-        "the cluster": lab.timed_job(text),
+        Arm("a serial count", key="serial"): partial(lab.script, "serial.py", text),
+        Arm("2 processes", min_ratio=best_ratio): partial(lab.script, "parallel.py", text, "2"),
+        Arm("the cluster"): lab.timed_job(text),
     }
 
 
@@ -49,25 +56,25 @@ def commits(lab: LabCluster) -> Arms:
     """Is it faster to send a file's counts in a batch than one word at a time?"""
     text = lab.text(megabytes=lab.pick(quick=0.5, full=1))
     methods = {
-        "ZINCRBY a word": "per-word",
-        "a pipeline of ZINCRBY": "pipeline",
-        "ZINCRBY in one step": "fcall",
-        "a delta a split": "delta",
+        Arm("one ZINCRBY per word", key="ZINCRBY a word"): "per-word",
+        Arm("pipelined ZINCRBY", key="a pipeline of ZINCRBY"): "pipeline",
+        Arm("ZINCRBY in a Lua function", key="ZINCRBY in one step"): "fcall",
+        Arm("packed counts per split", key="a delta a split"): "delta",
     }
     lab.explain(
         "A worker that sends words one at a time makes a round trip to Redis for every word. The "
         "other methods count a split in memory and send each distinct word once, so they need "
         "only a few round trips per split.",
-        {label: LOWER for label, method in methods.items() if method != "per-word"},
+        {arm.key: LOWER for arm, method in methods.items() if method != "per-word"},
     )
 
     return {
-        label: lab.timed_job(text, "--commit", method, redis={"replication": "single"})
-        for label, method in methods.items()
+        arm: lab.timed_job(text, "--commit", method, redis={"replication": "single"})
+        for arm, method in methods.items()
     }
 
 
-@experiment("Lab 1", "MB a second", yes="lower")
+@experiment("Lab 1", THROUGHPUT, yes="lower", quantity="file size (kB)")
 def file_sizes(lab: LabCluster) -> Arms:
     """Is throughput lower for small files than for large ones?"""
     sizes = lab.pick(quick=QUICK_FILE_SIZES, full=FILE_SIZES)
@@ -80,6 +87,7 @@ def file_sizes(lab: LabCluster) -> Arms:
         file_count = round(megabytes / file_megabytes)
 
         lab.cluster()
+        lab.warm_up()
         text = lab.text(megabytes, equal_files(file_count))
         return megabytes / lab.seconds(text)
 
@@ -89,7 +97,7 @@ def file_sizes(lab: LabCluster) -> Arms:
         "fewer bytes.",
         {label: LOWER for label, size in sizes.items() if size <= sizes["1 kB"]},
     )
-    return {label: partial(throughput, size) for label, size in sizes.items()}
+    return {files_of_size(label, size): partial(throughput, size) for label, size in sizes.items()}
 
 
 @experiment("Lab 1")
@@ -119,14 +127,17 @@ def skew(lab: LabCluster) -> Arms:
         },
     )
 
+    even = Arm("110 equal files")
+    skewed = Arm("one large file", key="one ten times larger")
+    not_split = Arm("one large file that is not split", key="the same, no file cut")
     return {
-        "110 equal files": lab.timed_job(even_text, slow=True),
-        "one ten times larger": lab.timed_job(skewed_text, slow=True),
-        "the same, no file cut": lab.timed_job(skewed_text, "--split-size", "1GB", slow=True),
+        even: lab.timed_job(even_text, slow=True),
+        skewed: lab.timed_job(skewed_text, slow=True),
+        not_split: lab.timed_job(skewed_text, "--split-size", "1GB", slow=True),
     }
 
 
-@experiment("Lab 1")
+@experiment("Lab 1", quantity="speed of the slowest worker (% of normal)")
 def half_speed(lab: LabCluster) -> Arms:
     """Does a job take longer if one worker runs at half the speed of the others?"""
     text = lab.long_text()
@@ -136,13 +147,13 @@ def half_speed(lab: LabCluster) -> Arms:
         with lab.straggler(percent):
             return lab.seconds(text)
 
-    arms = {}
+    arms = {Arm("no straggler", key="one at 100 %", value=100): partial(time_job, 100)}
     predictions = {}
-    for percent in (100, 50, 20):
-        label = f"one at {percent} %"
-        arms[label] = partial(time_job, percent)
-        if percent < 100:
-            predictions[label] = about(WORKERS / (WORKERS - 1 + percent / 100))
+    for percent in (50, 20):
+        label = f"one worker at {percent}% speed"
+        arm = Arm(label, key=f"one at {percent} %", value=percent, min_ratio=1)
+        arms[arm] = partial(time_job, percent)
+        predictions[arm.key] = about(WORKERS / (WORKERS - 1 + percent / 100))
 
     lab.explain(
         "Workers take small splits from shared queues, so the fast workers pick up the slack for "

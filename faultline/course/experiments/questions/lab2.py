@@ -6,14 +6,21 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from faultline.cluster.faults.kinds.crash import REACHED
+from faultline.course.experiments.arm import Arm
 from faultline.course.experiments.experiment_result import Expected
 from faultline.course.experiments.lab import WORKERS, LabCluster, equal_files
+from faultline.course.experiments.metric import Metric
 from faultline.course.experiments.model import Arms, Measure, experiment
 from faultline.course.experiments.theory import about, figure
 from faultline_common.waiting import wait_until
 
 #: How many seconds to wait for a resumed worker to commit the split it was working on.
 LATE_SECONDS = 20.0
+DUPLICATES = Metric(
+    "the number of duplicate commits",
+    key="splits counted twice, and added once",
+    definition="A duplicate is a second commit of a split, which the replica ignores.",
+)
 
 
 @experiment("Lab 2", yes="right")
@@ -34,21 +41,28 @@ def crashes(lab: LabCluster) -> Arms:
             return lab.seconds(text)
 
     every_other_point = REACHED[::2]
-    arms: dict[str, Measure] = {"no crash": lab.timed_job(text)}
+    arms: dict[Arm, Measure] = {Arm("no crash"): lab.timed_job(text)}
     for point in lab.pick(quick=every_other_point, full=REACHED):
-        arms[point] = partial(time_job, point)
+        arms[Arm(f"crashes at {point}", key=point, min_ratio=1)] = partial(time_job, point)
     return arms
 
 
-@experiment("Lab 2")
+def lease_arm(seconds: float, *, has_kills: bool) -> Arm:
+    label = f"a {seconds:g} s lease"
+    if has_kills:
+        key = f"{seconds:g} s, two killed"
+        return Arm(label, series="when two workers are killed", key=key, value=seconds)
+    return Arm(label, series="when no worker is killed", key=f"{seconds:g} s", value=seconds)
+
+
+@experiment("Lab 2", quantity="lease (s)")
 def leases(lab: LabCluster) -> Arms:
     """Does a longer lease (the timeout for dead workers) slow down a job?"""
     text = lab.long_text()
-    lengths = lab.pick(quick=(1, 10), full=(1, 3, 10, 60))  # in seconds
+    lengths = lab.pick(quick=(1, 3, 10), full=(1, 3, 10, 60))  # in seconds
     shortest, *longer_leases = lengths
-
-    def label_with_kills(lease: float) -> str:
-        return f"{lease:g} s, two killed"
+    with_kills = {lease: lease_arm(lease, has_kills=True) for lease in lengths}
+    without_kills = {lease: lease_arm(lease, has_kills=False) for lease in lengths}
 
     def time_job(lease: float, *faults: str) -> float:
         lab.cluster(slow=True, workers={"lease_seconds": lease})
@@ -57,15 +71,15 @@ def leases(lab: LabCluster) -> Arms:
         return float(answer["seconds"])
 
     def predict(medians: Mapping[str, float]) -> dict[str, Expected]:
-        baseline = medians[label_with_kills(shortest)]
+        baseline = medians[with_kills[shortest].key]
 
         predictions = {}
         for lease in longer_leases:
             earliest_end = max(baseline, lease)
             latest_end = baseline + lease - shortest
-            predictions[label_with_kills(lease)] = figure(low=earliest_end, high=latest_end)
+            predictions[with_kills[lease].key] = figure(low=earliest_end, high=latest_end)
         if not lab.quick:
-            predictions |= {f"{lease:g} s": about(1) for lease in longer_leases}
+            predictions |= {without_kills[lease].key: about(1) for lease in longer_leases}
         return predictions
 
     lab.explain(
@@ -76,11 +90,10 @@ def leases(lab: LabCluster) -> Arms:
     )
 
     kill = "kill-worker --host h1 --all"
-    with_kills = {label_with_kills(lease): partial(time_job, lease, kill) for lease in lengths}
-    if lab.quick:
-        return [with_kills]
-    without_kills = {f"{lease:g} s": partial(time_job, lease) for lease in lengths}
-    return [with_kills, without_kills]
+    groups = [{arm: partial(time_job, lease, kill) for lease, arm in with_kills.items()}]
+    if not lab.quick:
+        groups.append({arm: partial(time_job, lease) for lease, arm in without_kills.items()})
+    return groups
 
 
 @experiment("Lab 2", yes="lower")
@@ -89,13 +102,15 @@ def speculation(lab: LabCluster) -> Arms:
     text = lab.long_text()
     pause_seconds = 20
     pause = f"pause-worker --host h1 --worker 0 --for {pause_seconds}"
+    waiting = Arm("speculation off", key="without such copies")
+    speculating = Arm("speculation on", key="with copies of its splits")
 
     def predict(medians: Mapping[str, float]) -> dict[str, Expected]:
         baseline = medians["no straggler"]
         with_one_worker_less = baseline * WORKERS / (WORKERS - 1)
         return {
-            "without such copies": figure(low=pause_seconds, high=None),
-            "with copies of its splits": figure(low=baseline, high=with_one_worker_less),
+            waiting.key: figure(low=pause_seconds, high=None),
+            speculating.key: figure(low=baseline, high=with_one_worker_less),
         }
 
     lab.explain(
@@ -113,14 +128,14 @@ def speculation(lab: LabCluster) -> Arms:
 
     return [
         {
-            "without such copies": partial(time_job, "--no-speculation", faults=[pause]),
-            "with copies of its splits": partial(time_job, faults=[pause]),
+            waiting: partial(time_job, "--no-speculation", faults=[pause]),
+            speculating: partial(time_job, faults=[pause]),
         },
-        {"no straggler": time_job},
+        {Arm("no straggler"): time_job},
     ]
 
 
-@experiment("Lab 2", "splits counted twice, and added once", yes="right")
+@experiment("Lab 2", DUPLICATES, yes="right")
 def duplicate_commits(lab: LabCluster) -> Arms:
     """Is a file counted only once if a straggler and its replacement both commit it?"""
     text = lab.long_text()
@@ -131,18 +146,26 @@ def duplicate_commits(lab: LabCluster) -> Arms:
     )
 
     pause = "pause-worker --host h1 --worker 0 --for 60"
+    paused = Arm("one worker paused", key="one stands still until others are done")
     return {
-        "no straggler": partial(_duplicates_without_straggler, lab, text),
-        "one stands still until others are done": partial(
-            _duplicates_with_straggler, lab, text, pause
-        ),
+        Arm("no straggler"): partial(_duplicates_without_straggler, lab, text),
+        paused: partial(_duplicates_with_straggler, lab, text, pause),
     }
+
+
+def _start_without_speculation(lab: LabCluster, text: str) -> str:
+    """Start a job in which only an expired lease makes a second worker count a split.
+
+    With their CPU limited, even healthy workers are slow enough to have their splits copied.
+    """
+    lab.cluster(slow=True)
+    lab.add_condition("no speculation")
+    return lab.start(text, "--no-speculation")
 
 
 def _duplicates_without_straggler(lab: LabCluster, text: str) -> float:
     """Run a job without faults, and return how many duplicate commits the replicas ignored."""
-    lab.cluster(slow=True)
-    name = lab.start(text)
+    name = _start_without_speculation(lab, text)
     lab.follow(name)
 
     duplicates = _read_duplicates(lab, name)
@@ -155,8 +178,8 @@ def _duplicates_with_straggler(lab: LabCluster, text: str, pause: str) -> float:
 
     ``pause`` is a fault that pauses a worker until the job has finished.
     """
-    lab.cluster(slow=True)
-    name = lab.start(text)
+    name = _start_without_speculation(lab, text)
+    lab.await_counts(name)  # so that the worker holds a split
     lab.inject(pause)
     lab.follow(name)
     lab.fab("resume-worker")

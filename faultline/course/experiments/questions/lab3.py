@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
 
-from faultline.course.experiments.lab import LEASE_SECONDS, LabCluster
+from faultline.course.experiments.arm import Arm
+from faultline.course.experiments.lab import LEASE_SECONDS, WORKERS, LabCluster
+from faultline.course.experiments.metric import Metric
 from faultline.course.experiments.model import Arms, experiment
 from faultline.course.experiments.theory import HIGHER, LOWER, about, figure
 from wc.backends.redis.work_queue import STRAGGLER_SECONDS
@@ -17,19 +18,24 @@ RATE = 100
 #: A rate that slow workers handle easily, and one that they cannot keep up with.
 LIGHT_RATE = 20
 OVERLOAD_RATE = 4000
-LATENCY = "latency of 99 % of the files, ms"
+LATENCY = Metric("the 99th percentile latency", "ms", key="latency of 99 % of the files, ms")
+MAX_LATENCY = Metric("the maximum latency", "ms", key="latency of the slowest file, ms")
+
+
+def rate_arm(files_per_second: int) -> Arm:
+    return Arm(f"{files_per_second:,} files/s", value=files_per_second)
 
 
 def p99_latency(
-    lab: LabCluster, rate: float, *options: str, faults: Sequence[str] = (), **settings: Any
+    lab: LabCluster, rate: float, *, faults: Sequence[str] = (), slow: bool = False
 ) -> float:
-    """Run a stream on a cluster with the given settings, and return its p99 latency in ms."""
-    lab.cluster(**settings)
-    answer = lab.stream(rate, *options, faults=faults)
+    """Run a stream, and return its p99 latency in ms."""
+    lab.cluster(slow=slow)
+    answer = lab.stream(rate, faults=faults)
     return float(answer["latency"]["p99_ms"])
 
 
-@experiment("Lab 3", LATENCY)
+@experiment("Lab 3", LATENCY, quantity="files per second")
 def rates(lab: LabCluster) -> Arms:
     """Does latency increase as files arrive faster?"""
     files_per_second = lab.pick(quick=(100, 1000, 8000), full=(100, 500, 1000, 5000, 8000))
@@ -37,14 +43,12 @@ def rates(lab: LabCluster) -> Arms:
         "Each file has to wait for a free worker, and the wait gets longer as the arrival rate "
         "approaches the workers' capacity. Above that rate, the backlog keeps growing for as "
         "long as the stream runs.",
-        {f"{max(files_per_second):,} files/s": HIGHER},
+        {rate_arm(max(files_per_second)).key: HIGHER},
     )
-    return {
-        f"{rate:,} files/s": partial(p99_latency, lab, rate, slow=True) for rate in files_per_second
-    }
+    return {rate_arm(rate): partial(p99_latency, lab, rate, slow=True) for rate in files_per_second}
 
 
-@experiment("Lab 3", "latency of the slowest file, ms")
+@experiment("Lab 3", MAX_LATENCY, quantity="number of workers that crash")
 def failed_workers(lab: LabCluster) -> Arms:
     """Do worker crashes increase latency?"""
 
@@ -65,16 +69,22 @@ def failed_workers(lab: LabCluster) -> Arms:
         "these times.",
         {"one dies": delayed, "all die": delayed},
     )
+
+    one_crash = Arm("one worker crashing", key="one dies", value=1, min_ratio=1)
+    all_crash = Arm(f"all {WORKERS} workers crashing", key="all die", value=WORKERS, min_ratio=1)
     return {
-        "none dies": max_latency,
-        "one dies": partial(max_latency, "--host h1 --worker 0"),
-        "all die": partial(max_latency, "--all"),
+        Arm("no crash", key="none dies", value=0): max_latency,
+        one_crash: partial(max_latency, "--host h1 --worker 0"),
+        all_crash: partial(max_latency, "--all"),
     }
 
 
 @experiment("Lab 3", LATENCY)
 def slow_workers(lab: LabCluster) -> Arms:
     """Do stragglers increase latency?"""
+
+    slowed = Arm("one worker at 5% of a core", key="one at 5 % of a core", min_ratio=1)
+    paused = Arm("one worker paused", key="one stands still", min_ratio=1)
 
     def with_slow_worker() -> float:
         # Slow the worker for the whole stream, or too few files are delayed to affect the p99.
@@ -85,12 +95,12 @@ def slow_workers(lab: LabCluster) -> Arms:
     lab.explain(
         "A slow worker keeps taking files and delays every one of them. A paused worker delays "
         "only the files it has already claimed, which are too few to affect the 99th percentile.",
-        {"one at 5 % of a core": HIGHER, "one stands still": about(1)},
+        {slowed.key: HIGHER, paused.key: about(1)},
     )
     return {
-        "none": partial(p99_latency, lab, RATE),
-        "one at 5 % of a core": with_slow_worker,
-        "one stands still": partial(p99_latency, lab, RATE, faults=["pause-worker --for 3"]),
+        Arm("no straggler", key="none"): partial(p99_latency, lab, RATE),
+        slowed: with_slow_worker,
+        paused: partial(p99_latency, lab, RATE, faults=["pause-worker --for 3"]),
     }
 
 
@@ -99,8 +109,9 @@ def backpressure(lab: LabCluster) -> Arms:
     """Does dropping files or adding workers reduce latency under overload?"""
 
     def latency(rate: float, policy: str) -> float:
-        options = ("--policy", policy, "--in-flight", "200")
-        return p99_latency(lab, rate, *options, slow=True, workers={"max_per_host": 4})
+        lab.cluster(slow=True, workers={"max_per_host": 4})
+        answer = lab.stream(rate, "--policy", policy, "--in-flight", "200")
+        return float(answer["latency"]["p99_ms"])
 
     lab.explain(
         "When files arrive faster than the workers can count them, latency keeps rising unless "
@@ -110,8 +121,14 @@ def backpressure(lab: LabCluster) -> Arms:
         {"shed": LOWER},
     )
 
-    policies = ("block", "shed", "scale")
-    return [
-        {policy: partial(latency, OVERLOAD_RATE, policy) for policy in policies},
-        {"no flood": partial(latency, LIGHT_RATE, "block")},
-    ]
+    policies = {
+        "block": "a blocked sender",
+        "shed": "files dropped",
+        "scale": "workers added",
+    }
+    overloaded = {
+        Arm(label, key=policy): partial(latency, OVERLOAD_RATE, policy)
+        for policy, label in policies.items()
+    }
+    light_load = {Arm("no overload", key="no flood"): partial(latency, LIGHT_RATE, "block")}
+    return [overloaded, light_load]

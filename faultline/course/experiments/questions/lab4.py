@@ -5,8 +5,10 @@ from __future__ import annotations
 import time
 from functools import partial
 
+from faultline.course.experiments.arm import Arm
 from faultline.course.experiments.experiment_result import UNKNOWN, ExperimentResult
 from faultline.course.experiments.lab import LabCluster, Table, equal_files
+from faultline.course.experiments.metric import Metric
 from faultline.course.experiments.model import Arms, Measure, experiment
 from faultline.course.experiments.theory import HIGHER, ratio
 from faultline_common.wording import plural
@@ -20,6 +22,8 @@ KILL = "kill-redis"
 #: How long Redis is killed repeatedly, at most, in a quick and in a full run.
 QUICK_KILLING_SECONDS = 180
 FULL_KILLING_SECONDS = 600
+SECONDS_PER_MINUTE = 60
+TIME_TO_READ = Metric("the wait for the result", "s", key="seconds until the result is read")
 
 
 def majority_settings() -> Table:
@@ -68,6 +72,26 @@ def seconds_under_kills(lab: LabCluster, pattern: str, options: str) -> float:
     return seconds
 
 
+def kills_arm(interval: int, *, key: str = "", series: str = "") -> Arm:
+    """Return the arm of `kills` in which Redis is killed every ``interval`` seconds."""
+    return Arm(
+        f"Redis killed every {interval} s",
+        series=series,
+        key=key,
+        value=SECONDS_PER_MINUTE / interval,
+        min_ratio=1,
+    )
+
+
+def crash_arms(files: str) -> tuple[Arm, Arm]:
+    """Return the arms of `failure_sizes` without and with a crash, for "small files" and so on."""
+    series = f"on {files}"
+    return (
+        Arm("no crash", series=series, key=f"{files}, no crash"),
+        Arm("one crash", series=series, key=f"{files}, one crash", min_ratio=1),
+    )
+
+
 def _time_with_repeated_kills(lab: LabCluster, text: str, redis: Table, options: str) -> float:
     """Time a job on a cluster with the given [redis] settings. See `seconds_under_kills`."""
     lab.cluster(slow=True, redis=redis)
@@ -89,16 +113,18 @@ def redis_crash(lab: LabCluster) -> Arms:
     )
 
     job = partial(lab.timed_job, slow=True, redis=FREQUENT_CHECKPOINTS)
+    on_many = "on many tiny files"
+    no_early_crash = Arm("no crash", series=on_many, key="many files, no crash")
+    early_crash = Arm(
+        "an early crash", series=on_many, key="many files, a crash at once", min_ratio=1
+    )
     return [
-        {"no crash": job(text), "one crash": job(text, faults=[KILL])},
-        {
-            "many files, no crash": job(many_files),
-            "many files, a crash at once": job(many_files, faults=[KILL]),
-        },
+        {Arm("no crash"): job(text), Arm("one crash", min_ratio=1): job(text, faults=[KILL])},
+        {no_early_crash: job(many_files), early_crash: job(many_files, faults=[KILL])},
     ]
 
 
-@experiment("Lab 4", "seconds until the result is read", yes="right")
+@experiment("Lab 4", TIME_TO_READ, yes="right")
 def before_reading(lab: LabCluster) -> Arms:
     """Is the result complete if Redis crashes just before it is read?"""
     text = lab.text(megabytes=lab.pick(quick=20, full=100))
@@ -108,9 +134,10 @@ def before_reading(lab: LabCluster) -> Arms:
         "disk, or requeues the splits if it has not saved the result yet."
     )
 
+    crashed = Arm("one crash", key="a crash", min_ratio=1)
     return {
-        "no crash": partial(_time_until_readable, lab, text, crash=False),
-        "a crash": partial(_time_until_readable, lab, text, crash=True),
+        Arm("no crash"): partial(_time_until_readable, lab, text, crash=False),
+        crashed: partial(_time_until_readable, lab, text, crash=True),
     }
 
 
@@ -143,28 +170,34 @@ def _describe_rollback(lab: LabCluster, name: str) -> str:
     )
 
 
-@experiment("Lab 4")
+@experiment("Lab 4", quantity="checkpoints per minute")
 def checkpoints(lab: LabCluster) -> Arms:
     """Does a job take longer with more frequent checkpoints?"""
     text = lab.text(megabytes=lab.pick(quick=60, full=400), sizes=equal_files(64))
 
-    settings: dict[str, Table] = {"none": {"durability": "none"}}
-    for seconds in lab.pick(quick=(1,), full=(60, 10, 5, 1)):
-        settings[f"every {seconds:g} s"] = {"checkpoint_seconds": seconds}
-    settings["a log of each write"] = {"durability": "aof"}
+    baseline = Arm("no checkpoints", key="none", value=0)
+    settings: dict[Arm, Table] = {baseline: {"durability": "none"}}
+    for seconds in lab.pick(quick=(5, 1), full=(60, 10, 5, 1)):
+        every = f"every {seconds:g} s"
+        per_minute = SECONDS_PER_MINUTE / seconds
+        arm = Arm(f"a checkpoint {every}", key=every, value=per_minute, min_ratio=1)
+        settings[arm] = {"checkpoint_seconds": seconds}
+
+    append_only = Arm("an append-only file", key="a log of each write", min_ratio=1)
+    settings[append_only] = {"durability": "aof"}
 
     lab.explain(
         "Redis writes checkpoints in the background, so each one costs only a fork and some CPU "
         "time, and a short job may finish before any is due. An append-only file adds a write to "
         "each commit, but the commit does not wait for the disk.",
-        {label: ratio(low=1, high=None) for label in settings if label != "none"},
+        {arm.key: ratio(low=1, high=None) for arm in settings if arm != baseline},
     )
     return {
-        label: lab.timed_job(text, redis=SINGLE_SERVER | redis) for label, redis in settings.items()
+        arm: lab.timed_job(text, redis=SINGLE_SERVER | redis) for arm, redis in settings.items()
     }
 
 
-@experiment("Lab 4", yes="right")
+@experiment("Lab 4", yes="right", quantity="kills per minute")
 def kills(lab: LabCluster) -> Arms:
     """Does a job finish if Redis is killed every few seconds?"""
     texts = {"small files": lab.long_text()}
@@ -181,13 +214,14 @@ def kills(lab: LabCluster) -> Arms:
     redis = SINGLE_SERVER | {"checkpoint_seconds": 1}
     intervals = lab.pick(quick=(4,), full=(8, 4))
 
-    def arms_for(name: str, text: str) -> dict[str, Measure]:
-        arms = {name: lab.timed_job(text, slow=True, redis=redis)}
+    def arms_for(name: str, text: str) -> dict[Arm, Measure]:
+        series = f"on {name}"
+        baseline = Arm("no kills", series=series, key=name, value=0)
+
+        arms = {baseline: lab.timed_job(text, slow=True, redis=redis)}
         for interval in intervals:
-            label = f"{name}, every {interval} s"
-            arms[label] = partial(
-                _time_with_repeated_kills, lab, text, redis, f"--every {interval}"
-            )
+            arm = kills_arm(interval, key=f"{name}, every {interval} s", series=series)
+            arms[arm] = partial(_time_with_repeated_kills, lab, text, redis, f"--every {interval}")
         return arms
 
     return [arms_for(name, text) for name, text in texts.items()]
@@ -213,13 +247,11 @@ def failure_sizes(lab: LabCluster) -> Arms:
         answer = lab.job(pattern, faults=faults, under_way=True)
         return float(answer["seconds"])
 
-    return [
-        {
-            f"{name}, no crash": partial(time_job, text),
-            f"{name}, one crash": partial(time_job, text, KILL),
-        }
-        for name, text in texts.items()
-    ]
+    groups = []
+    for name, text in texts.items():
+        no_crash, one_crash = crash_arms(name)
+        groups.append({no_crash: partial(time_job, text), one_crash: partial(time_job, text, KILL)})
+    return groups
 
 
 @experiment("Lab 4")
@@ -232,6 +264,7 @@ def synchronous(lab: LabCluster) -> Arms:
     }
     majority = majority_settings()
     three_servers = f"three ({majority['replication']})"
+    label = "three Raft servers" if majority["replication"] == "raft" else "three servers"
 
     lab.explain(
         f"Each commit is stored by three {_describe_servers(majority)} that share this machine's "
@@ -243,13 +276,16 @@ def synchronous(lab: LabCluster) -> Arms:
         },
     )
 
-    return [
-        {
-            f"{name}, one server": lab.timed_job(text, redis={"replication": "single"}),
-            f"{name}, {three_servers}": lab.timed_job(text, redis=majority),
+    def arms_for(name: str, text: str) -> dict[Arm, Measure]:
+        series = f"on {name}"
+        single = Arm("one server", series=series, key=f"{name}, one server")
+        replicated = Arm(label, series=series, key=f"{name}, {three_servers}", min_ratio=1)
+        return {
+            single: lab.timed_job(text, redis={"replication": "single"}),
+            replicated: lab.timed_job(text, redis=majority),
         }
-        for name, text in texts.items()
-    ]
+
+    return [arms_for(name, text) for name, text in texts.items()]
 
 
 @experiment("Lab 4", yes="right")
@@ -270,9 +306,12 @@ def servers_killed(lab: LabCluster) -> Arms:
         return lab.seconds(text, faults=faults, heal=f"{KILL} --off")
 
     random_kills = "--random --every 5"
+    primary_killed = Arm("the primary killed", key="the primary", min_ratio=1)
+    two_killed = Arm("two servers killed", key="two", min_ratio=1)
+    often_killed = Arm("one server killed every 5 s", key="one every 5 s", min_ratio=1)
     return {
-        "none": partial(time_job, faults=[]),
-        "the primary": partial(time_job, faults=[f"{KILL} --primary"]),
-        "two": partial(time_job, faults=[f"{KILL} --host h1", f"{KILL} --host h2"]),
-        "one every 5 s": partial(_time_with_repeated_kills, lab, text, majority, random_kills),
+        Arm("no server killed", key="none"): partial(time_job, faults=[]),
+        primary_killed: partial(time_job, faults=[f"{KILL} --primary"]),
+        two_killed: partial(time_job, faults=[f"{KILL} --host h1", f"{KILL} --host h2"]),
+        often_killed: partial(_time_with_repeated_kills, lab, text, majority, random_kills),
     }

@@ -10,8 +10,10 @@ from dataclasses import dataclass
 from functools import cache, lru_cache, partial
 
 from faultline.cluster.wc_client.job_hosts import Answer
-from faultline.course.experiments.experiment_result import UNKNOWN, WORDS_COUNTED, Expected
+from faultline.course.experiments.arm import Arm
+from faultline.course.experiments.experiment_result import UNKNOWN, Expected
 from faultline.course.experiments.lab import HOSTS, LabCluster, Table, equal_files, host_in_rotation
+from faultline.course.experiments.metric import WORDS_COUNTED, Metric
 from faultline.course.experiments.model import Arms, experiment
 from faultline.course.experiments.theory import LOWER, figure, ratio
 from faultline_common.reporting.formats import format_size
@@ -31,6 +33,9 @@ IN_MEMORY: Table = {"durability": "none", **NO_COMPACTION}
 SETTLE_SECONDS = 2.0
 #: The time to allow for the processes involved in a commit to wake up.
 WAKE_UP_MS = 1
+COMMIT_TIME = Metric("the commit time", "ms", key="time of a commit, ms")
+RECOUNTED = Metric("the number of splits recounted", key="splits counted again")
+REPAIR_TIME = Metric("the repair time", "s", key="seconds of the repair")
 
 #: A function that combines the states of h1, h2 and h3.
 Merge = Callable[[PNCounter, PNCounter, PNCounter], PNCounter]
@@ -52,19 +57,48 @@ FULL_MERGES: dict[str, Merge] = {
 class CommitPath:
     """Where a worker commits from, and how many round trips between hosts that takes."""
 
-    name: str
+    key: str
+    series: str
     replication: str
     on_primary: bool
     round_trips: int
 
-    def label(self, delay_ms: float) -> str:
-        return f"{self.name}, {delay_ms:g} ms"
+    def network_ms(self, delay_ms: float) -> float:
+        """Return how long a commit spends on links that have the given delay in each direction."""
+        return 2 * self.round_trips * delay_ms
+
+    def arm(self, delay_ms: float) -> Arm:
+        return Arm(
+            f"a {delay_ms:g} ms delay" if delay_ms else "no delay",
+            series=self.series,
+            key=f"{self.key}, {delay_ms:g} ms",
+            value=delay_ms,
+            min_figure=self.network_ms(delay_ms),
+        )
 
 
 COMMIT_PATHS = (
-    CommitPath("crdt", replication="crdt", on_primary=False, round_trips=1),
-    CommitPath("wait, on the primary's host", replication="wait", on_primary=True, round_trips=1),
-    CommitPath("wait, on another host", replication="wait", on_primary=False, round_trips=2),
+    CommitPath(
+        key="crdt",
+        series="in crdt mode",
+        replication="crdt",
+        on_primary=False,
+        round_trips=1,
+    ),
+    CommitPath(
+        key="wait, on the primary's host",
+        series="in wait mode on the primary's host",
+        replication="wait",
+        on_primary=True,
+        round_trips=1,
+    ),
+    CommitPath(
+        key="wait, on another host",
+        series="in wait mode on another host",
+        replication="wait",
+        on_primary=False,
+        round_trips=2,
+    ),
 )
 
 
@@ -145,7 +179,7 @@ def _falls_behind(lab: LabCluster, job: str, host: str) -> bool:
     return status is not None and is_behind(status)
 
 
-@experiment("Lab 5")
+@experiment("Lab 5", quantity="number of replicas")
 def replicas(lab: LabCluster) -> Arms:
     """Do three replicas slow down a job when there are no faults?"""
     text = lab.text(megabytes=lab.pick(quick=100, full=400), sizes=equal_files(64))
@@ -155,25 +189,28 @@ def replicas(lab: LabCluster) -> Arms:
         "the cost of counting stays the same.",
         {"three replicas": ratio(low=1, high=HOSTS)},
     )
+
+    single = Arm("one Redis server", key="one Redis", value=1)
+    replicated = Arm("three replicas", value=HOSTS, min_ratio=1)
     return {
-        "one Redis": lab.timed_job(text, redis={"replication": "single"}),
-        "three replicas": lab.timed_job(text, redis={"replication": "crdt"}),
+        single: lab.timed_job(text, redis={"replication": "single"}),
+        replicated: lab.timed_job(text, redis={"replication": "crdt"}),
     }
 
 
-@experiment("Lab 5", "time of a commit, ms")
+@experiment("Lab 5", COMMIT_TIME, quantity="delay in each direction (ms)")
 def delays(lab: LabCluster) -> Arms:
     """Does a commit take longer if the links between the hosts are slow?"""
-    delays_ms = lab.pick(quick=(50,), full=(1, 10, 50))  # in each direction
+    delays_ms = lab.pick(quick=(10, 50), full=(1, 10, 50))  # in each direction
 
     def predict(medians: Mapping[str, float]) -> dict[str, Expected]:
         predictions = {}
         for path in COMMIT_PATHS:
-            undelayed_ms = medians[path.label(0)]
+            undelayed_ms = medians[path.arm(0).key]
             for delay_ms in delays_ms:
-                network_ms = 2 * path.round_trips * delay_ms
+                network_ms = path.network_ms(delay_ms)
                 longest_ms = network_ms + undelayed_ms + WAKE_UP_MS
-                predictions[path.label(delay_ms)] = figure(low=network_ms, high=longest_ms)
+                predictions[path.arm(delay_ms).key] = figure(low=network_ms, high=longest_ms)
         return predictions
 
     lab.explain(
@@ -184,7 +221,7 @@ def delays(lab: LabCluster) -> Arms:
     )
 
     return [
-        {path.label(ms): partial(_time_commit, lab, path, ms) for ms in (0, *delays_ms)}
+        {path.arm(ms): partial(_time_commit, lab, path, ms) for ms in (0, *delays_ms)}
         for path in COMMIT_PATHS
     ]
 
@@ -210,7 +247,7 @@ def _find_host(lab: LabCluster, *, is_primary: bool) -> str:
     return "h1"
 
 
-@experiment("Lab 5", "splits counted again", yes="lower")
+@experiment("Lab 5", RECOUNTED, yes="lower")
 def rollback(lab: LabCluster) -> Arms:
     """Is less work repeated after a crash if there are three replicas?"""
     text = lab.long_text()
@@ -227,17 +264,21 @@ def rollback(lab: LabCluster) -> Arms:
         return float(answer["losses"]["recounted"])
 
     return {
-        "one Redis, emptied": partial(recounted, "single"),
-        "one of three emptied": partial(recounted, "crdt"),
+        Arm("the only server wiped", key="one Redis, emptied"): partial(recounted, "single"),
+        Arm("one of three replicas wiped", key="one of three emptied"): partial(recounted, "crdt"),
     }
 
 
-@experiment("Lab 5", "seconds of the repair")
+@experiment("Lab 5", REPAIR_TIME, quantity="missing text (MB)")
 def repair(lab: LabCluster) -> Arms:
     """Does read repair take longer if more data is missing?"""
-    sizes = lab.pick(quick=(5, 50), full=(5, 50, 500))  # in megabytes, with the baseline first
+    sizes = lab.pick(quick=(5, 20, 50), full=(5, 50, 500))  # in megabytes, with the baseline first
     files_per_megabyte = 4
     texts = {size: lab.text(size, equal_files(files_per_megabyte * size)) for size in sizes}
+    arms = {
+        size: Arm(f"{size} MB missing", key=f"{size} MB of text", value=size, min_ratio=1)
+        for size in sizes
+    }
 
     @cache
     def jobs_by_size() -> dict[int, str]:
@@ -252,9 +293,9 @@ def repair(lab: LabCluster) -> Arms:
         "Read repair compares the replicas and copies only the missing splits. It has a fixed "
         "cost plus a cost per missing split, so its duration grows at most linearly with the "
         "amount of text.",
-        {f"{size:g} MB of text": ratio(low=1, high=size / sizes[0]) for size in sizes[1:]},
+        {arms[size].key: ratio(low=1, high=size / sizes[0]) for size in sizes[1:]},
     )
-    return {f"{size:g} MB of text": partial(time_repair, size) for size in sizes}
+    return {arm: partial(time_repair, size) for size, arm in arms.items()}
 
 
 def _count_before_h3_joins(lab: LabCluster, texts: Mapping[int, str]) -> dict[int, str]:
@@ -289,7 +330,7 @@ def _time_repair_of_h3(lab: LabCluster, job: str) -> float:
     return float(answer["seconds"])
 
 
-@experiment("Lab 5", yes="right")
+@experiment("Lab 5", yes="right", quantity="number of partitions")
 def partitions(lab: LabCluster) -> Arms:
     """Are the counts correct if the network is repeatedly partitioned and healed?"""
     text = lab.text(
@@ -308,8 +349,11 @@ def partitions(lab: LabCluster) -> Arms:
         hosts = [host_in_rotation(turn) for turn in range(partition_count)]
         return partitioned_job(lab, text, hosts, duration="3s")
 
-    partition_counts = lab.pick(quick=(0, 2), full=(0, 1, 3))
-    return {plural(count, "cut"): partial(time_job, count) for count in partition_counts}
+    arms = {}
+    for count in lab.pick(quick=(0, 2), full=(0, 1, 3)):
+        arm = Arm(plural(count, "partition"), key=plural(count, "cut"), value=count)
+        arms[arm] = partial(time_job, count)
+    return arms
 
 
 @experiment("Lab 5", WORDS_COUNTED, yes="right")
@@ -334,7 +378,7 @@ def merges(lab: LabCluster) -> Arms:
 
     # An arm runs once in each round, so it can tell the round by counting its own runs.
     return {
-        label: partial(count_words, merge, round_numbers=itertools.count())
+        Arm(label): partial(count_words, merge, round_numbers=itertools.count())
         for label, merge in (SINGLE_SIDES | FULL_MERGES).items()
     }
 
@@ -380,8 +424,10 @@ def sides(lab: LabCluster) -> Arms:
         lab.cluster(slow=True)
         return partitioned_job(lab, text, isolated_hosts, duration)
 
+    briefly = Arm("one host isolated for 5 s", key="one host cut off for 5 s")
+    until_the_end = Arm("one host isolated until the end", key="one cut off until the end")
     return {
-        "no cut": partial(time_job, [], "0s"),
-        "one host cut off for 5 s": partial(time_job, ["h3"], "5s"),
-        "one cut off until the end": partial(time_job, ["h3"], "10m"),
+        Arm("no partition", key="no cut"): partial(time_job, [], "0s"),
+        briefly: partial(time_job, ["h3"], "5s"),
+        until_the_end: partial(time_job, ["h3"], "10m"),
     }

@@ -6,7 +6,8 @@ import shutil
 from collections.abc import Sequence
 from functools import partial
 
-from faultline.course.experiments.lab import LabCluster, equal_files
+from faultline.course.experiments.arm import Arm
+from faultline.course.experiments.lab import WORKERS, LabCluster, equal_files
 from faultline.course.experiments.model import Arms, experiment
 from faultline.course.experiments.theory import HIGHER, LOWER, figure, ratio
 from provision.software.cache import DATA
@@ -30,7 +31,7 @@ def time_map_reduce(lab: LabCluster, text: str, *options: str, faults: Sequence[
     return float(answer["seconds"])
 
 
-@experiment("MapReduce")
+@experiment("MapReduce", quantity="number of workers killed")
 def retries(lab: LabCluster) -> Arms:
     """Does a job take longer if workers die and their tasks have to be rerun?"""
     text = lab.text(megabytes=lab.pick(quick=10, full=40), sizes=equal_files(32))
@@ -45,10 +46,12 @@ def retries(lab: LabCluster) -> Arms:
         lab.cluster()
         return time_map_reduce(lab, text, faults=faults)
 
+    one_killed = Arm("one worker killed", key="one is killed", value=1, min_ratio=1)
+    all_killed = Arm("all workers killed", key="all are killed", value=WORKERS, min_ratio=1)
     return {
-        "none dies": time_job,
-        "one is killed": partial(time_job, "kill-worker"),
-        "all are killed": partial(time_job, "kill-worker --all"),
+        Arm("no worker killed", key="none dies", value=0): time_job,
+        one_killed: partial(time_job, "kill-worker"),
+        all_killed: partial(time_job, "kill-worker --all"),
     }
 
 
@@ -58,11 +61,13 @@ def backup_tasks(lab: LabCluster) -> Arms:
     text = lab.text(megabytes=lab.pick(quick=10, full=40), sizes=equal_files(32))
     pause_seconds = 30
     pause = f"pause-worker --host h1 --worker 0 --for {pause_seconds}"
+    waiting = Arm("no backup tasks", key="one, without")
+    backed_up = Arm("backup tasks", key="one, with backup tasks")
     lab.explain(
         "Reduce tasks cannot start until every map task has finished, so the job has to wait "
         f"{pause_seconds} s for the straggler to resume. With backup tasks, an idle worker runs a "
         "copy of the straggler's task, and the first result wins.",
-        {"one, without": figure(low=pause_seconds, high=None), "one, with backup tasks": LOWER},
+        {waiting.key: figure(low=pause_seconds, high=None), backed_up.key: LOWER},
     )
 
     def time_job(*options: str, faults: Sequence[str] = ()) -> float:
@@ -73,8 +78,8 @@ def backup_tasks(lab: LabCluster) -> Arms:
 
     return [
         {
-            "one, without": partial(time_job, "--no-speculation", faults=[pause]),
-            "one, with backup tasks": partial(time_job, faults=[pause]),
+            waiting: partial(time_job, "--no-speculation", faults=[pause]),
+            backed_up: partial(time_job, faults=[pause]),
         },
-        {"no straggler": time_job},
+        {Arm("no straggler"): time_job},
     ]
