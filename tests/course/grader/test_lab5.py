@@ -24,11 +24,12 @@ pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
 LAB = REFERENCE.parent / "lab5"
 DESIGNS = Path(__file__).with_name("designs")
 #: Sandbox edits for solutions that would otherwise be given time to recover.
-IMPATIENT = (("lab5/cluster.py", ", SETTLE_SECONDS)", ", 0.1)"),)
+IMPATIENT = (("lab5/replica_checks.py", ", SETTLE_SECONDS)", ", 0.1)"),)
+WAIT_FOR_FILES = "files_left, self.patience_seconds"
 IMPATIENT_WHEN_CUT_OFF = (
-    ("lab5/cluster.py", "self.wait(left)", "self.wait(left, 3 if self.network.cuts else 0)"),
+    ("lab5/cluster.py", WAIT_FOR_FILES, "files_left, 3 if self.network.cuts else 30"),
 )
-IMPATIENT_WITH_WORKERS = (("lab5/cluster.py", "self.wait(left)", "self.wait(left, 3)"),)
+IMPATIENT_WITH_WORKERS = (("lab5/cluster.py", WAIT_FOR_FILES, "files_left, 3"),)
 
 # These lines are replaced in several variants.
 APPLY = "    server.eval(APPLY, 0, path, value)\n"
@@ -77,6 +78,12 @@ MISTAKES = {
         [(ONCE, ALWAYS), ("stream.py", "LEASE_MS = 3000", "LEASE_MS = 600_000")],
         "rollback",
         r"old checkpoint.* counts of 006.csv and 007.csv were added twice on h2 and h3",
+    ),
+    "identifies-a-file-by-its-hash": (
+        None,
+        [("{self.ips[0]}:{path}", "{self.ips[0]}:{hash(path)}")],
+        "rollback",
+        r"old checkpoint.* 006.csv and 007.csv were \w+ twice",
     ),
     "maximum-of-each-word": (
         "totals",
@@ -216,6 +223,20 @@ def test_each_correct_design_passes(run, design, fault):
         assert re.search(r"three servers and .* with one\. The ratio was \d", measured)
     if fault == "partition":
         assert re.search(r"kB of traffic to restore 8 missing copies", measured)
+
+
+CHECK_HOST_NAME = """
+import os, platform, socket
+name = socket.gethostname()
+assert name == os.uname().nodename == platform.node() == f"h{ips[0][-1]}", name
+assert socket.gethostbyname(name) == ips[0]
+self.ips = ips
+"""
+
+
+def test_each_host_has_a_name_of_its_own_that_resolves_to_its_address(run):
+    graded = run("partition", edits=[("        self.ips = ips\n", indented(CHECK_HOST_NAME, 2))])
+    assert graded.verdict.result == "correct", details(graded)
 
 
 COPY = "target.hset(SLOTS, file, value)"

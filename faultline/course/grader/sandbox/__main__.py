@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import socket
 import subprocess
 import sys
 from dataclasses import replace
@@ -20,6 +21,7 @@ from traceback import format_exc
 from faultline.course.grader.sandbox import installation, load, one_server_run
 from faultline.course.grader.sandbox.captured_output import error_replies
 from faultline.course.grader.sandbox.lab5 import scenarios
+from faultline.course.grader.sandbox.lab5.network import ADDRESSES
 from faultline.course.grader.sandbox.lab_tests import Runtime
 from faultline.course.grader.sandbox.sandbox_messages import Outcome, Task
 from faultline.course.grader.sandbox.search import launcher
@@ -53,10 +55,15 @@ def main() -> None:
 
 def _create_system_files(task: Task) -> None:
     """Create the files that a submission can expect on any machine."""
-    Path("/etc/hosts").write_text("127.0.0.1 localhost\n::1 localhost\n")
+    hosts = [f"127.0.0.1 localhost {socket.gethostname()}\n", "::1 localhost\n"]
+    if task.test.needs_hosts:
+        hosts += [f"{address} {host}\n" for host, address in ADDRESSES.items()]
+    Path("/etc/hosts").write_text("".join(hosts))
+
     Path("/etc/passwd").write_text(
         f"student:x:{task.user}:{task.user}::{installation.HOME}:/bin/sh\n"
     )
+
     if valkey_cli := shutil.which("valkey-cli"):
         Path("/run/redis-cli").symlink_to(valkey_cli)  # /run is the last directory on PATH
 

@@ -1,7 +1,4 @@
-"""The three hosts that run a submission, with operations to count files and cut links.
-
-The replicas are read and repaired through the submission, and the test ends if they are wrong.
-"""
+"""The three hosts that run a submission, with operations to count files and inject faults."""
 
 from __future__ import annotations
 
@@ -9,14 +6,15 @@ import subprocess
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-from typing import Any
+from signal import SIGKILL
 
 import psutil
 
 from faultline.cluster.faults.network.topology import isolate
 from faultline.course.grader.sandbox import installation, load
+from faultline.course.grader.sandbox.captured_output import Output
 from faultline.course.grader.sandbox.lab5.driver_process import Driver, Reply
 from faultline.course.grader.sandbox.lab5.network import ADDRESSES, SWITCH, Network
 from faultline.course.grader.sandbox.limits import Limits
@@ -26,18 +24,27 @@ from faultline.course.grader.sandbox.user_processes import (
     descendants,
     is_alive,
     kill,
+    kill_all,
     processes,
+    resume,
     select,
+    suspend,
 )
-from faultline.course.lab_contract import PATIENCE_SECONDS, SETTLE_SECONDS, STREAM, TOP_WORDS
+from faultline.course.lab_contract import PATIENCE_SECONDS, STREAM, TOP_WORDS
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 
 HOSTS = tuple(ADDRESSES)
-#: The number of workers on each host, and of files that each host gets in one round.
-WORKERS = BATCH = 2
-#: How often to check for progress, and how often to check the limits.
-POLL_SECONDS, LIMITS_SECONDS = 0.01, 0.5
+WORKERS_PER_HOST = 2
+#: The number of files that each host gets in one round, which is one for each worker.
+FILES_PER_ROUND = WORKERS_PER_HOST
+#: How often to check for progress.
+POLL_SECONDS = 0.01
+#: How often to check the limits, and that the workers are alive.
+CHECK_SECONDS = 0.5
+
+#: The word counts on each host's server.
+ReplicaCounts = dict[str, dict[str, int]]
 
 
 class Failed(Exception):
@@ -52,25 +59,22 @@ class TimedOut(Stuck):
     """Raised if the time limit is reached before the submission can be considered stuck."""
 
 
-class WrongCounts(Failed):
-    """Raised if the replicas are wrong. The controller explains how, so the message is optional."""
-
-
 @dataclass
 class Host:
     """A host's programs.
 
-    The driver adds files, starts workers and repairs. Counts are read by a separate process, so
-    that they cannot come from the driver's memory.
+    The driver adds files and repairs, and is normally also the ``worker_parent``. Counts are read
+    by a separate process, so that they cannot come from the driver's memory.
     """
 
     redis: RedisService
     driver: Driver
     reader: Driver
+    worker_parent: Driver
 
     def workers(self) -> list[psutil.Process]:
         with suppress(psutil.Error):
-            return select(descendants(self.driver.process.pid), is_alive)
+            return select(descendants(self.worker_parent.process.pid), is_alive)
         return []
 
     def kill_workers(self) -> None:
@@ -81,161 +85,238 @@ class Host:
 
 
 class Cluster:
-    """Runs a submission on three hosts. Most methods raise `Failed` if it misbehaves.
-
-    See `Outcome` for the public attributes. ``collector`` is a process that prints the output of
-    all the submission's programs.
-    """
+    """Runs a submission on three hosts. Most methods raise `Failed` if it misbehaves."""
 
     def __init__(self, task: Task, python: str, server: str) -> None:
         installation.install(task)
         self.task = task
         self.limits = Limits(task)
         self.network = Network(task.seconds)
-        self.collector = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        assert self.collector.stdin  # noqa: S101 - narrows the type
-        self.hosts: dict[str, Host] = {}
-        with self.collector.stdin as output:
-            for name, address in ADDRESSES.items():
-                redis = RedisService(server, task.user + 1, address)
-                with self.network.inside(name):
-                    driver = Driver(self.limits, python, name, output.fileno())
-                    reader = Driver(self.limits, python, name, output.fileno())
-                    redis.start()
-                self.library_error = installation.load_library(redis.client)
-                self.hosts[name] = Host(redis, driver, reader)
-        self.began = self._checked = time.monotonic()
+        self._python = python
+
+        # All of the submission's programs print through this process.
+        collector = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        assert collector.stdin  # noqa: S101 - narrows the type
+        self._output_pipe = collector.stdin
+        self.output = Output(collector)
+
+        self.hosts = {name: self._start_host(name, server) for name in HOSTS}
+        for host in self.hosts.values():
+            self.library_error = installation.load_library(host.redis.client)
+
+        #: How long a call may take, and how long the workers may go without acknowledging a file.
+        self.patience_seconds = PATIENCE_SECONDS
+        self.poll_seconds = POLL_SECONDS
+        self._began = time.monotonic()
+        self._limits_checked_at = self._began
+
+        #: The input files that are yet to be added to a stream, and those that have been.
         self.unused = deque(task.markers)
         self.added: list[str] = []
-        self.broken: list[str] = []
+        #: What the test has done so far, with the times.
+        self.notes: list[str] = []
         self.measurements: dict[str, float] = {}
 
+    def _start_host(self, name: str, server: str) -> Host:
+        driver = self._start_driver(name)
+        reader = self._start_driver(name)
+        redis = RedisService(server, self.task.user + 1, ADDRESSES[name])
+        with self.network.inside(name):
+            redis.start()
+        return Host(redis, driver, reader, worker_parent=driver)
+
+    def _start_driver(self, host: str) -> Driver:
+        with self.network.inside(host):
+            return Driver(self.limits, self._python, host, self._output_pipe.fileno())
+
+    def stop(self) -> None:
+        """Kill the submission's processes, and wait for the rest of their output."""
+        kill_all(self.task.user)
+        self._output_pipe.close()
+        self.output.wait()
+
+    def blocked_actions(self) -> list[str]:
+        """List the actions that the sandbox blocked on any host."""
+        actions = set()
+        for host in HOSTS:
+            with self.network.inside(host):
+                actions.update(self.limits.refused(self.output))
+        return sorted(actions)
+
+    @property
+    def elapsed_seconds(self) -> float:
+        return time.monotonic() - self._began
+
     def note(self, text: str) -> None:
-        self.broken.append(f"{time.monotonic() - self.began:.1f} s: {text}")
+        self.notes.append(f"{self.elapsed_seconds:.1f} s: {text}")
 
-    def timer(self, seconds: float) -> Callable[[], bool]:
-        """Return a function that enforces the run's limits and says whether the time is up."""
-        until = load.now() + seconds
+    # Waiting
 
-        def is_up() -> bool:
-            now = time.monotonic()
-            if now > self._checked + LIMITS_SECONDS:
-                self._checked = now
-                if reason := self.limits.poll(processes(self.task.user)):
-                    raise Failed(reason)
-            if now > self.began + self.task.seconds:
-                raise TimedOut(f"{TIMED_OUT} after {self.task.seconds:g} s.")
-            return load.now() > until
+    def wait(self, remaining_work: Callable[[], object], patience_seconds: float) -> bool:
+        """Wait until ``remaining_work`` returns a false value, and then return True.
 
-        return is_up
+        Return False instead if its value stays the same for ``patience_seconds``.
+        """
+        previous = None
+        changed_at = load.now()
+        while remaining := remaining_work():
+            if remaining != previous:
+                previous = remaining
+                changed_at = load.now()
 
-    def wait(self, left: Callable[[], object], seconds: float = 0) -> bool:
-        """Wait until ``left`` returns a false value. Return False if it stops changing first."""
-        last, is_up = None, self.timer(0)
-        while value := left():
-            if value != last:
-                last, is_up = value, self.timer(seconds or PATIENCE_SECONDS)
-            if is_up():
+            self._enforce_limits()
+            if load.now() > changed_at + patience_seconds:
                 return False
-            time.sleep(POLL_SECONDS)
+            time.sleep(self.poll_seconds)
         return True
 
-    def reply(self, host: str, driver: Driver) -> Reply:
+    def _enforce_limits(self) -> None:
+        if time.monotonic() > self._limits_checked_at + CHECK_SECONDS:
+            self._limits_checked_at = time.monotonic()
+            if reason := self.limits.poll(processes(self.task.user)):
+                raise Failed(reason)
+
+        if self.elapsed_seconds > self.task.seconds:
+            raise TimedOut(f"{TIMED_OUT} after {self.task.seconds:g} s.")
+
+    # Calls to the submission
+
+    def _await_reply(self, driver: Driver) -> Reply:
         """Wait for the call that a driver or reader is making, and check that it succeeded."""
-        is_up = self.timer(PATIENCE_SECONDS)
+        give_up_at = load.now() + self.patience_seconds
         while not (reply := driver.reply()):
-            if is_up():
+            self._enforce_limits()
+            if load.now() > give_up_at:
                 raise Stuck(
-                    f"{driver.call}() on {host} did not return within {PATIENCE_SECONDS:g} s."
+                    f"{driver.call}() on {driver.host} did not return within "
+                    f"{self.patience_seconds:g} s."
                 )
             time.sleep(POLL_SECONDS)
+
         if reply.error:
-            raise Failed(f"On {host}, {reply.error}")
+            raise Failed(f"On {driver.host}, {reply.error}")
         return reply
 
-    def call(self, host: str, name: str, *arguments: object) -> Reply:
-        """Make a call in a host's driver, and measure the traffic between the hosts meanwhile."""
-        before = self.network.traffic()
-        self.hosts[host].driver.send(name, *arguments)
-        reply = self.reply(host, self.hosts[host].driver)
-        return replace(reply, traffic=self.network.traffic() - before)
+    def call(self, driver: Driver, method: str, *arguments: object) -> Reply:
+        """Make a call in a driver, and measure the traffic between the hosts meanwhile."""
+        traffic_before = self.network.traffic()
+        driver.send(method, *arguments)
+        reply = self._await_reply(driver)
+        return replace(reply, traffic=self.network.traffic() - traffic_before)
 
     def connect(self, servers: Sequence[str] = HOSTS) -> None:
-        """Create an `AvailableRedis` in every driver and reader, with its own server first."""
-        for name, host in self.hosts.items():
-            ips = [ADDRESSES[server] for server in sorted(servers, key=lambda one: one != name)]
-            host.driver.send("connect", ips, True)
-            host.reader.send("connect", ips, False)
-        for name, host in self.hosts.items():
-            self.reply(name, host.driver)
-            self.reply(name, host.reader)
+        """Create an `AvailableRedis` in every driver and reader."""
+        for host in self.hosts.values():
+            _send_connect(host.driver, servers, has_workers=True)
+            _send_connect(host.reader, servers, has_workers=False)
 
-    def start_workers(self) -> None:
-        for host in HOSTS:
-            self.call(host, "create_and_run", WORKERS)
+        for host in self.hosts.values():
+            self._await_reply(host.driver)
+            self._await_reply(host.reader)
 
-    def add(self, hosts: Sequence[str] = HOSTS, each: int = BATCH) -> None:
-        """Have the hosts' drivers add new files, as long as there are any left."""
-        files = [self.unused.popleft() for _ in range(min(each * len(hosts), len(self.unused)))]
+    def start_workers(self, hosts: Iterable[str] = HOSTS) -> None:
+        for name in hosts:
+            self.call(self.hosts[name].worker_parent, "create_and_run", WORKERS_PER_HOST)
+
+    def top_words(self, host: str, *, repair: bool) -> Reply:
+        return self.call(self.hosts[host].driver, "get_top_words", TOP_WORDS, repair)
+
+    def read_counts(self) -> ReplicaCounts:
+        """Read every replica from its own host. Words with a count of zero are left out."""
+        for name, host in self.hosts.items():
+            host.reader.send("get_counts", ADDRESSES[name])
+
+        replicas = {}
+        for name, host in self.hosts.items():
+            counts = self._await_reply(host.reader).result
+            replicas[name] = {str(word): int(count) for word, count in counts.items() if count}
+        return replicas
+
+    # Counting files
+
+    def add_paths(self, host: str, paths: Iterable[object]) -> None:
+        self.call(self.hosts[host].driver, "add_file", *map(str, paths))
+
+    def add(self, hosts: Sequence[str] = HOSTS, per_host: int = FILES_PER_ROUND) -> None:
+        """Have the hosts' drivers add new input files, as long as there are any left."""
+        file_count = min(per_host * len(hosts), len(self.unused))
+        files = [self.unused.popleft() for _ in range(file_count)]
         self.added += files
-        for place, host in enumerate(hosts):
-            paths = [str(installation.DATA / name) for name in files[place :: len(hosts)]]
-            self.call(host, "add_file", *paths)
+
+        for position, host in enumerate(hosts):
+            share = files[position :: len(hosts)]
+            self.add_paths(host, [installation.DATA / name for name in share])
+
+    def count(self, per_host: int = FILES_PER_ROUND) -> None:
+        """Add new input files on every host, and wait until they are acknowledged."""
+        self.add(per_host=per_host)
+        self.finish()
 
     def finish(self, hosts: Sequence[str] = HOSTS) -> None:
         """Wait until every entry in the hosts' streams is acknowledged."""
-        # Polling uses CPU time. Follow one host at a time, so that it costs the same however many
-        # servers a timed job uses.
-        busy, is_check_due = deque(hosts), self.timer(LIMITS_SECONDS)
+        self._follow_streams(hosts)
 
-        def left() -> tuple[str, int] | None:
-            nonlocal is_check_due
-            while busy and not (number := self.hosts[busy[0]].redis.entries().left):
-                busy.popleft()
-            if is_check_due():
-                is_check_due = self.timer(LIMITS_SECONDS)
-                self._check_workers(busy)
-            return (busy[0], number) if busy else None
-
-        self.wait(left)
         streams = {host: self.hosts[host].redis.entries() for host in hosts}
         for host, entries in streams.items():
             if not entries.group:
                 raise Failed(
                     f"The server on {host} has no stream {STREAM!r} with a consumer group."
                 )
+
         if stalled := {host: entries for host, entries in streams.items() if entries.left}:
-            raise Stuck(" ".join(self._explain_stalls(stalled)))
+            raise Stuck(self._explain_stalls(stalled))
+
+    def _follow_streams(self, hosts: Sequence[str]) -> None:
+        """Wait for as long as the hosts' workers keep acknowledging entries."""
+        # Polling uses CPU time. Follow one host at a time, so that it costs the same however many
+        # servers a timed job uses.
+        busy_hosts = deque(hosts)
+        workers_checked_at = load.now()
+
+        def files_left() -> int:
+            nonlocal workers_checked_at
+            if load.now() > workers_checked_at + CHECK_SECONDS:
+                workers_checked_at = load.now()
+                self._check_workers(busy_hosts)
+            return self.hosts[busy_hosts[0]].redis.entries().left
+
+        while busy_hosts and self.wait(files_left, self.patience_seconds):
+            busy_hosts.popleft()
 
     def _check_workers(self, hosts: Iterable[str]) -> None:
-        for host in hosts:
-            if not self.hosts[host].workers() and self.hosts[host].redis.entries().left:
-                raise Failed(f"All workers on {host} exited{self._while_cut_off(host)}.")
+        for name in hosts:
+            host = self.hosts[name]
+            if not host.workers() and host.redis.entries().left:
+                raise Failed(f"All workers on {name} exited{self._while_cut_off(name)}.")
 
     def _while_cut_off(self, host: str) -> str:
-        peers = {other for cut in self.network.cuts if host in cut for other in cut} - {host}
-        return f" while it was cut off from {format_list(sorted(peers))}" if peers else ""
+        """Return a clause that names the host's unreachable peers, or "" if it has none."""
+        peers = self.network.unreachable_peers(host)
+        return f" while it was cut off from {format_list(peers)}" if peers else ""
 
-    def _explain_stalls(self, streams: Mapping[str, Entries]) -> Iterator[str]:
-        for host, entries in streams.items():
-            if cut_off := self._while_cut_off(host):
-                what = "nothing" if entries.left >= BATCH else "only some of its files"
-                yield f"{host} counted {what}{cut_off}."
-            elif entries.pending:
-                files = plural(entries.pending, "file")
-                yield f"The workers on {host} read {files} that they never acknowledged."
-            else:
-                yield f"The workers on {host} never read {plural(entries.unread, 'file')}."
+    def _explain_stalls(self, streams: Mapping[str, Entries]) -> str:
+        sentences = [self._describe_stall(host, entries) for host, entries in streams.items()]
         if self.network.cuts:
-            yield "Workers must give up on unreachable servers, and acknowledge a file as soon as"
-            yield "any server has accepted it."
+            sentences.append(
+                "Workers must give up on unreachable servers, and acknowledge a file as soon as "
+                "any server has accepted it."
+            )
         elif not any(entries.unread or entries.claims for entries in streams.values()):
-            yield "No worker called XAUTOCLAIM to take over abandoned files."
-        yield f"The grader waited for {PATIENCE_SECONDS:g} s."
+            sentences.append("No worker called XAUTOCLAIM to take over abandoned files.")
 
-    def count(self, each: int = BATCH) -> None:
-        self.add(each=each)
-        self.finish()
+        sentences.append(f"The grader waited for {self.patience_seconds:g} s.")
+        return " ".join(sentences)
+
+    def _describe_stall(self, host: str, entries: Entries) -> str:
+        if while_cut_off := self._while_cut_off(host):
+            amount = "nothing" if entries.left >= FILES_PER_ROUND else "only some of its files"
+            return f"{host} counted {amount}{while_cut_off}."
+        if entries.pending:
+            files = plural(entries.pending, "file")
+            return f"The workers on {host} read {files} that they never acknowledged."
+        return f"The workers on {host} never read {plural(entries.unread, 'file')}."
+
+    # Faults
 
     def heal(self) -> None:
         """End the partition, after closing the connections that clients gave up on.
@@ -244,115 +325,77 @@ class Cluster:
         faulty repair in some runs but not in others.
         """
         # Ask the servers first, so that a new connection is not mistaken for a closed one.
-        clients = {name: host.redis.client.client_list() for name, host in self.hosts.items()}
-        still_open = {one for host in HOSTS for one in self.network.open_connections(host)}
-        for name, rows in clients.items():
-            for row in rows:
-                if row["addr"] not in still_open and not row["addr"].startswith((SWITCH, "[")):
-                    self.hosts[name].redis.client.client_kill_filter(_id=row["id"])
+        connections = {host.redis: host.redis.connections() for host in self.hosts.values()}
+        still_open = self.network.open_connections()
+
+        for redis, clients in connections.items():
+            for client in clients:
+                is_grader = client.address.startswith(SWITCH)
+                is_local_ipv6 = client.address.startswith("[")
+                if client.address not in still_open and not is_grader and not is_local_ipv6:
+                    redis.client.client_kill_filter(_id=client.id)
         self.network.heal()
 
+    @contextmanager
+    def isolated(self, hosts: Sequence[str]) -> Iterator[None]:
+        """Cut each of the hosts off from all others for the duration of a `with` block."""
+        self.network.cut(isolate(HOSTS, hosts))
+        yield
+        self.heal()
 
-class Replicas:
-    """The counts on each host, as they were last read. See `Outcome` for the other attributes."""
+    @contextmanager
+    def suspended_workers(self, host: str) -> Iterator[None]:
+        suspend(self.hosts[host].workers())
+        yield
+        resume(self.hosts[host].workers())
 
-    def __init__(self, cluster: Cluster) -> None:
-        self._cluster = cluster
-        self.counts: dict[str, dict[str, int]] = {}
-        self.stage = "Without any fault or repair"
-        self.top_error = ""
-        self.have_diverged = False
+    def save_checkpoint(self, host: str) -> bytes:
+        """Have a server save a checkpoint, and return a copy that it cannot overwrite."""
+        redis = self.hosts[host].redis
+        redis.client.save()
+        return redis.dump.read_bytes()
 
-    def _read(self) -> list[list[int]]:
-        """Read every replica, and return how often each server has counted each added file."""
-        for name, host in self._cluster.hosts.items():
-            host.reader.send("get_counts", ADDRESSES[name])
-        for name, host in self._cluster.hosts.items():
-            counts = self._cluster.reply(name, host.reader).result
-            self.counts[name] = {str(word): int(n) for word, n in counts.items() if n}
-        markers = [self._cluster.task.markers[name] for name in self._cluster.added]
-        times = [
-            [counts.get(word, 0) // number for counts in self.counts.values()]
-            for word, number in markers
-        ]
-        if any(number > 1 for row in times for number in row):
-            raise WrongCounts
-        return times
+    @contextmanager
+    def rolled_back(self, host: str, checkpoint: bytes) -> Iterator[None]:
+        """Kill a server and restart it from a checkpoint.
 
-    def _are_equal(self) -> bool:
-        return all(counts == self.counts["h1"] for counts in self.counts.values())
+        Until the `with` block ends, the host is cut off and its workers are suspended, so that the
+        server cannot catch up unobserved.
+        """
+        redis = self.hosts[host].redis
+        with self.suspended_workers(host):
+            redis.stop(SIGKILL)
+            redis.dump.write_bytes(checkpoint)
 
-    def _differ(self) -> bool:
-        return not (all(map(all, self._read())) and self._are_equal())
+            with self.isolated([host]):
+                with self.network.inside(host):
+                    redis.start()
+                self.note(f"server on {host} killed and restarted from that checkpoint")
+                yield
 
-    def observe(self, stage: str) -> int:
-        """Check that every file is on a server, once. Return how many copies are missing."""
-        self.stage = stage
-        times: list[list[int]] = []
+    @contextmanager
+    def separately_started_workers(self, name: str) -> Iterator[None]:
+        """Run a host's workers in a new interpreter, and then replace them with the driver's.
 
-        def is_file_lost() -> bool:
-            times[:] = self._read()
-            return not all(map(any, times))
+        As on a real cluster, the two sets of workers share neither memory nor a seed for `hash`.
+        """
+        host = self.hosts[name]
+        parent = self._start_driver(name)
+        _send_connect(parent, HOSTS, has_workers=True)
+        self._await_reply(parent)
+        host.worker_parent = parent
+        self.start_workers([name])
+        yield
 
-        if not self._cluster.wait(is_file_lost, SETTLE_SECONDS):
-            raise WrongCounts
-        self.have_diverged |= not self._are_equal()
-        return sum(row.count(0) for row in times)
+        host.kill_workers()
+        parent.process.kill()
+        parent.process.wait()
+        host.worker_parent = host.driver
+        self.start_workers([name])
+        self.note(f"workers on {name} replaced by new ones, whose hash() has a different seed")
 
-    def have_converged(self) -> bool:
-        """Return whether all replicas are equal and contain every file."""
-        return self._cluster.wait(self._differ, SETTLE_SECONDS) and self._agree_in_isolation()
 
-    def _agree_in_isolation(self) -> bool:
-        # Isolate the hosts, so that a reader cannot fill in gaps from another server.
-        self._cluster.network.cut(isolate(HOSTS, HOSTS))
-        result = not self._differ()
-        self._cluster.heal()
-        return result
-
-    def repair(self, host: str, stage: str = "") -> Reply:
-        """Run read repair on one host, and check that it leaves every replica correct."""
-        self.stage = stage or f"After read repair on {host}"
-        self._cluster.note(f"read repair on {host}")
-        before = self._cluster.network.traffic()
-        reply = self._cluster.call(host, "get_top_words", TOP_WORDS, True)
-        # Workers may finish the repair after the call returns, so measure until the replicas agree.
-        # Only the readers run meanwhile, and each of them stays on its own host.
-        has_settled = self._cluster.wait(self._differ, SETTLE_SECONDS)
-        reply = replace(reply, traffic=self._cluster.network.traffic() - before)
-        if not (has_settled and self._agree_in_isolation()):
-            raise WrongCounts(self._diagnose(host))
-        self.check_top(reply.result)
-        return reply
-
-    def _diagnose(self, repaired: str) -> str:
-        """Find out whether the replicas converge if read repair also runs on the other hosts."""
-        counts = dict(self.counts)
-        try:
-            if self._are_equal():
-                return ""
-            for host in (*(name for name in HOSTS if name != repaired), repaired):
-                self._cluster.call(host, "get_top_words", TOP_WORDS, True)
-            if not self._differ():
-                return (
-                    "The replicas converged only after read repair had run on every host, so it "
-                    "probably copies counts in one direction only. A single call must update all "
-                    "three servers."
-                )
-            return "Running read repair on every host did not copy them either."
-        except Failed:
-            return ""
-        finally:
-            self.counts = counts
-
-    def check_top(self, top: Any) -> None:
-        """Record an error unless ``top`` lists the most frequent words of the replicas."""
-        counts = self.counts["h1"]
-        highest = sorted(counts.values(), reverse=True)[:TOP_WORDS]
-        with suppress(TypeError, ValueError, KeyError):
-            if [counts[word] for word, _ in top] == [*dict(top).values()] == highest:
-                return
-        self.top_error = (
-            "get_top_words(n) must return the n most frequent words as (word, count) pairs, in "
-            f"descending order, but get_top_words({TOP_WORDS}) returned {top!r:.200}"
-        )
+def _send_connect(driver: Driver, servers: Sequence[str], *, has_workers: bool) -> None:
+    """Have a driver connect to the servers, starting with its own if that is one of them."""
+    local_first = sorted(servers, key=lambda server: server != driver.host)
+    driver.send("connect", [ADDRESSES[server] for server in local_first], has_workers)
