@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+
+import msgspec
 
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
@@ -21,24 +22,27 @@ from provision.software.cache import cache
 
 #: The packages that the course uses. pandas 2.0.3 has no wheels for Python 3.12 or later, so we use
 #: the last 2.x release there. pandas 3 parses the files differently.
-COURSE = ("redis==4.6.0", "pandas==2.0.3", "numpy<2")
-COURSE_FROM_3_12 = ("redis==4.6.0", "pandas==2.3.3")
+COURSE_PACKAGES = ("redis==4.6.0", "pandas==2.0.3", "numpy<2")
+COURSE_PACKAGES_FROM_3_12 = ("redis==4.6.0", "pandas==2.3.3")
 #: Older versions of pandas are incompatible with numpy 2, but do not declare this to pip.
 PANDAS_FOR_NUMPY_2 = (2, 2, 2)
+#: The first version with Redis Functions.
 OLDEST_REDIS = (7,)
-PIP_SECONDS = 600
+TIMEOUT_SECONDS = 600
+MAX_ERROR_LENGTH = 400
+#: A program that describes the interpreter that runs it, by printing an `_Interpreter` as JSON.
 _PROBE = """
 import json, sys
 from importlib import metadata
 
-found = {"python": sys.version.split()[0], "program": sys.executable}
-found["folders"] = [sys.prefix, sys.base_prefix]
+facts = {"version": sys.version.split()[0], "executable": sys.executable}
+facts["prefixes"] = [sys.prefix, sys.base_prefix]
 for name in ("greenlet", "pandas", "redis"):
     try:
-        found[name] = metadata.version(name)
+        facts[name] = metadata.version(name)
     except metadata.PackageNotFoundError:
-        found[name] = ""
-print(json.dumps(found))
+        facts[name] = ""
+print(json.dumps(facts))
 """
 
 
@@ -57,6 +61,60 @@ class Environment:
     greenlet: str = ""
 
 
+@dataclass(frozen=True)
+class _Interpreter:
+    """A Python interpreter. Each package's field has its version, or "" if it is not installed."""
+
+    version: str
+    executable: str
+    prefixes: list[str]
+    greenlet: str
+    pandas: str
+    redis: str
+
+
+@dataclass(frozen=True)
+class _Server:
+    """A Redis or Valkey executable. ``release`` is a name and version, such as "Redis 7.0.15"."""
+
+    path: Path
+    release: str
+
+    @property
+    def mount(self) -> Path:
+        """What the sandbox needs to run it. A conda build loads libraries from its environment."""
+        prefix = self.path.parents[1]
+        return prefix if (prefix / "conda-meta").is_dir() else self.path
+
+
+@dataclass(frozen=True)
+class _Packages:
+    """Packages to install. ``cache_key`` changes whenever they must be installed again."""
+
+    description: str
+    pip_arguments: list[str]
+    cache_key: bytes
+
+    @classmethod
+    def of_course(cls, interpreter: _Interpreter) -> _Packages:
+        is_before_3_12 = _parse_version(interpreter.version) < (3, 12)
+        pins = list(COURSE_PACKAGES if is_before_3_12 else COURSE_PACKAGES_FROM_3_12)
+        return cls("the course's packages", pins, repr(pins).encode())
+
+    @classmethod
+    def from_file(cls, requirements: str) -> _Packages:
+        try:
+            content = Path(requirements).read_bytes()
+        except OSError as error:
+            raise UsageError(
+                f"Cannot read the --requirements file {requirements}: {error.strerror}"
+            ) from None
+        return cls(requirements, ["--requirement", os.path.abspath(requirements)], content)
+
+
+_GREENLET = _Packages("greenlet", ["greenlet"], b"greenlet")
+
+
 def prepare(
     python: str = "", requirements: str = "", listener: Listener | None = None
 ) -> Environment:
@@ -67,144 +125,187 @@ def prepare(
 
     Raises UsageError if the environment cannot be set up or does not include redis-py.
     """
-    server, release = _server()
-    found = _probe(python or sys.executable)
-    if requirements or not (python and found["redis"]):
-        found = _probe(_virtualenv(found, requirements, listener or Listener()))
-    if not found["redis"]:
+    server = _find_server()
+    interpreter = _probe(python or sys.executable)
+
+    is_ready = python and interpreter.redis and not requirements
+    if not is_ready:
+        if requirements:
+            packages = _Packages.from_file(requirements)
+        else:
+            packages = _Packages.of_course(interpreter)
+        virtualenv = _cached_virtualenv(interpreter, packages, listener or Listener())
+        interpreter = _probe(str(virtualenv / "bin/python"))
+
+    if not interpreter.redis:
         raise UsageError(f"Submissions need the redis package. Add it to {requirements}.")
-    pandas = f"pandas {found['pandas']}" if found["pandas"] else "no pandas"
-    versions = f"Python {found['python']}, {pandas}, redis-py {found['redis']} and {release}"
-    prefix = Path(server).parents[1]
-    needed = str(prefix) if (prefix / "conda-meta").is_dir() else server
-    return Environment(found["program"], server, (*found["folders"], needed), versions)
+
+    return Environment(
+        python=interpreter.executable,
+        server=str(server.path),
+        paths=(*interpreter.prefixes, str(server.mount)),
+        versions=_describe_versions(interpreter, server),
+    )
+
+
+def _describe_versions(interpreter: _Interpreter, server: _Server) -> str:
+    pandas = f"pandas {interpreter.pandas}" if interpreter.pandas else "no pandas"
+    redis_py = f"redis-py {interpreter.redis}"
+    return f"Python {interpreter.version}, {pandas}, {redis_py} and {server.release}"
 
 
 def with_greenlet(environment: Environment, listener: Listener) -> Environment:
     """Add the package that the search needs. If that fails, warn that it cannot run."""
-    found = _probe(environment.python)
-    if found["greenlet"]:
+    interpreter = _probe(environment.python)
+    if interpreter.greenlet:
         return environment
+
     try:
-        python = _virtualenv(found, "", listener, "greenlet")
+        virtualenv = _cached_virtualenv(interpreter, _GREENLET, listener)
     except UsageError as error:
         listener.warn(f"warning: The search cannot run. {error}")
         return environment
-    return replace(environment, greenlet=str(next(Path(python).parents[1].glob("lib/*/site-*"))))
+
+    site_packages = next(virtualenv.glob("lib/*/site-packages"))
+    return replace(environment, greenlet=str(site_packages))
 
 
-def _server() -> tuple[str, str]:
-    """Search PATH for a Redis or Valkey server that supports Redis Functions.
+def _find_server() -> _Server:
+    """Return the first Redis or Valkey server on PATH that supports Redis Functions."""
+    remedy = ""
+    for path in _server_executables():
+        banner = _run([str(path), "--version"]).stdout
+        match = re.match(r".*v=(?P<version>[\d.]+)", banner)
+        if not match:
+            continue
 
-    Return the path and version of the first match.
+        product = "Redis" if banner.startswith("Redis ") else "Valkey"
+        release = f"{product} {match['version']}"
+        if _parse_version(match["version"]) >= OLDEST_REDIS:
+            return _Server(_resolve_server(path), release)
+        remedy = f"{path} is {release}. Put a newer version on your PATH."
+
+    remedy = remedy or system_programs.remedy_here(["redis-server"])
+    raise UsageError(f"Grading requires version 7 or later of Redis or Valkey. {remedy}")
+
+
+def _server_executables() -> Iterator[Path]:
+    for folder in (*os.get_exec_path(), f"{sys.base_prefix}/bin"):
+        for name in ("redis-server", "valkey-server"):
+            path = Path(folder, name)
+            if path.is_absolute() and os.access(path, os.X_OK):
+                yield path
+
+
+def _resolve_server(path: Path) -> Path:
+    """Follow symlinks, but keep the name of one that points to a file in the same directory.
+
+    On Debian, redis-server is such a link, to a binary whose behavior depends on argv[0].
     """
-    folders = [*os.get_exec_path(), f"{sys.base_prefix}/bin"]
-    too_old = ""
-    for path in (Path(f, f"{name}-server") for f in folders for name in ("redis", "valkey")):
-        if path.is_absolute() and os.access(path, os.X_OK):
-            said = _run([str(path), "--version"]).stdout
-            if match := re.match(r"(Redis )?.*v=([\d.]+)", said):
-                release = f"{'Redis' if match[1] else 'Valkey'} {match[2]}"
-                if _numbers(match[2]) >= OLDEST_REDIS:
-                    # On Debian, this is a symlink to a binary whose behavior depends on argv[0].
-                    real = path.resolve()
-                    is_beside = real.parent == path.parent.resolve()
-                    return str(real.with_name(path.name) if is_beside else real), release
-                too_old = f"{path} is {release}. Put a newer version on your PATH."
-    fix = too_old or system_programs.remedy_here(["redis-server"])
-    raise UsageError(f"Grading requires version 7 or later of Redis or Valkey. {fix}")
+    target = path.resolve()
+    if target.parent == path.parent.resolve():
+        return target.with_name(path.name)
+    return target
 
 
-def _probe(python: str) -> dict[str, Any]:
-    if not (path := shutil.which(os.path.expanduser(python))):
+def _probe(python: str) -> _Interpreter:
+    """Ask an interpreter for its version and packages. Raises UsageError if it cannot answer."""
+    path = shutil.which(os.path.expanduser(python))
+    if not path:
         raise UsageError(
             f"Cannot find {python}. Set --python to a Python executable, such as venv/bin/python."
         )
+
     try:
-        found: dict[str, Any] = json.loads(_run([os.path.abspath(path), "-Ic", _PROBE]).stdout)
-    except (OSError, ValueError):
+        process = _run([os.path.abspath(path), "-Ic", _PROBE])
+        return msgspec.json.decode(process.stdout, type=_Interpreter)
+    except (OSError, msgspec.DecodeError):
         raise UsageError(f"--python must point to Python 3.8 or later, got {python}.") from None
-    return found
 
 
-def _virtualenv(base: dict[str, Any], requirements: str, listener: Listener, only: str = "") -> str:
-    """Create or reuse a virtual environment, and return the path to its Python.
+def _cached_virtualenv(base: _Interpreter, packages: _Packages, listener: Listener) -> Path:
+    """Return the directory of a virtual environment with the packages, creating it if necessary."""
+    python = os.path.realpath(base.executable)
+    identity = os.fsencode(f"{python} {base.version} ") + packages.cache_key
+    folder = cache() / "labs" / hashlib.sha256(identity).hexdigest()[:16]
+    if folder.is_dir():
+        return folder
 
-    It contains the packages in ``requirements``, or ``only`` one package, or else the course's.
-    """
-    python = os.path.realpath(base["program"])
-    if only:
-        wanted, text, name = [only], only.encode(), only
-    elif requirements:
+    description = f"{packages.description} for Python {base.version}"
+    listener.warn(f"Installing {description} in {folder} (first run only).")
+
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=folder.parent) as staging:
+        unfinished = Path(staging, "virtualenv")
         try:
-            text = Path(requirements).read_bytes()
-        except OSError as error:
+            _create_virtualenv(python, unfinished, packages)
+        except subprocess.CalledProcessError as error:
             raise UsageError(
-                f"Cannot read the --requirements file {requirements}: {error.strerror}"
+                f"Cannot install {description}: {_failure_reason(error)}\n"
+                "Use --python to choose another interpreter. If it already has the packages, no "
+                "network access is needed."
             ) from None
-        wanted, name = ["--requirement", os.path.abspath(requirements)], requirements
-    else:
-        wanted = [*(COURSE if _numbers(base["python"]) < (3, 12) else COURSE_FROM_3_12)]
-        text, name = repr(wanted).encode(), "the course's packages"
-    key = hashlib.sha256(os.fsencode(f"{python} {base['python']} ") + text).hexdigest()[:16]
-    folder = cache() / "labs" / key
-    if not folder.is_dir():
-        name += f" for Python {base['python']}"
-        listener.warn(f"Installing {name} in {folder} (first run only).")
-        folder.parent.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryDirectory(dir=folder.parent) as aside:
-            if reason := _install(python, Path(aside, "made"), wanted):
-                raise UsageError(
-                    f"Cannot install {name}: {reason}\n"
-                    "Use --python to choose another interpreter. If it already has the packages, "
-                    "no network access is needed."
-                )
-            try:
-                Path(aside, "made").rename(folder)
-            except OSError:  # another command may have created it in the meantime
-                if not folder.is_dir():
-                    raise
-    return str(folder / "bin/python")
+
+        try:
+            unfinished.rename(folder)
+        except OSError:  # another command may have created it in the meantime
+            if not folder.is_dir():
+                raise
+
+    return folder
 
 
-def _install(python: str, folder: Path, wanted: list[str]) -> str:
-    """Create a virtual environment and install packages. Return the error, or "" on success."""
-    own = str(folder / "bin/python")
+def _create_virtualenv(python: str, folder: Path, packages: _Packages) -> None:
+    """Create a virtual environment with the packages. Raises CalledProcessError if that fails."""
+    new_python = str(folder / "bin/python")
+
     # Debian's Python may not include pip, so use ours if the interpreter is the same.
-    is_ours = python == os.path.realpath(sys.executable)
-    pip = [sys.executable, "-Pm", "pip", "--python", own] if is_ours else [own, "-Im", "pip"]
-    pip += ["install", "--quiet", "--disable-pip-version-check"]
-    pip += ["--prefer-binary", "--only-binary=pandas,numpy"]
-    options = ["--without-pip"] if is_ours else []
-    done = _run([python, "-Im", "venv", *options, str(folder)])
-    if not done.returncode:
-        done = _run([*pip, *wanted])
-    if not done.returncode and () < _numbers(_probe(own)["pandas"]) < PANDAS_FOR_NUMPY_2:
-        done = _run([*pip, "numpy<2"])
-    said = (done.stderr or done.stdout).strip()  # venv prints its errors to stdout
-    errors = [line for line in said.splitlines() if line.startswith("ERROR")]
-    reason = errors[-1] if errors else " ".join(said.split())
-    return (reason[:400] or f"exit code {done.returncode}") if done.returncode else ""
+    if python == os.path.realpath(sys.executable):
+        create = [python, "-Im", "venv", "--without-pip", str(folder)]
+        pip = [sys.executable, "-Pm", "pip", "--python", new_python]
+    else:
+        create = [python, "-Im", "venv", str(folder)]
+        pip = [new_python, "-Im", "pip"]
+
+    install = [*pip, "install", "--quiet", "--disable-pip-version-check"]
+    install += ["--prefer-binary", "--only-binary=pandas,numpy"]
+
+    _run(create).check_returncode()
+    _run([*install, *packages.pip_arguments]).check_returncode()
+
+    pandas = _probe(new_python).pandas
+    if pandas and _parse_version(pandas) < PANDAS_FOR_NUMPY_2:
+        _run([*install, "numpy<2"]).check_returncode()
+
+
+def _failure_reason(error: subprocess.CalledProcessError) -> str:
+    """Return the last error that pip printed, or else the start of the program's output."""
+    output: str = error.stderr or error.stdout  # venv prints its errors to stdout
+    pip_errors = [line for line in output.strip().splitlines() if line.startswith("ERROR")]
+    reason = pip_errors[-1] if pip_errors else " ".join(output.split())
+    return reason[:MAX_ERROR_LENGTH] or f"exit code {error.returncode}"
 
 
 def _run(command: list[str]) -> subprocess.CompletedProcess[str]:
     """Run a program without our PYTHON* environment variables."""
+    variables = {name: value for name, value in os.environ.items() if not name.startswith("PYTHON")}
     try:
         return subprocess.run(
             command,
-            env={name: value for name, value in os.environ.items() if name[:6] != "PYTHON"},
+            env=variables,
             cwd="/",
             umask=0o022,  # the sandbox's users must be able to read what it installs
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
             errors="replace",
-            timeout=PIP_SECONDS,
+            timeout=TIMEOUT_SECONDS,
             check=False,
         )
     except subprocess.TimeoutExpired:
-        return subprocess.CompletedProcess(command, 1, "", f"Timed out after {PIP_SECONDS} s.")
+        message = f"Timed out after {TIMEOUT_SECONDS} s."
+        return subprocess.CompletedProcess(command, returncode=1, stdout="", stderr=message)
 
 
-def _numbers(version: str) -> tuple[int, ...]:
-    return tuple(map(int, re.findall(r"\d+", version)))
+def _parse_version(version: str) -> tuple[int, ...]:
+    return tuple(int(number) for number in re.findall(r"\d+", version))
