@@ -117,8 +117,8 @@ class CourseCommands(Commands):
         self,
         folder: Annotated[
             File,
-            "One submission (a directory containing worker.py), or a directory or archive of"
-            " submissions.",
+            "One submission (a directory with a solution, or only its edited files), or a directory"
+            " or archive of submissions.",
         ] = None,
         *,
         data: Annotated[
@@ -158,6 +158,9 @@ class CourseCommands(Commands):
             Number, "Number of random schedules for the search test to try (default: 400)."
         ] = None,
         replay: Annotated[Text, "Run only this schedule, which the search test printed."] = None,
+        gradescope: Annotated[
+            File, "Also write one submission's grade to this file, as Gradescope's results.json."
+        ] = None,
     ) -> "Result[Grades]":
         """Grade lab solutions under faults and explain any failures.
 
@@ -194,16 +197,16 @@ class CourseCommands(Commands):
             schedules=units.count(0, 10**7).optional("--schedules", schedules, SCHEDULES),
             replay=grade_command.schedule_to_replay(replay, tested_faults),
         )
-        return grade_command.grade(
-            str(folder or ""),
-            Path(output or ""),
-            settings,
-            self._listener,
-            as_csv=csv,
-            points=path_of(points),
+        options = grade_command.GradeOptions(
+            source=str(folder or ""),
+            output=Path(output or ""),
+            points_file=path_of(points),
+            gradescope_file=path_of(gradescope),
             jobs=units.count(1, 100).optional("--jobs", jobs, default=None),
+            as_csv=csv,
             trusted=trusted,
         )
+        return grade_command.grade(options, settings, self._listener)
 
 
 def _experiment_plan(folder: File, quick: bool, runs: Number, seed: Number) -> "Plan":

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 #: Spreadsheets treat a cell that starts with one of these characters as a formula.
-FORMULA = ("=", "+", "-", "@")
+FORMULA_PREFIXES = ("=", "+", "-", "@")
 
 
 def plain(text: str) -> str:
@@ -14,10 +13,14 @@ def plain(text: str) -> str:
     return "".join(char if char.isprintable() else repr(char)[1:-1] for char in text)
 
 
-def cells(row: Mapping[str, Any]) -> dict[str, Any]:
+def escape_row(row: Mapping[str, object]) -> dict[str, object]:
     """Escape a CSV row, prefixing an apostrophe to any string that looks like a formula."""
-    return {name: _cell(value) if isinstance(value, str) else value for name, value in row.items()}
+    return {column: _escape_cell(value) for column, value in row.items()}
 
 
-def _cell(text: str) -> str:
-    return f"'{plain(text)}" if text.startswith(FORMULA) else plain(text)
+def _escape_cell(value: object) -> object:
+    if not isinstance(value, str):
+        return value
+    if value.startswith(FORMULA_PREFIXES):
+        return f"'{plain(value)}"
+    return plain(value)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from importlib.util import find_spec
 from itertools import chain
 from pathlib import Path
@@ -13,9 +13,16 @@ from tempfile import TemporaryDirectory
 
 from faultline.course.grader.bubblewrap import is_rootless
 from faultline.course.grader.course_environment import prepare, with_greenlet
-from faultline.course.grader.grades import grade_store
+from faultline.course.grader.grades import gradescope
+from faultline.course.grader.grades.grade_store import (
+    GradedRun,
+    GradeRecord,
+    Settings,
+    Store,
+    has_stored_runs,
+)
 from faultline.course.grader.grades.gradebook import FEEDBACK, GRADES, grade_rows, write_grades
-from faultline.course.grader.grades.points import read_points
+from faultline.course.grader.grades.points import Points, read_points
 from faultline.course.grader.grades.terminal_output import Grades, Progress
 from faultline.course.grader.grading import Grader, grade_all
 from faultline.course.grader.input_data import Data
@@ -23,18 +30,23 @@ from faultline.course.grader.judge import BUSY
 from faultline.course.grader.sandbox.lab_tests import GRADED_LABS, LAB_TESTS, SEARCH, names_for_lab
 from faultline.course.grader.sandbox.search.actions import InvalidAction, parse_schedule
 from faultline.course.grader.starter_overlay import lay_over_starter
-from faultline.course.grader.submissions import find
+from faultline.course.grader.submissions import Submission, find
 from faultline.course.solution.tweets import make_data
 from faultline_common.reporting.exit_codes import UsageError, handle_hangup
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.output import sudo_command
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
-from provision import system_programs
+from provision import system_programs, user_files
 from provision.connect import placement
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
 from provision.software.extras import install_command
 
+#: How often each test runs by default. In lab 5, three runs aim a fault at each host once.
+DEFAULT_RUNS = 10
+DEFAULT_RUNS_IN_LAB_5 = 3
+#: Above this load average per core, the user is warned that grading will be slow.
+BUSY_LOAD_PER_CORE = 2
 #: The faults that are tested by default.
 DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
 ROOTLESS = (
@@ -44,106 +56,234 @@ ROOTLESS = (
 )
 
 
-def grade(
-    folder: str,
-    output: Path,
-    settings: grade_store.Settings,
-    listener: Listener,
-    *,
-    points: TextOption,
-    jobs: int | None,
-    as_csv: bool,
-    trusted: bool,
-) -> Result[Grades]:
-    """Grade the submissions in a directory or archive, with up to ``jobs`` runs in parallel.
+@dataclass(frozen=True)
+class GradeOptions:
+    """The options of `fab grade` that, unlike `Settings`, do not affect the result of a run.
 
-    Stored runs are normally reused. However, if all runs are complete and grades.csv is up to date,
-    we assume that the user wants to regrade everything from scratch.
+    - ``source``: the directory or archive to grade, as the user typed it.
+    - ``jobs``: how many runs to perform in parallel, or None for one per core.
+    - ``trusted``: whether several submissions may run without root.
+    """
+
+    source: str
+    output: Path
+    points_file: str | None = None
+    gradescope_file: str | None = None
+    jobs: int | None = None
+    as_csv: bool = False
+    trusted: bool = False
+
+
+def grade(options: GradeOptions, settings: Settings, listener: Listener) -> Result[Grades]:
+    """Grade the submissions in a directory or archive.
 
     Raises CommandError if the submissions cannot be found or the grading environment cannot be set
-    up, or if several submissions would run without root although they are not ``trusted``.
+    up, or if several submissions would run without root although they are not trusted.
     """
-    values = read_points(points, settings.faults) if points else {}
+    _check_options(options, settings)
+    points = read_points(options.points_file, settings) if options.points_file else {}
+
+    handle_hangup()  # so that unpacked submissions are cleaned up
+    with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:
+        return _GradingSession(options, settings, points, listener, Path(scratch)).run()
+
+
+def _check_options(options: GradeOptions, settings: Settings) -> None:
     if settings.is_replicated and settings.keep_client:
         raise UsageError("--keep-client cannot be used with lab 5, where the grader is the driver.")
-    _check_machine(needs_hosts=settings.is_replicated)
-    # Runs often wait for a Redis restart or a timeout, so it takes one per core to use the CPU.
-    jobs = jobs or len(os.sched_getaffinity(0))
-    if (load := os.getloadavg()[0]) > 2 * len(os.sched_getaffinity(0)):
-        listener.warn(f"The machine is busy (its load is {load:.0f}), so grading will be slow.")
-    handle_hangup()  # so that unpacked submissions are cleaned up
-    progress = Progress(listener, values, as_csv=as_csv and listener.is_person)
-    place = output.absolute()
-    with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:
-        submissions = [
+
+    if options.gradescope_file:
+        if not options.points_file:
+            raise UsageError("--gradescope needs --points, because Gradescope requires a score.")
+        user_files.require_writable(Path(options.gradescope_file))
+
+
+class _GradingSession:
+    """One invocation of `fab grade`. Its temporary files go in ``scratch``."""
+
+    def __init__(
+        self,
+        options: GradeOptions,
+        settings: Settings,
+        points: Points,
+        listener: Listener,
+        scratch: Path,
+    ) -> None:
+        self._options = options
+        self._settings = settings
+        self._points = points
+        self._listener = listener
+        self._scratch = scratch
+        self._output = options.output.absolute()
+        self._progress = Progress(listener, points, as_csv=options.as_csv)
+
+    def run(self) -> Result[Grades]:
+        submissions = self._find_submissions()
+        runnable = [submission for submission in submissions if not submission.reason]
+
+        # If there is nothing to run, say so without first demanding root or installing packages.
+        # Earlier grades can only be kept in the table if the environment is known, though.
+        if not runnable and not has_stored_runs(self._output):
+            store = Store(self._output, self._settings)
+            return self._report(store, self._begin(store, submissions))
+
+        _check_machine(needs_hosts=self._settings.is_replicated)
+        self._check_isolation(len(runnable))
+        for caveat in self._points_caveats():
+            self._progress.warn(caveat)
+
+        grader = self._prepare_grader()
+        store = Store(self._output, replace(grader.settings, digest=grader.data.digest))
+        records = self._begin(store, submissions)
+        self._perform_runs(submissions, store, grader)
+        return self._report(store, records)
+
+    def _find_submissions(self) -> list[Submission]:
+        submissions = find(
+            self._options.source,
+            self._scratch,
+            self._output,
+            is_one_student=bool(self._options.gradescope_file),
+        )
+        return [
             lay_over_starter(
-                submission, Path(scratch), place, lab=settings.lab, keep_client=settings.keep_client
+                submission,
+                self._scratch,
+                self._output,
+                lab=self._settings.lab,
+                keep_client=self._settings.keep_client,
             )
-            for submission in find(folder, Path(scratch), place)
+            for submission in submissions
         ]
-        if is_rootless():
-            if len(submissions) > 1 and not trusted:
-                raise UsageError(
-                    f"{folder} contains {len(submissions)} submissions. {ROOTLESS} Pass --trusted "
-                    f"if you accept that, or run:\n{sudo_command()}"
-                )
-            progress.warn(ROOTLESS)
-        environment = prepare(settings.python, settings.requirements, listener)
+
+    def _check_isolation(self, submission_count: int) -> None:
+        """Without root, warn about the weaker sandbox, and refuse to grade an untrusted class."""
+        if not is_rootless():
+            return
+
+        if submission_count > 1 and not self._options.trusted:
+            raise UsageError(
+                f"{self._options.source} contains {submission_count} submissions. {ROOTLESS} Pass "
+                f"--trusted if you accept that, or run:\n{sudo_command()}"
+            )
+        self._progress.warn(ROOTLESS)
+
+    def _points_caveats(self) -> Iterator[str]:
+        """Report the tests that the points file omits, as it does if it predates them."""
+        omitted = [test for test in self._settings.tests if test not in self._points]
+        if not self._points or not omitted:
+            return
+
+        yield (
+            f"{self._options.points_file} does not mention {format_list(omitted)}. A test that is "
+            "not mentioned still runs, but carries no points. Give it some, or add a line such as "
+            f"`{omitted[0]} = 0`."
+        )
+
+    def _prepare_grader(self) -> Grader:
+        """Install the submissions' packages and prepare the input files."""
+        settings = self._settings
+        environment = prepare(settings.python, settings.requirements, self._listener)
         if any(LAB_TESTS[fault].is_search for fault in settings.faults):
-            environment = with_greenlet(environment, listener)
-        data = Data(settings.data or make_data(Path(scratch, "data")), Path(scratch, "copies"))
+            environment = with_greenlet(environment, self._listener)
+
+        pattern = settings.data or make_data(self._scratch / "data")
+        data = Data(pattern, self._scratch / "copies")
         if settings.is_replicated:
             data.markers  # noqa: B018 - refuses unsuitable files before any work starts
+
         settings = replace(settings, versions=environment.versions, packages=environment.python)
-        store = grade_store.Store(place, replace(settings, digest=data.digest))
+        return Grader(settings, data, environment)
+
+    def _begin(self, store: Store, submissions: Sequence[Submission]) -> list[GradeRecord]:
+        """Return each submission's record, and print the results that it already has.
+
+        Stored runs are normally reused. However, if all runs are complete and grades.csv is up to
+        date, we assume that the user wants to regrade everything from scratch.
+        """
+        output = self._options.output
         records = [store.record(submission) for submission in submissions]
-        changed = write_grades(place, store.shown(), values)
-        if all(record.complete for record in records) and not changed:
-            listener.warn(f"{output} already has complete results. Regrading from scratch.")
+        stored_runs = sum(len(record.runs) for record in records)
+        was_outdated = self._write_grades(store)
+
+        if stored_runs and not was_outdated and all(record.complete for record in records):
+            self._listener.warn(f"{output} already has complete results. Regrading from scratch.")
             records = [store.begin(submission) for submission in submissions]
-        elif stored := sum(len(record.runs) for record in records):
-            listener.warn(f"Reusing {plural(stored, 'run')} already saved in {output}.")
-        progress.begin(records)
+        elif stored_runs:
+            self._listener.warn(f"Reusing {plural(stored_runs, 'run')} already saved in {output}.")
 
-        def each(run: grade_store.GradedRun, record: grade_store.GradeRecord) -> None:
-            progress.add(run, record)
+        self._progress.begin(records)
+        return records
+
+    def _perform_runs(
+        self, submissions: Sequence[Submission], store: Store, grader: Grader
+    ) -> None:
+        cores = len(os.sched_getaffinity(0))
+        load = os.getloadavg()[0]
+        if load > BUSY_LOAD_PER_CORE * cores:
+            self._listener.warn(
+                f"The machine is busy (its load is {load:.0f}), so grading will be slow."
+            )
+
+        def after_run(run: GradedRun, record: GradeRecord) -> None:
+            self._progress.add(run, record)
             if record.complete:
-                write_grades(place, store.shown(), values)
+                self._write_grades(store)
 
-        with listener.activity() as show:
-            grade_all(submissions, store, Grader(settings, data, environment), jobs, show, each)
-    names = {record.submission for record in records}
-    rows = [row for row in grade_rows(store.shown(), values) if row["submission"] in names]
-    result = progress.end(rows, caveats(store.shown(), output))
-    where = f"Wrote the grades to {output}/{GRADES} and the feedback to {output}/{FEEDBACK}/."
-    return replace(result, text=() if as_csv else chain(result.text, [where]))
+        # Runs often wait for a Redis restart or a timeout, so it takes one per core to use the CPU.
+        jobs = self._options.jobs or cores
+        with self._listener.activity() as show_activity:
+            grade_all(submissions, store, grader, jobs, show_activity, after_run)
+
+    def _write_grades(self, store: Store) -> bool:
+        return write_grades(self._output, store.shown(), self._points)
+
+    def _report(self, store: Store, records: Sequence[GradeRecord]) -> Result[Grades]:
+        """Return the result for ``records``. The store may also have other submissions' records."""
+        options = self._options
+        if options.gradescope_file:
+            (record,) = records
+            gradescope.write_results(Path(options.gradescope_file), record, self._points)
+
+        names = {record.submission for record in records}
+        all_rows = grade_rows(store.shown(), self._points)
+        rows = [row for row in all_rows if row["submission"] in names]
+        warnings = [*caveats(store.shown(), options.output), *self._points_caveats()]
+        result = self._progress.end(rows, warnings)
+        if options.as_csv:
+            return replace(result, text=())
+
+        output = options.output
+        closing = f"Wrote the grades to {output}/{GRADES} and the feedback to {output}/{FEEDBACK}/."
+        return replace(result, text=chain(result.text, [closing]))
 
 
-def caveats(records: Sequence[grade_store.GradeRecord], output: Path) -> list[str]:
-    """Return what an instructor should know before relying on the grades in ``records``."""
-    texts = []
-    if any(run.outcome.rootless for record in records for run in record.runs):
-        texts.append(ROOTLESS)
+def caveats(records: Sequence[GradeRecord], output: Path) -> Iterator[str]:
+    """Yield what an instructor should know before relying on the grades in ``records``."""
+    outcomes = [run.outcome for record in records for run in record.runs]
+
+    if any(outcome.rootless for outcome in outcomes):
+        yield ROOTLESS
         if not is_rootless():
-            texts.append(
+            yield (
                 f"{output / GRADES} includes runs that were graded without root. To regrade them, "
                 "use a new --output."
             )
-    if busy := [run for record in records for run in record.runs if run.outcome.busy >= BUSY]:
-        texts.append(
-            f"The machine was busy during {plural(len(busy), 'run')}, so grading was slow and any "
+
+    if busy_runs := sum(outcome.busy >= BUSY for outcome in outcomes):
+        yield (
+            f"The machine was busy during {plural(busy_runs, 'run')}, so grading was slow and any "
             "timings are unreliable. Stop other programs, or lower --jobs."
         )
+
     if any(record.settings.keep_client for record in records):
-        texts.append("With --keep-client, the words test does not check MyRedis.top().")
-    if older := [
-        one.submission for one in records if one.runs and one.grader != grade_store.grader_version()
-    ]:
-        texts.append(
+        yield "With --keep-client, the words test does not check MyRedis.top()."
+
+    if outdated := [record.submission for record in records if record.is_from_another_version]:
+        yield (
             f"{output / GRADES} includes results from another version of faultline for "
-            f"{format_list(older)}. To regrade everything with this version, use a new --output."
+            f"{format_list(outdated)}. To regrade everything with this version, use a new --output."
         )
-    return texts
 
 
 def faults_to_test(lab: QuantityOption, faults: ListOption) -> tuple[str, ...]:
@@ -152,20 +292,27 @@ def faults_to_test(lab: QuantityOption, faults: ListOption) -> tuple[str, ...]:
     Raises UsageError if the lab or a fault is unknown, if both --lab and --faults are given, or if
     no submission could be tested under all the faults.
     """
-    if lab is not None and faults:
-        raise UsageError("--lab and --faults cannot be used together.")
     if lab is not None:
-        return names_for_lab(int(one_of(*map(str, GRADED_LABS)).option("--lab", lab)))
-    known = one_of(*LAB_TESTS)
-    typed = listed(faults or DEFAULT_FAULTS)
-    chosen = tuple(dict.fromkeys(known.option("--faults", fault) for fault in typed))
-    if len({LAB_TESTS[fault].is_replicated for fault in chosen if fault != SEARCH}) > 1:
-        lab_5 = ", ".join(name for name, test in LAB_TESTS.items() if test.is_replicated)
+        if faults:
+            raise UsageError("--lab and --faults cannot be used together.")
+        valid_labs = one_of(*map(str, GRADED_LABS))
+        return names_for_lab(int(valid_labs.option("--lab", lab)))
+
+    valid_faults = one_of(*LAB_TESTS)
+    names = [valid_faults.option("--faults", name) for name in listed(faults or DEFAULT_FAULTS)]
+    _check_compatible(names)
+    return tuple(dict.fromkeys(names))
+
+
+def _check_compatible(faults: Sequence[str]) -> None:
+    """Raise UsageError if some of the tests are for lab 5 and some for the other labs."""
+    lab_5_tests = [test.name for test in LAB_TESTS.values() if test.is_replicated]
+    lab_specific = set(faults) - {SEARCH}
+    if lab_specific.intersection(lab_5_tests) and lab_specific.difference(lab_5_tests):
         raise UsageError(
-            f"--faults cannot combine the tests of lab 5 ({lab_5}) with those of the "
-            "other labs, because their solutions have different classes."
+            f"--faults cannot combine the tests of lab 5 ({', '.join(lab_5_tests)}) with those of "
+            "the other labs, because their solutions have different classes."
         )
-    return chosen
 
 
 def schedule_to_replay(replay: TextOption, faults: Sequence[str]) -> str:
@@ -186,27 +333,43 @@ def schedule_to_replay(replay: TextOption, faults: Sequence[str]) -> str:
 
 
 def default_runs(faults: Sequence[str]) -> int:
-    """Return how often to run each test. In lab 5, three runs aim a fault at each host once."""
-    return 3 if any(LAB_TESTS[fault].is_replicated for fault in faults) else 10
+    """Return how often to run each test if --runs is not given."""
+    is_lab_5 = any(LAB_TESTS[fault].is_replicated for fault in faults)
+    return DEFAULT_RUNS_IN_LAB_5 if is_lab_5 else DEFAULT_RUNS
 
 
 def _check_machine(*, needs_hosts: bool) -> None:
     """Raise UsageError if this machine cannot run submissions."""
     if not system_programs.is_linux():
         raise UsageError("Grading requires Linux, because submissions run in Linux namespaces.")
-    if os.geteuid() and (reason := placement.namespace_problem()):
+
+    _check_namespaces()
+
+    if not find_spec("pandas"):
+        raise UsageError(f"Grading requires pandas. Install it with `{install_command('labs')}`.")
+
+    if missing := list(_missing_programs(needs_hosts=needs_hosts)):
+        remedy = system_programs.remedy_here(missing)
+        raise UsageError(f"Grading requires {format_list(missing)}. {remedy}")
+
+
+def _check_namespaces() -> None:
+    if os.geteuid() == 0:
+        if missing := placement.missing_capabilities():
+            flags = " ".join(f"--cap-add {name}" for name in missing)
+            raise UsageError(f"Grading requires namespaces. Start this container with {flags}.")
+    elif reason := placement.namespace_problem():
         raise UsageError(
             f"Grading without root requires user namespaces. {sentence(reason)} Alternatively, "
             f"run:\n{sudo_command()}"
         )
-    if not os.geteuid() and (missing := placement.missing_capabilities()):
-        flags = " ".join(f"--cap-add {name}" for name in missing)
-        raise UsageError(f"Grading requires namespaces. Start this container with {flags}.")
-    if not find_spec("pandas"):
-        raise UsageError(f"Grading requires pandas. Install it with `{install_command('labs')}`.")
-    missing = [] if shutil.which("bwrap") else ["bwrap"]
-    for name in ("ip", "iptables") if needs_hosts else ():
-        missing += [] if shutil.which(name, path=system_programs.PATH) else [name]
-    if missing:
-        remedy = system_programs.remedy_here(missing)
-        raise UsageError(f"Grading requires {format_list(missing)}. {remedy}")
+
+
+def _missing_programs(*, needs_hosts: bool) -> Iterator[str]:
+    if not shutil.which("bwrap"):
+        yield "bwrap"
+
+    if needs_hosts:
+        for name in ("ip", "iptables"):
+            if not shutil.which(name, path=system_programs.PATH):
+                yield name

@@ -60,22 +60,25 @@ class Submission:
     starter_files: tuple[str, ...] = ()
 
 
-def find(source: str, scratch: Path, output: Path) -> list[Submission]:
+def find(
+    source: str, scratch: Path, output: Path, *, is_one_student: bool = False
+) -> list[Submission]:
     """Return the submissions in the directory or archive ``source``, sorted by name.
 
     Archives are unpacked into ``scratch``. The ``output`` directory is excluded from the search.
+    Unless ``is_one_student`` is set, the contents decide whether this is a student or a class.
 
     Raises UsageError if the path is not a directory or a valid archive, or if it is empty.
     """
     root = _open_source(source, scratch)
     entries = [path for path in visible_entries(root) if path != output]
-    if not entries:
+    if not entries and not is_one_student:
         raise UsageError(
             f"{source} is empty. Specify a directory that contains either {WORKER} or one "
             "submission per student."
         )
 
-    if not _contains(root, WORKER):
+    if not is_one_student and not _contains(root, WORKER):
         students = [
             _search_student(name, list(paths), scratch, output)
             for name, paths in groupby(sorted(entries, key=_student_name), key=_student_name)

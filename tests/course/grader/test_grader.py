@@ -102,8 +102,8 @@ def test_generated_tweets_are_the_default_input(environment, tmp_path, monkeypat
     monkeypatch.setattr(
         grade_command, "handle_hangup", lambda: None
     )  # leave pytest's signals alone
-    options = {"points": None, "jobs": 1, "as_csv": False, "trusted": False}
-    grade_command.grade(str(submission), tmp_path / "grades", settings, Listener(), **options)
+    options = grade_command.GradeOptions(str(submission), tmp_path / "grades", jobs=1)
+    grade_command.grade(options, settings, Listener())
     rows = rows_by_submission((tmp_path / "grades/grades.csv").read_text("utf-8-sig"))
     assert rows["ada"]["result"] == "correct"
 

@@ -10,8 +10,9 @@ import pytest
 
 from faultline.course.grader.grade_command import caveats
 from faultline.course.grader.grades import gradebook
+from faultline.course.grader.grades.feedback import feedback
 from faultline.course.grader.grades.grade_store import RUNS, GradedRun, Settings, Store
-from faultline.course.grader.grades.gradebook import GRADES, feedback
+from faultline.course.grader.grades.gradebook import GRADES
 from faultline.course.grader.grades.points import read_points
 from faultline.course.grader.grades.terminal_output import common_failure
 from faultline.course.grader.judge import CORRECT, Result, RunVerdict
@@ -106,7 +107,7 @@ def test_the_feedback_says_if_the_top_method_was_not_checked(
 ) -> None:
     record = Store(tmp_path, replace(SETTINGS, keep_client=True)).record(Submission("ada"))
     assert "top() was not checked" in feedback(record, {})
-    assert "does not check MyRedis.top()" in caveats([record], tmp_path)[0]
+    assert "does not check MyRedis.top()" in next(caveats([record], tmp_path))
 
 
 def test_timed_out_runs_are_repeated_if_the_timeout_is_increased(tmp_path: Path) -> None:
@@ -134,7 +135,7 @@ def test_the_points_for_a_fault_are_awarded_only_if_all_its_runs_are_correct(
 ) -> None:
     """If a run is inconclusive, the points for its fault are shown as a question mark."""
     (tmp_path / "points.toml").write_text("none = 5\ncrash = 2.5\n")
-    points = read_points(str(tmp_path / "points.toml"), SETTINGS.faults)
+    points = read_points(str(tmp_path / "points.toml"), SETTINGS)
     store = Store(tmp_path, SETTINGS)
     for name, result in (("ada", "correct"), ("Ada?", "wrong"), ("ada:", "unknown")):
         store.record(Submission(name, digest="1"))
@@ -208,4 +209,4 @@ def test_a_common_failure_is_reported_if_most_submissions_raise_the_same_excepti
 def test_an_invalid_points_file_is_refused(tmp_path: Path, text: str, message: str) -> None:
     (tmp_path / "points.toml").write_text(text)
     with pytest.raises(UsageError, match=message):
-        read_points(str(tmp_path / "points.toml"), SETTINGS.faults)
+        read_points(str(tmp_path / "points.toml"), SETTINGS)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from faultline.course.grader import bubblewrap
-from faultline.course.grader.grades.gradebook import describe_measurements
+from faultline.course.grader.grades.replication_costs import describe_measurements
 from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import BaselineChecker
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS

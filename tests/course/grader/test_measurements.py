@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from faultline.course.grader.grades.grade_store import GradedRun
-from faultline.course.grader.grades.gradebook import describe_measurements
+from faultline.course.grader.grades.replication_costs import describe_measurements
 from faultline.course.grader.judge import RunVerdict
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from functools import cache
 from pathlib import Path
-from typing import Any, Literal
+from typing import Literal
 
 import msgspec
 
@@ -27,6 +27,10 @@ from wc.protocol.decoding import decodable
 RUNS = "runs.jsonl"
 #: The result of a submission, or of its runs under one fault.
 Result = Literal["correct", "wrong", "unknown", "unfinished", "not graded"]
+WORST_FIRST: tuple[Result, ...] = ("not graded", "unfinished", "wrong", "unknown", "correct")
+#: The tests that joined a lab after it was released, oldest first. They are left out of
+#: `Settings.key` and come last in grades.csv, so that stored runs and spreadsheets remain valid.
+LATER_TESTS = (SEARCH, "backlog", "recovery")
 
 
 @dataclass(frozen=True)
@@ -39,6 +43,8 @@ class Settings:
     - ``versions``: the versions of Python, its packages and Redis.
     - ``packages``: the interpreter's path, which identifies the set of installed packages.
     - ``schedules``, ``replay``: the options for the search.
+
+    ``key`` is derived from the repr, so renaming the class or a field would orphan the stored runs.
     """
 
     faults: tuple[str, ...]
@@ -64,7 +70,16 @@ class Settings:
     @property
     def lab(self) -> int:
         """The lab whose solutions to search, or 0 if no other test tells."""
-        return 5 if self.is_replicated else 0 if self.faults == (SEARCH,) else 2
+        if self.faults == (SEARCH,):
+            return 0
+        return 5 if self.is_replicated else 2
+
+    @property
+    def tests(self) -> tuple[str, ...]:
+        """The tests that get a result. These include "words", unless only the search runs."""
+        if self.faults == (SEARCH,):
+            return self.faults
+        return (WORDS, *self.faults)
 
     def runs_of(self, fault: str) -> int:
         """Return how often to run a test. One run of a search tries many schedules."""
@@ -74,21 +89,25 @@ class Settings:
     def key(self) -> str:
         """A hash of the settings. The timeout is excluded because it rarely affects the result.
 
-        So is the search with its default options, so that adding it keeps the other tests' runs.
+        So are the `LATER_TESTS` and the search's default options, so that adding those tests to a
+        lab keeps the other tests' runs.
         """
-        others = tuple(fault for fault in self.faults if fault != SEARCH)
-        text = repr(replace(self, seconds=0, faults=others))
-        if (self.schedules, self.replay) != (SCHEDULES, ""):
+        original_tests = tuple(fault for fault in self.faults if fault not in LATER_TESTS)
+        text = repr(replace(self, seconds=0, faults=original_tests))
+
+        if self.schedules != SCHEDULES or self.replay:
             text = f"{self.schedules} {self.replay} {text}"
         if not self.versions:  # match the keys from older versions, which had no --python
             text = text.rpartition(", python=")[0] + ")"
+
         return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()[:16]
 
 
 @cache
 def grader_version() -> str:
     """Return a hash of the grader's code, which changes more often than faultline's version."""
-    files = sorted(Path(__file__).parents[1].rglob("*.py"))
+    grader = Path(__file__).parents[1]
+    files = [*sorted(grader.rglob("*.py")), grader.with_name("lab_contract.py")]
     return hashlib.sha256(b"".join(path.read_bytes() for path in files)).hexdigest()[:16]
 
 
@@ -109,12 +128,17 @@ class GradedRun:
     outcome: Outcome
     words: RunVerdict | None = None
 
+    def is_same_run(self, other: GradedRun) -> bool:
+        """Return whether two runs of a submission have the same test and number."""
+        return self.fault == other.fault and self.number == other.number
+
 
 @dataclass
 class GradeRecord:
     """A submission's runs, or the ``reason`` why it could not be graded.
 
     ``grader`` is the `grader_version` that began the record, or "" if that was not stored.
+    ``starter_files`` names the files that the starter supplied.
     """
 
     settings: Settings
@@ -126,22 +150,44 @@ class GradeRecord:
     starter_files: Sequence[str] = ()
 
     def under(self, fault: str) -> list[GradedRun]:
+        """Return the runs of one test."""
         return [run for run in self.runs if run.fault == fault]
 
     def failures(self, fault: str) -> list[GradedRun]:
+        """Return the runs of one test that were wrong or unknown."""
         return [run for run in self.under(fault) if not run.verdict.correct]
+
+    def first_failure(self, fault: str) -> GradedRun | None:
+        """Return the run that explains a test's result: the first wrong one, or else unknown."""
+        failures = self.failures(fault)
+        return min(failures, key=lambda run: WORST_FIRST.index(run.verdict.result), default=None)
+
+    @property
+    def first_failures(self) -> list[GradedRun]:
+        """The `first_failure` of each test that has one."""
+        return [run for run in map(self.first_failure, self.settings.faults) if run]
 
     def missing(self, fault: str) -> Sequence[int]:
         """Return the run numbers that are still outstanding for a fault test.
 
         Once a run has failed, the remaining runs are skipped unless --all-runs is set.
         """
-        runs, settings = self.under(fault), self.settings
+        settings = self.settings
         if self.reason or (self.failures(fault) and not settings.all_runs):
             return []
-        done = {run.number for run in runs}
+
+        finished = {run.number for run in self.under(fault)}
         numbers = range(settings.seed, settings.seed + settings.runs_of(fault))
-        return [number for number in numbers if number not in done]
+        return [number for number in numbers if number not in finished]
+
+    def skipped_runs(self, fault: str) -> int:
+        """Return how many runs of a finished test were skipped because an earlier one failed."""
+        return max(0, self.settings.runs_of(fault) - len(self.under(fault)))
+
+    @property
+    def is_from_another_version(self) -> bool:
+        """Whether the record has runs, and was started by another version of the grader."""
+        return bool(self.runs) and self.grader != grader_version()
 
     @property
     def complete(self) -> bool:
@@ -154,11 +200,18 @@ class GradeRecord:
         If top() is broken, only the runs that got far enough to show it are considered.
         """
         runs = [run for run in self.runs if run.fault != SEARCH]
-        runs = [run for run in runs if run.outcome.top_error] or runs
-        order = ("correct", "wrong", "unknown")
-        # Older versions did not store this verdict, but always compared with the serial count.
-        verdicts = [run.words or run.verdict for run in runs if run.words or run.verdict.correct]
-        return min(verdicts, key=lambda verdict: order.index(verdict.result), default=None)
+        runs_with_broken_top = [run for run in runs if run.outcome.top_error]
+
+        verdicts = []
+        for run in runs_with_broken_top or runs:
+            if run.words:
+                verdicts.append(run.words)
+            elif run.verdict.correct:
+                # Older versions stored no such verdict, but always compared with the serial count.
+                verdicts.append(run.verdict)
+
+        preference = ("correct", "wrong", "unknown")
+        return min(verdicts, key=lambda verdict: preference.index(verdict.result), default=None)
 
     @property
     def unexplained_words(self) -> RunVerdict | None:
@@ -166,37 +219,68 @@ class GradeRecord:
 
         This is None if the test passed, or if a failed run already reports the same cause.
         """
-        causes = ["", *(run.verdict.cause for run in self.runs)]
-        return self.words if self.words and self.words.cause not in causes else None
+        words = self.words
+        if not words or not words.cause:
+            return None
+
+        is_explained = any(run.verdict.cause == words.cause for run in self.runs)
+        return None if is_explained else words
 
     @property
     def results(self) -> dict[str, Result]:
-        """The results of the "words" test and of each fault test. The search checks no words."""
-        words = [WORDS] if self.settings.faults != (SEARCH,) else []
-        return {name: self.result(name) for name in (*words, *self.settings.faults)}
+        """The result of each test, by name."""
+        return {test: self.result(test) for test in self.settings.tests}
 
-    def result(self, fault: str) -> Result:
+    def result(self, test: str) -> Result:
+        """Return the result of a fault test, which is that of its worst run, or of "words"."""
         if self.reason:
             return "not graded"
-        if fault == WORDS:
-            if not self.complete:
-                return "unfinished"
-            return self.words.result if self.words else "unknown"
-        results = {run.verdict.result for run in self.under(fault)}
-        if self.missing(fault):
+        if test == WORDS:
+            return self._words_result()
+        if self.missing(test):
             return "unfinished"
-        return "wrong" if "wrong" in results else "unknown" if "unknown" in results else "correct"
+
+        results: list[Result] = [run.verdict.result for run in self.under(test)]
+        return min(results, key=WORST_FIRST.index)
+
+    def _words_result(self) -> Result:
+        if not self.complete:
+            return "unfinished"
+        return self.words.result if self.words else "unknown"
 
     @property
     def overall(self) -> Result:
         """The submission's overall result, which is the worst of its test results."""
-        results = set(self.results.values())
-        order: tuple[Result, ...] = ("not graded", "unfinished", "wrong", "unknown", "correct")
-        return next(result for result in order if result in results)
+        return min(self.results.values(), key=WORST_FIRST.index)
+
+
+@decodable
+@dataclass(frozen=True)
+class _RecordStart:
+    """The line of runs.jsonl that starts a `GradeRecord`. Older versions stored fewer fields."""
+
+    submission: str
+    digest: str
+    reason: str = ""
+    grader: str = ""
+    starter_files: tuple[str, ...] = ()
+
+
+def has_stored_runs(folder: Path) -> bool:
+    """Return whether any submission has been run with this output directory."""
+    try:
+        with (folder / RUNS).open("rb") as file:
+            return any("run" in json.loads(line) for line in file if line.endswith(b"\n"))
+    except OSError:
+        return False
 
 
 class Store:
-    """The records in an output directory that were made with the current settings."""
+    """The records in an output directory that were made with the current settings.
+
+    Each line of runs.jsonl has the `Settings.key` that it belongs to. It either starts a new record
+    for a submission, or adds a run to the submission's latest record.
+    """
 
     def __init__(self, folder: Path, settings: Settings) -> None:
         """Lock the output directory and load its records.
@@ -204,7 +288,9 @@ class Store:
         Raises UsageError if the directory is not writable or another command is using it.
         """
         self._settings = settings
+        #: Each submission's records, oldest first.
         self._histories: dict[str, list[GradeRecord]] = {}
+
         try:
             folder.mkdir(parents=True, exist_ok=True)
             self._file = (folder / RUNS).open("a+b")
@@ -218,32 +304,45 @@ class Store:
                 f"Another command is writing to {folder}. Wait for it to finish, or choose a "
                 "different directory with --output."
             )
+
+        self._load()
+
+    def _load(self) -> None:
         self._file.seek(0)
-        text = self._file.read()
-        whole = text.rfind(b"\n") + 1  # a killed command may have left a partial line
-        self._file.truncate(whole)
+        content = self._file.read()
+
+        # A killed command may have left a partial line.
+        complete_length = content.rfind(b"\n") + 1
+        self._file.truncate(complete_length)
+
         # Runs stored without version information stay in the table until they are regraded.
-        known = {one.key: one for one in (replace(settings, versions=""), settings)}
-        for line in text[:whole].splitlines():
-            stored = json.loads(line)
-            if stored_with := known.get(stored.pop("settings")):
-                self._apply(stored, stored_with)
+        unversioned = replace(self._settings, versions="")
+        settings_by_key = {unversioned.key: unversioned, self._settings.key: self._settings}
 
-    def _apply(self, stored: dict[str, Any], settings: Settings) -> None:
-        if "run" in stored:
-            run = msgspec.convert(stored["run"], GradedRun)
-            runs, place = self._histories[run.submission][-1].runs, (run.fault, run.number)
-            if run.fault in settings.faults:
-                runs[:] = [*(other for other in runs if (other.fault, other.number) != place), run]
-        else:
-            record = GradeRecord(settings, **stored)
+        for line in content[:complete_length].splitlines():
+            entry = json.loads(line)
+            if settings := settings_by_key.get(entry["settings"]):
+                self._apply(entry, settings)
+
+    def _apply(self, entry: Mapping[str, object], settings: Settings) -> None:
+        """Update the records in memory with one line of runs.jsonl."""
+        if "run" not in entry:
+            start = msgspec.convert(entry, _RecordStart)
+            record = GradeRecord(settings, **asdict(start))
             self._histories.setdefault(record.submission, []).append(record)
+            return
 
-    def _save(self, stored: dict[str, Any]) -> None:
-        line = json.dumps({"settings": self._settings.key, **stored})
+        run = msgspec.convert(entry["run"], GradedRun)
+        if run.fault in settings.faults:
+            record = self._histories[run.submission][-1]
+            other_runs = [other for other in record.runs if not other.is_same_run(run)]
+            record.runs = [*other_runs, run]
+
+    def _append(self, entry: Mapping[str, object]) -> None:
+        line = json.dumps({"settings": self._settings.key, **entry})
         self._file.write(f"{line}\n".encode())
         self._file.flush()
-        self._apply(stored, self._settings)
+        self._apply(entry, self._settings)
 
     def record(self, submission: Submission) -> GradeRecord:
         """Return a submission's stored record.
@@ -253,40 +352,53 @@ class Store:
         whose results might depend on it.
         """
         history = self._histories.get(submission.name)
-        same = (submission.digest, submission.reason, self._settings)
-        if not history or (history[-1].digest, history[-1].reason, history[-1].settings) != same:
+        if not history or not self._is_current(history[-1], submission):
             return self.begin(submission)
-        history[-1].runs[:] = filter(self._is_reusable, history[-1].runs)
-        return history[-1]
+
+        record = history[-1]
+        record.runs = [run for run in record.runs if self._is_reusable(run)]
+        return record
+
+    def _is_current(self, record: GradeRecord, submission: Submission) -> bool:
+        return (
+            record.digest == submission.digest
+            and record.reason == submission.reason
+            and record.settings == self._settings
+        )
 
     def _is_reusable(self, run: GradedRun) -> bool:
-        limit, seconds = self._settings.seconds, run.outcome.seconds
-        same = run.limit == limit or seconds < min(run.limit, limit)
-        verdicts = filter(None, (run.verdict, run.words))
-        return same and all(verdict.result != "unknown" for verdict in verdicts)
+        if run.verdict.result == "unknown" or (run.words and run.words.result == "unknown"):
+            return False
+
+        limit = self._settings.seconds
+        return run.limit == limit or run.outcome.seconds < min(run.limit, limit)
 
     def begin(self, submission: Submission) -> GradeRecord:
         """Start a new, empty record for a submission."""
-        facts = {
-            "digest": submission.digest,
-            "reason": submission.reason,
-            "starter_files": submission.starter_files,
-        }
-        self._save({"submission": submission.name, **facts, "grader": grader_version()})
+        start = _RecordStart(
+            submission=submission.name,
+            digest=submission.digest,
+            reason=submission.reason,
+            grader=grader_version(),
+            starter_files=submission.starter_files,
+        )
+        self._append(asdict(start))
         return self._histories[submission.name][-1]
 
     def add(self, run: GradedRun) -> None:
         """Add a run to its submission's record. The counts can be large, so they are not saved."""
         outcome = replace(run.outcome, counts={}, replicas={}, added=[])
-        self._save({"run": asdict(replace(run, outcome=outcome))})
+        self._append({"run": asdict(replace(run, outcome=outcome))})
 
     def shown(self) -> list[GradeRecord]:
-        """Return the record to display for each submission, sorted by name.
+        """Return the record to display for each submission, sorted by name."""
+        return [_record_to_show(self._histories[name]) for name in sorted(self._histories)]
 
-        While a submission is being regraded, its last complete record is used.
-        """
-        return [self._shown(history) for _, history in sorted(self._histories.items())]
 
-    def _shown(self, history: Sequence[GradeRecord]) -> GradeRecord:
-        same = [record for record in history if record.digest == history[-1].digest]
-        return next((record for record in reversed(same) if record.complete), history[-1])
+def _record_to_show(history: Sequence[GradeRecord]) -> GradeRecord:
+    """Return the latest record or, while the same files are being regraded, their last grade."""
+    latest = history[-1]
+    for record in reversed(history):
+        if record.digest == latest.digest and record.complete:
+            return record
+    return latest

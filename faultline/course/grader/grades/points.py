@@ -3,56 +3,98 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 
-from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, SEARCH, WORDS
+from faultline.course.grader.grades.grade_store import Result, Settings
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS
 from faultline_common.reporting.exit_codes import UsageError
 from provision.text_files import parse_toml, read_text
 
+#: How many points each test is worth. A test that is not listed carries no points.
+Points = Mapping[str, float]
 #: Shown in place of points that cannot be determined yet.
-UNKNOWN = "?"
+UNDECIDED = "?"
+POINTS_LIMIT = 1_000_000
 
 
-def read_points(path: str, faults: Sequence[str]) -> dict[str, float]:
+@dataclass(frozen=True)
+class Score:
+    """A submission's points.
+
+    ``earned`` has an entry for each test in ``possible`` whose result is correct or wrong. The
+    other tests are undecided, which is not the same as earning nothing.
+    """
+
+    possible: Points
+    earned: Points
+
+    @classmethod
+    def of(cls, results: Mapping[str, Result], points: Points) -> Score:
+        earned: dict[str, float] = {}
+        for test, value in points.items():
+            if results[test] == "correct":
+                earned[test] = value
+            elif results[test] == "wrong":
+                earned[test] = 0
+        return cls(points, earned)
+
+    def for_test(self, test: str) -> float | str:
+        """Return the points earned for a test, or "?" if it is undecided."""
+        return self.earned.get(test, UNDECIDED)
+
+    @property
+    def certain_total(self) -> float:
+        """The sum of the points for the tests that are decided."""
+        return sum(self.earned.values())
+
+    @property
+    def total(self) -> float | str:
+        """The sum of the points, or a string such as `10 + ?` if some are undecided."""
+        if len(self.earned) == len(self.possible):
+            return self.certain_total
+        if self.earned:
+            return f"{self.certain_total:g} + {UNDECIDED}"
+        return UNDECIDED
+
+
+def read_points(path: str, settings: Settings) -> Points:
     """Read how many points each test is worth.
 
-    Raises UsageError if the file is invalid or refers to a fault that is not in ``faults``.
+    Raises UsageError if the file is invalid or refers to a test that will not run.
     """
     try:
         points = parse_toml(read_text(path), path)
     except OSError as error:
         raise UsageError(f"Cannot read the --points file {path}: {error.strerror}") from None
-    for name, value in points.items():
-        if name not in (*LAB_TESTS, WORDS):
-            known = f"{', '.join(LAB_TESTS)} and {WORDS}"
-            raise UsageError(f"{path}: Unknown fault {name!r}. The valid keys are {known}.")
-        if name == WORDS and [*faults] == [SEARCH]:
-            raise UsageError(f"{path} assigns points to {WORDS}, which the search does not test.")
-        if name not in (*faults, WORDS):
-            raise UsageError(
-                f"{path} assigns points to the {name} fault, which is not being tested. Remove "
-                f"that line, or pass --faults {','.join([*faults, name])}."
-            )
-        if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value < 1e6:
-            raise UsageError(
-                f"{path}: The points for {name} must be a non-negative number below 1,000,000, "
-                f"got {value!r}."
-            )
+
     if not points:
         raise UsageError(f"{path} does not assign any points. Add a line such as `crash = 5`.")
+
+    for test, value in points.items():
+        if test not in settings.tests:
+            raise UsageError(_why_not_tested(path, test, settings.faults))
+        if not _is_valid_amount(value):
+            raise UsageError(
+                f"{path}: The points for {test} must be a non-negative number below "
+                f"{POINTS_LIMIT:,}, got {value!r}."
+            )
+
     return points
 
 
-def earned(points: Mapping[str, float], results: Mapping[str, str]) -> dict[str, float | str]:
-    """Return the points earned for each test, using "?" for tests with no definite result."""
-    return {
-        fault: {"correct": value, "wrong": 0}.get(results[fault], UNKNOWN)
-        for fault, value in points.items()
-    }
+def _is_valid_amount(value: object) -> bool:
+    if isinstance(value, bool) or not isinstance(value, int | float):
+        return False
+    return 0 <= value < POINTS_LIMIT
 
 
-def total(earned: Mapping[str, float | str]) -> float | str:
-    """Add up the points. If some are unknown, return a string such as `10 + ?`."""
-    known = [value for value in earned.values() if not isinstance(value, str)]
-    if len(known) == len(earned):
-        return sum(known)
-    return f"{sum(known):g} + {UNKNOWN}" if known else UNKNOWN
+def _why_not_tested(path: str, test: str, faults: Sequence[str]) -> str:
+    if test == WORDS:
+        return f"{path} assigns points to {WORDS}, which --faults {','.join(faults)} does not test."
+    if test not in LAB_TESTS:
+        valid_keys = f"{', '.join(LAB_TESTS)} and {WORDS}"
+        return f"{path}: Unknown fault {test!r}. The valid keys are {valid_keys}."
+    return (
+        f"{path} assigns points to the {test} fault, which is not being tested. Remove that line, "
+        f"or pass --faults {','.join([*faults, test])}."
+    )

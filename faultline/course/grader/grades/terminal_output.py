@@ -7,28 +7,27 @@ import io
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain
-from typing import Any, TypedDict
+from typing import Any, NamedTuple, TypedDict
 
 from faultline.course.grader.causes import exception
-from faultline.course.grader.escaping import cells, plain
-from faultline.course.grader.grades.grade_store import GradedRun, GradeRecord
-from faultline.course.grader.grades.gradebook import describe_measurements, reproduce
-from faultline.course.grader.grades.points import earned, total
-from faultline.course.grader.grades.trace import coverage, failure, story
-from faultline_common.reporting.formats import format_duration, format_size
+from faultline.course.grader.escaping import escape_row, plain
+from faultline.course.grader.grades import trace
+from faultline.course.grader.grades.feedback import name_runs, reproduce, trace_page_hint
+from faultline.course.grader.grades.grade_store import GradedRun, GradeRecord, Settings
+from faultline.course.grader.grades.gradebook import GradeRow
+from faultline.course.grader.grades.points import Points, Score
+from faultline.course.grader.grades.replication_costs import describe_measurements
+from faultline_common.reporting.formats import format_duration, format_list, format_size
 from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.wording import plural
 
-#: How many lines to show from the end of the output.
-LINES = 3
-#: The fields of each row in --csv and --json output. ``memory`` is in bytes.
-FIELDS = (
-    "submission", "fault", "run", "correct", "cause", "wrong_words", "examples", "seconds",
-    "memory", "broken", "result", "words",
-)  # fmt: skip
+#: How many lines to show from the end of the submission's output.
+OUTPUT_LINES = 3
 #: With fewer submissions than this, identical failures could be a coincidence.
 MIN_SUBMISSIONS = 3
+#: The parts of an exception's message that differ from run to run.
+NUMBER_OR_PATH = re.compile(r"\d+|/\S+")
+MAX_EXCEPTION_LENGTH = 200
 
 
 class Grades(TypedDict):
@@ -65,155 +64,243 @@ class Grades(TypedDict):
     caveats: list[str]
 
 
+class RunRow(NamedTuple):
+    """A line of --csv output, whose fields `Grades.runs` describes."""
+
+    submission: str
+    fault: str
+    run: int
+    correct: bool
+    cause: str
+    wrong_words: int
+    examples: str
+    seconds: float
+    memory: int
+    broken: str
+    result: str
+    words: str
+
+    @classmethod
+    def of(cls, run: GradedRun) -> RunRow:
+        return cls(
+            submission=run.submission,
+            fault=run.fault,
+            run=run.number,
+            correct=run.verdict.correct,
+            cause=run.verdict.cause,
+            wrong_words=run.verdict.wrong,
+            examples=_wrong_count_examples(run),
+            seconds=run.outcome.seconds,
+            memory=run.outcome.memory,
+            broken="; ".join(run.outcome.broken),
+            result=run.verdict.result,
+            words=run.words.result if run.words else "unknown",
+        )
+
+
 class Progress:
     """Prints results as they arrive, either as CSV rows or as human-readable text."""
 
-    def __init__(self, listener: Listener, points: Mapping[str, float], *, as_csv: bool) -> None:
-        self.listener, self._points, self._as_csv = listener, points, as_csv
+    def __init__(self, listener: Listener, points: Points, *, as_csv: bool) -> None:
+        self._listener = listener
+        self._points = points
+        self._as_csv = as_csv and listener.is_person
         self._out = listener.out or io.StringIO()
-        self._table = csv.DictWriter(self._out, FIELDS, lineterminator="\n")
+        self._csv_writer = csv.DictWriter(self._out, RunRow._fields, lineterminator="\n")
         self._records: Sequence[GradeRecord] = ()
-        self._has_warned = False
-        self._caveats: set[str] = set()
+        self._has_reported_common_failure = False
+        self._printed_caveats: set[str] = set()
 
     def warn(self, caveat: str) -> None:
         """Print a caveat, unless it has already been printed."""
-        if caveat not in self._caveats:
-            self._caveats.add(caveat)
-            self.listener.warn(f"warning: {caveat}")
+        if caveat not in self._printed_caveats:
+            self._printed_caveats.add(caveat)
+            self._listener.warn(f"warning: {caveat}")
 
     def begin(self, records: Sequence[GradeRecord]) -> None:
         """Print the stored runs, and list the submissions that cannot be graded."""
         self._records = records
+
         if self._as_csv:
-            self._table.writeheader()
+            self._csv_writer.writeheader()
             for record in records:
-                self._write([_reason_row(record)] if record.reason else map(_row, record.runs))
-        elif self.listener.is_person:
-            self.listener.say(f"Running submissions with {records[0].settings.versions}.")
+                self._write_csv(_csv_rows(record))
+        elif self._listener.is_person:
+            if not all(record.reason for record in records):
+                self._listener.say(f"Running submissions with {records[0].settings.versions}.")
             for record in records:
-                if record.reason:
-                    self.listener.say(f"{record.submission}: not graded. {record.reason}")
-                for run in record.runs:
-                    if run is record.under(run.fault)[-1]:
-                        self.add(run, record)
+                self._say_stored_results(record)
+
+    def _say_stored_results(self, record: GradeRecord) -> None:
+        if record.reason:
+            self._listener.say(f"{record.submission}: not graded. {record.reason}")
+        if record.starter_files:
+            names = format_list(record.starter_files)
+            self._listener.say(f"{record.submission}: using the starter's {names}.")
+
+        for run in record.runs:
+            if run is record.under(run.fault)[-1]:
+                self.add(run, record)
 
     def add(self, run: GradedRun, record: GradeRecord) -> None:
         """Report a finished run.
 
         In text mode, a summary is printed once all runs of the same test have finished.
         """
-        if not self._has_warned and (common := common_failure(self._records)):
-            self._has_warned = True
-            self.listener.warn(common)
-        if self._as_csv:
-            self._write([_row(run)])
-        elif self.listener.is_person and not record.missing(run.fault):
-            self.listener.say("\n".join(_summary(record, run.fault)))
-            last = record.runs[-1]
-            is_last = record.complete and (run.fault, run.number) == (last.fault, last.number)
-            if is_last and (words := record.unexplained_words):
-                cause = plain(words.cause)
-                self.listener.say(f"{record.submission} (words): {words.result}. {cause}")
+        if not self._has_reported_common_failure and (warning := common_failure(self._records)):
+            self._has_reported_common_failure = True
+            self._listener.warn(warning)
 
-    def end(self, rows: Sequence[Mapping[str, Any]], caveats: list[str]) -> Result[Grades]:
+        if self._as_csv:
+            self._write_csv([RunRow.of(run)._asdict()])
+        elif self._listener.is_person and not record.missing(run.fault):
+            self._say_test_result(run, record)
+
+    def _say_test_result(self, run: GradedRun, record: GradeRecord) -> None:
+        """Summarize the test that ``run`` completed, and after the last test, the "words" test."""
+        self._listener.say("\n".join(_test_summary(record, run.fault)))
+
+        is_last_run = record.complete and run.is_same_run(record.runs[-1])
+        if is_last_run and (words := record.unexplained_words):
+            self._listener.say(f"{record.submission} (words): {words.result}. {plain(words.cause)}")
+
+    def end(self, rows: Sequence[GradeRow], caveats: list[str]) -> Result[Grades]:
         """Build the command's final result from the records and the ``rows`` of grades.csv."""
-        records = self._records
-        common = common_failure(records)
-        answer = Grades(
-            runs=[
-                _row(run) | {"measurements": run.outcome.measurements, "search": run.outcome.search}
-                for one in records
-                for run in one.runs
-            ],
-            submissions=rows,
-            versions=records[0].settings.versions,
-            common_failure=common,
-            caveats=caveats,
-        )
         for caveat in caveats:
             self.warn(caveat)
-        table = _table(records, self._points) if len(records) > 1 or self._points else ()
-        text = chain([common] if common else [], table)
-        others = {one.submission: one.overall for one in records if one.overall != "correct"}
-        if "wrong" in others.values():
-            return Result(answer, text, failed=reasons(others))
-        return Result(answer, text, unknown=reasons(others))
 
-    def _write(self, rows: Iterable[Mapping[str, Any]]) -> None:
-        self._table.writerows(cells(row) for row in rows)
+        records = self._records
+        answer = Grades(
+            runs=[_json_row(run) for record in records for run in record.runs],
+            submissions=rows,
+            versions=records[0].settings.versions,
+            common_failure=common_failure(records),
+            caveats=caveats,
+        )
+        text = self._closing_text(answer["common_failure"])
+
+        not_correct = {
+            record.submission: record.overall for record in records if record.overall != "correct"
+        }
+        if "wrong" in not_correct.values():
+            return Result(answer, text, failed=reasons(not_correct))
+        return Result(answer, text, unknown=reasons(not_correct))
+
+    def _closing_text(self, warning: str) -> Iterator[object]:
+        if warning:
+            yield warning
+        if len(self._records) > 1 or self._points:
+            yield _grade_table(self._records, self._points)
+
+    def _write_csv(self, rows: Iterable[Mapping[str, object]]) -> None:
+        self._csv_writer.writerows(map(escape_row, rows))
         self._out.flush()
 
 
-def _row(run: GradedRun) -> dict[str, Any]:
-    verdict, outcome = run.verdict, run.outcome
-    values = (
-        run.submission, run.fault, run.number, verdict.correct, verdict.cause, verdict.wrong,
-        "; ".join(_examples(run)), outcome.seconds, outcome.memory, "; ".join(outcome.broken),
-        verdict.result, run.words.result if run.words else "unknown",
-    )  # fmt: skip
-    return dict(zip(FIELDS, values, strict=True))
+def _csv_rows(record: GradeRecord) -> list[dict[str, object]]:
+    """Return a row for each stored run, or a placeholder if the submission could not be graded."""
+    if not record.reason:
+        return [RunRow.of(run)._asdict() for run in record.runs]
+
+    placeholder = {
+        "submission": record.submission,
+        "correct": False,
+        "cause": record.reason,
+        "result": "not graded",
+    }
+    return [placeholder]
 
 
-def _reason_row(record: GradeRecord) -> dict[str, Any]:
-    """Return a placeholder row for a submission that could not be graded."""
-    verdict = {"correct": False, "cause": record.reason, "result": "not graded"}
-    return {"submission": record.submission, **verdict}
+def _json_row(run: GradedRun) -> dict[str, object]:
+    details = {"measurements": run.outcome.measurements, "search": run.outcome.search}
+    return RunRow.of(run)._asdict() | details
 
 
-def _examples(run: GradedRun) -> list[str]:
-    return [
-        f"{word!r}: expected {expected}, found {found}"
-        for word, (expected, found) in run.verdict.words.items()
-    ]
+def _wrong_count_examples(run: GradedRun) -> str:
+    return "; ".join(
+        f"{word!r}: expected {expected}, found {actual}"
+        for word, (expected, actual) in run.verdict.words.items()
+    )
 
 
-def _summary(record: GradeRecord, fault: str) -> Iterator[str]:
+def _test_summary(record: GradeRecord, fault: str) -> Iterator[str]:
     """Yield a summary of a submission's runs for one fault, with details of any failures."""
     runs = record.under(fault)
-    right = sum(run.verdict.correct for run in runs)
-    seconds = max(run.outcome.seconds for run in runs)
+    duration = format_duration(max(run.outcome.seconds for run in runs))
     memory = format_size(max(run.outcome.memory for run in runs))
-    more = max(0, record.settings.runs_of(fault) - len(runs))
-    skipped = f", {more} skipped" if more else ""
-    yield (
-        f"{record.submission} ({fault}): {right} of {plural(len(runs), 'run')} correct{skipped} "
-        f"(max {format_duration(seconds)}, {memory})"
-    )
+    yield f"{record.submission} ({fault}): {_tally(record, fault)} (max {duration}, {memory})"
+
     yield from (f"  {text}" for text in describe_measurements(runs))
-    yield from coverage(runs)
+    yield from trace.coverage(runs)
     for run in record.failures(fault):
-        verdict, outcome = run.verdict, run.outcome
-        if search := failure(run):
-            yield from (f"  {line}" for line in story(search))
-            yield f"  {plain(verdict.cause)}"
-            yield f"  Replay this schedule with: {reproduce(record.settings, run)}"
-            yield f"  To step through it, open the feedback page that ends in .{fault}.html."
-            continue
-        yield f"  run {run.number}: {verdict.result}. {plain(verdict.cause)}"
-        if verdict.wrong:
-            yield f"    {plural(verdict.wrong, 'wrong count')} ({'; '.join(_examples(run))})"
-        yield from (f"    {text}" for text in outcome.broken)
-        yield from (f"    | {plain(text)}" for text in outcome.stacks.splitlines())
-        if outcome.ended.startswith("client.py"):
-            yield from (f"    | {plain(text)}" for text in outcome.output.splitlines()[-LINES:])
+        yield from (f"  {line}" for line in _failure_details(run, record.settings))
 
 
-def _table(records: Sequence[GradeRecord], points: Mapping[str, float]) -> Iterator[object]:
+def _tally(record: GradeRecord, fault: str) -> str:
+    """Count a test's runs by result, without making an unknown run look like a failed one."""
+    results = [run.verdict.result for run in record.under(fault)]
+    correct = results.count("correct")
+    unknown = results.count("unknown")
+
+    if record.result(fault) == "unknown":
+        parts = [f"unknown in {name_runs(record, fault, 'unknown')}"]
+        if correct:
+            parts.append(f"{correct} correct")
+    else:
+        parts = [f"{correct} of {plural(len(results), 'run')} correct"]
+        if unknown:
+            parts.append(f"{unknown} unknown")
+
+    if skipped := record.skipped_runs(fault):
+        parts.append(f"{skipped} skipped")
+    return ", ".join(parts)
+
+
+def _failure_details(run: GradedRun, settings: Settings) -> Iterator[str]:
+    """Yield lines that explain a run that did not pass."""
+    verdict = run.verdict
+    outcome = run.outcome
+
+    if search := trace.failure(run):
+        yield from trace.story(search)
+        yield plain(verdict.cause)
+        yield f"Replay this schedule with: {reproduce(settings, run)}"
+        yield trace_page_hint(run)
+        return
+
+    yield f"run {run.number}: {verdict.result}. {plain(verdict.cause)}"
+    if verdict.wrong:
+        yield f"  {plural(verdict.wrong, 'wrong count')} ({_wrong_count_examples(run)})"
+    yield from (f"  {fault}" for fault in outcome.broken)
+
+    quoted_lines = outcome.stacks.splitlines()
+    if outcome.ended.startswith("client.py"):
+        quoted_lines += outcome.output.splitlines()[-OUTPUT_LINES:]
+    yield from (f"  | {plain(line)}" for line in quoted_lines)
+
+
+def _grade_table(records: Sequence[GradeRecord], points: Points) -> object:
+    """Return a Rich table with a row for each submission and a column for each test."""
     from rich import box  # noqa: PLC0415 - slow to import, and only needed for text output
     from rich.table import Table  # noqa: PLC0415
     from rich.text import Text  # noqa: PLC0415
 
-    gap = 0 if records[0].settings.is_replicated else 1  # so that lab 5 fits in 80 columns
+    settings = records[0].settings
+    gap = 0 if settings.is_replicated else 1  # so that lab 5 fits in 80 columns
     table = Table(box=box.SIMPLE_HEAD, padding=(0, gap, 0, 0), pad_edge=False, show_edge=False)
     table.add_column("submission", overflow="fold")
-    for name in (*records[0].results, *(["points"] if points else [])):
-        table.add_column(name, no_wrap=True)
+    for test in settings.tests:
+        table.add_column(test, no_wrap=True)
+    if points:
+        table.add_column("points", no_wrap=True)
+
     for record in records:
-        results = record.results
-        cells = [*results.values(), *([str(total(earned(points, results)))] if points else [])]
+        cells: list[str] = list(record.results.values())
+        if points:
+            cells.append(str(Score.of(record.results, points).total))
         table.add_row(Text(record.submission), *cells)
-    yield table
+
+    return table
 
 
 def common_failure(records: Sequence[GradeRecord]) -> str:
@@ -222,18 +309,27 @@ def common_failure(records: Sequence[GradeRecord]) -> str:
     That suggests a problem with the setup rather than with the submissions.
     """
     graded = [record for record in records if not record.reason]
-    failed: defaultdict[str, dict[str, str]] = defaultdict(dict)
-    for record in graded:
-        for run in record.runs:
-            if not run.verdict.correct and (text := exception(run.outcome.traceback)):
-                # Numbers and paths differ from run to run.
-                failed[re.sub(r"\d+|/\S+", "", text)][record.submission] = text
-    most = max(failed.values(), key=len, default={})
-    if len(most) < MIN_SUBMISSIONS or 2 * len(most) <= len(graded):
+    messages = _most_common_exception(graded)
+    if len(messages) < MIN_SUBMISSIONS or len(messages) <= len(graded) / 2:
         return ""
+
+    example = plain(messages[0][:MAX_EXCEPTION_LENGTH])
     return (
-        f"{len(most)} of {len(graded)} submissions failed with the same exception: "
-        f"{plain(next(iter(most.values()))[:200])}. They ran with {graded[0].settings.versions}. "
-        "Before you release the grades, check that these versions and the input files match your "
-        "course. You can change them with --requirements, --python and --data."
+        f"{len(messages)} of {len(graded)} submissions failed with the same exception: {example}. "
+        f"They ran with {graded[0].settings.versions}. Before you release the grades, check that "
+        "these versions and the input files match your course. You can change them with "
+        "--requirements, --python and --data."
     )
+
+
+def _most_common_exception(records: Sequence[GradeRecord]) -> list[str]:
+    """Find the exception that failed the most submissions, and return its message in each."""
+    messages_by_kind: defaultdict[str, dict[str, str]] = defaultdict(dict)
+    for record in records:
+        for run in record.runs:
+            if not run.verdict.correct and (message := exception(run.outcome.traceback)):
+                kind = NUMBER_OR_PATH.sub("", message)
+                messages_by_kind[kind][record.submission] = message
+
+    most_common = max(messages_by_kind.values(), key=len, default={})
+    return list(most_common.values())
