@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
+from collections.abc import Iterable, Sequence
 from functools import cached_property
 from pathlib import Path
 
@@ -19,6 +20,9 @@ from faultline_common.files.user_paths import (
     unescape,
 )
 from faultline_common.reporting.exit_codes import UsageError
+
+#: The most tweets or lines in a file that imitates the input.
+LOOKALIKE_LINES = 20
 
 
 class Data:
@@ -38,23 +42,17 @@ class Data:
             globs = patterns([pattern.removeprefix(FILE)])
         except ValueError as error:
             raise UsageError(f"--data: {error}") from None
-        paths = [path for glob in globs for path in _files(glob)]
+
+        paths = [path for glob in globs for path in _matching_files(glob)]
         if copies and len(globs) > 1:
             globs = [_copy(paths, copies)]
-            paths = _files(globs[0])
-        parts = Path(globs[0]).parts
-        fixed = next((n for n, part in enumerate(parts) if not is_literal(part)), len(parts) - 1)
-        self.folder = Path(*map(unescape, parts[:fixed]))
-        self.pattern = "/".join(parts[fixed:])
+            paths = _matching_files(globs[0])
+
+        self.folder, self.pattern = _split_glob(globs[0])
         self.expected: Expected = {
             str(path.relative_to(self.folder)): SERIAL["count"](str(path)) for path in paths
         }
-        total = hashlib.sha256()
-        for name in self.expected:
-            total.update(os.fsencode(name))
-            with (self.folder / name).open("rb") as file:
-                total.update(hashlib.file_digest(file, "sha256").digest())
-        self.digest = total.hexdigest()
+        self.digest = _digest(self.folder, self.expected)
 
     @cached_property
     def markers(self) -> dict[str, tuple[str, int]]:
@@ -67,22 +65,79 @@ class Data:
             raise UsageError(
                 f"Lab 5 needs at least {MIN_FILES} input files, got {len(self.expected)}. {remedy}"
             )
-        found = markers(self.expected)
-        if others := [name for name in self.expected if name not in found]:
+
+        marker_by_file = markers(self.expected)
+        if unmarked := [name for name in self.expected if name not in marker_by_file]:
             raise UsageError(
                 "In lab 5, the grader recognizes each file by a word that occurs in no other file, "
-                f"but there is no such word in {list_files(others)}. {remedy}"
+                f"but there is no such word in {list_files(unmarked)}. {remedy}"
             )
-        return found
+        return marker_by_file
+
+    def write_lookalikes(
+        self, folder: Path, texts: Iterable[Sequence[str]], *, first_word: str
+    ) -> None:
+        """Write a world-readable file for each list of words, in the format of the input.
+
+        A submission need not understand any other format. Each tweet or line starts with
+        ``first_word``, because CSV readers disagree about a tweet that is only "NA" or a number.
+        """
+        model = self.folder / max(self.expected, key=lambda name: len(self.expected[name]))
+        for number, words in enumerate(texts, 1):
+            path = folder / f"{number}{model.suffix}"
+            if model.suffix == ".csv":
+                _write_tweets(path, model, words, first_word)
+            else:
+                lines = _lines(words, LOOKALIKE_LINES, first_word)
+                path.write_text("".join(f"{line}\n" for line in lines), "utf-8")
+            path.chmod(0o644)
+        folder.chmod(0o755)
 
 
-def _files(glob: str) -> list[Path]:
+def _write_tweets(path: Path, model: Path, words: Sequence[str], first_word: str) -> None:
+    """Write the first rows of the CSV file ``model``, with the words in place of their text."""
+    import pandas as pd  # type: ignore[import-untyped] # noqa: PLC0415 - slow to import
+
+    rows = pd.read_csv(model, lineterminator="\n", dtype=str, nrows=LOOKALIKE_LINES)
+    rows["text"] = _lines(words, len(rows), first_word)
+    rows.to_csv(path, index=False, lineterminator="\n")
+
+
+def _lines(words: Sequence[str], count: int, first_word: str) -> list[str]:
+    """Spread the words over ``count`` lines."""
+    return [" ".join([first_word, *words[line::count]]) for line in range(count)]
+
+
+def _matching_files(glob: str) -> list[Path]:
     """Expand a glob the way a submission would. Raises UsageError if no files match."""
     if problem := descriptor_problem(glob):
         raise UsageError(problem)
-    if not (paths := SERIAL["files"]([glob])):
+
+    paths = SERIAL["files"]([glob])
+    if not paths:
         raise UsageError(f"No files match --data {glob}.")
     return [Path(path) for path in paths]
+
+
+def _split_glob(glob: str) -> tuple[Path, str]:
+    """Return the deepest directory that contains all matches, and the glob relative to it."""
+    parts = Path(glob).parts
+    depth = 0
+    while depth < len(parts) - 1 and is_literal(parts[depth]):
+        depth += 1
+
+    folder = Path(*map(unescape, parts[:depth]))
+    return folder, "/".join(parts[depth:])
+
+
+def _digest(folder: Path, names: Iterable[str]) -> str:
+    """Return a hash of the names and contents of some files in a directory."""
+    digest = hashlib.sha256()
+    for name in names:
+        digest.update(os.fsencode(name))
+        with (folder / name).open("rb") as file:
+            digest.update(hashlib.file_digest(file, "sha256").digest())
+    return digest.hexdigest()
 
 
 def _copy(paths: list[Path], folder: Path) -> str:
@@ -90,5 +145,7 @@ def _copy(paths: list[Path], folder: Path) -> str:
     folder.mkdir()
     folder.chmod(0o755)
     for number, path in enumerate(dict.fromkeys(paths), 1):
-        shutil.copyfile(path, folder / f"{number}-{path.name}").chmod(0o644)
+        copy = folder / f"{number}-{path.name}"
+        shutil.copyfile(path, copy)
+        copy.chmod(0o644)
     return f"{escape(str(folder))}/*"

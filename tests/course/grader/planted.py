@@ -7,9 +7,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+from faultline.course.grader.baseline import BaselineChecker
 from faultline.course.grader.grades.grade_store import GradedRun, Settings
 from faultline.course.grader.grading import Grader
-from faultline.course.grader.judge import BaselineChecker
 from faultline.course.grader.submissions import Submission
 
 REFERENCE = Path(__file__).resolve().parents[3] / "labs/reference"

@@ -64,13 +64,13 @@ def test_grading_resumes_after_an_interruption(tweets, tmp_path):
     # Alice's solution is correct, but it is in a subfolder and its Lua file is in Latin-1.
     library = copy_with_edits(REFERENCE, folder / "alice/lab", [NO_FUNCTION_LOAD]) / "mylib.lua"
     library.write_text(library.read_text() + "-- Für später\n", encoding="latin-1")
-    # Robert's solution hangs, so the interruption always comes after exactly one run.
+    # Robert's solution hangs, so the interruption always comes right after Alice's two runs.
     (folder / "robert").mkdir()
     (folder / "robert/worker.py").write_text("import signal; signal.pause()")
     runs = output / "runs.jsonl"
     with subprocess.Popen(command_line(folder, *options), cwd=CHECKOUT) as first:
         try:
-            poll(lambda: runs.exists() and '"run"' in runs.read_text())
+            poll(lambda: runs.exists() and runs.read_text().count('"run"') == 2)
         finally:
             first.send_signal(signal.SIGINT)
     assert first.returncode == 130
@@ -80,8 +80,8 @@ def test_grading_resumes_after_an_interruption(tweets, tmp_path):
     as_text = ("worker.py", 'if not path.endswith(".csv"):', "if True:")
     copy_with_edits(REFERENCE, folder / "robert", [as_text, *NO_PANDAS])
     second = fab_grade(folder, *options, code=1)
-    assert "Reusing 1 run " in second.stderr
-    assert runs.read_text().count('"run"') == 2
+    assert "Reusing 2 runs " in second.stderr
+    assert runs.read_text().count('"run"') == 3
 
     rows = rows_by_submission((output / "grades.csv").read_text("utf-8-sig"))
     assert rows.keys() == rows_by_submission(second.stdout).keys() == {"alice", "robert"}

@@ -66,6 +66,7 @@ def test_stored_runs_are_reused_until_the_submission_is_modified(tmp_path: Path)
         store.add(run(submission.name, "none", 1))
         store.add(run(submission.name, "none", 2))
     store.add(run("ada", "crash", 1, "wrong"))
+    store.add(run("ada", "words", 1))
     with pytest.raises(UsageError, match="Another command"):
         Store(tmp_path, SETTINGS)
     del store
@@ -89,6 +90,23 @@ def test_runs_from_the_released_version_are_shown_but_not_reused(tmp_path: Path)
     store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1, versions="Python 3"))
     assert [record.results for record in store.shown()] == [{"words": "correct", "none": "correct"}]
     assert not store.record(Submission("ada", digest="1")).runs
+
+
+def test_stored_runs_do_not_pass_the_words_test_until_unusual_words_are_checked(
+    tmp_path: Path,
+) -> None:
+    (tmp_path / RUNS).write_text(RELEASED)
+    store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1))
+    assert store.shown()[0].results == {"words": "correct", "none": "correct"}
+
+    record = store.record(Submission("ada", digest="1"))
+    assert record.results == {"words": "unfinished", "none": "correct"}
+
+    store.add(run("ada", "words", 1, "wrong"))
+    assert record.results == {"words": "wrong", "none": "correct"}
+    assert gradebook.cause(record) == "words: lost."
+    assert "fab grade . --faults none" in feedback(record, {})
+    assert "baseline" not in feedback(record, {})
 
 
 def test_a_caveat_lists_the_submissions_graded_by_another_version_of_faultline(

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from faultline.course.grader.judge import BaselineChecker, RunVerdict, judge
+from faultline.course.grader.baseline import BaselineChecker
+from faultline.course.grader.judge import RunVerdict, judge
 from faultline.course.grader.sandbox.sandbox_messages import (
     MISSED,
     MISSED_COMMIT,

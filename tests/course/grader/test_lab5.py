@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from faultline.course.grader import bubblewrap
+from faultline.course.grader.baseline import BaselineChecker
 from faultline.course.grader.grades.replication_costs import describe_measurements
 from faultline.course.grader.input_data import Data
-from faultline.course.grader.judge import BaselineChecker
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline_common.reporting.exit_codes import UsageError
@@ -77,7 +77,7 @@ MISTAKES = {
         # With a long lease, only the rollback can make a worker write a file again.
         [(ONCE, ALWAYS), ("stream.py", "LEASE_MS = 3000", "LEASE_MS = 600_000")],
         "rollback",
-        r"old checkpoint.* counts of 006.csv and 007.csv were added twice on h2 and h3",
+        r"old checkpoint.* 006.csv and 007.csv were counted twice on h2 and h3",
     ),
     "identifies-a-file-by-its-hash": (
         None,
@@ -107,7 +107,7 @@ MISTAKES = {
         "per_server",
         [],
         "healthy",
-        "^After read repair on h1, .* added 3 times on h1, h2 and h3.* each server has its own",
+        "^After read repair on h1, .* counted 3 times on h1, h2 and h3.* each server has its own",
     ),
     # Each worker adds to a slot of its own, and skips only the files that it has written itself.
     "one-counter-per-worker": (

@@ -11,8 +11,8 @@ from collections import Counter
 import pytest
 
 from faultline.course.grader import bubblewrap
+from faultline.course.grader.baseline import BaselineChecker
 from faultline.course.grader.input_data import Data
-from faultline.course.grader.judge import BaselineChecker
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from tests.course.grader.planted import (

@@ -12,7 +12,7 @@ from faultline.course.grader.grades.grade_store import GradedRun, GradeRecord, R
 from faultline.course.grader.grades.points import Points, Score
 from faultline.course.grader.grades.replication_costs import describe_measurements
 from faultline.course.grader.judge import RunVerdict
-from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS, fault_free_test
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.output import with_program_name
@@ -58,8 +58,8 @@ def describe_test(test: str, settings: Settings) -> str:
 
     method = "get_top_words()" if settings.is_replicated else "top()"
     if settings.keep_client:
-        return f"the fault-free result matches the serial count; {method} was not checked"
-    return f"the fault-free result matches the serial count, and {method} works"
+        return f"ordinary and unusual words match the serial count; {method} was not checked"
+    return f"ordinary and unusual words match the serial count, and {method} works"
 
 
 def _result_list(record: GradeRecord, points: Points) -> Iterator[str]:
@@ -104,7 +104,8 @@ def name_runs(record: GradeRecord, fault: str, result: Result) -> str:
 
 def notes(record: GradeRecord) -> Iterator[str]:
     """Yield paragraphs about how the submission was graded."""
-    if record.result(WORDS) == "wrong" and record.words and record.words.wrong:
+    ordinary_words = record.ordinary_words
+    if record.result(WORDS) == "wrong" and ordinary_words and ordinary_words.wrong:
         yield _wrap(
             "Your counts differ from the serial count even without faults. The fault tests "
             "therefore use your own fault-free result as the baseline, provided that it covers "
@@ -211,7 +212,11 @@ def trace_page_hint(run: GradedRun) -> str:
 
 def reproduce(settings: Settings, run: GradedRun) -> str:
     """Return the command that repeats a run."""
-    words = ["fab", "grade", ".", "--faults", run.fault]
+    test = run.fault
+    if test == WORDS:  # --faults cannot name this test, but it comes with the others
+        test = fault_free_test(is_replicated=settings.is_replicated)
+
+    words = ["fab", "grade", ".", "--faults", test]
     if search := trace.failure(run):
         words += ["--replay", plain(search["schedule"])]
     else:

@@ -83,7 +83,7 @@ class Settings:
 
     def runs_of(self, fault: str) -> int:
         """Return how often to run a test. One run of a search tries many schedules."""
-        return 1 if LAB_TESTS[fault].has_own_files else self.runs
+        return 1 if fault == WORDS or LAB_TESTS[fault].has_own_files else self.runs
 
     @property
     def key(self) -> str:
@@ -118,6 +118,7 @@ class GradedRun:
 
     ``number`` identifies the run and is also its random seed. ``limit`` is the timeout in seconds.
     ``words`` is the verdict so far on whether the submission counts correctly without faults.
+    The check of unusual words is stored as a run too, with "words" as its ``fault``.
     """
 
     submission: str
@@ -138,7 +139,8 @@ class GradeRecord:
     """A submission's runs, or the ``reason`` why it could not be graded.
 
     ``grader`` is the `grader_version` that began the record, or "" if that was not stored.
-    ``starter_files`` names the files that the starter supplied.
+    ``starter_files`` names the files that the starter supplied. ``needs_unusual_words`` is false
+    for a record from a version that did not check such words, until that record is reused.
     """
 
     settings: Settings
@@ -148,6 +150,7 @@ class GradeRecord:
     runs: list[GradedRun] = field(default_factory=list)
     grader: str = ""
     starter_files: Sequence[str] = ()
+    needs_unusual_words: bool = False
 
     def under(self, fault: str) -> list[GradedRun]:
         """Return the runs of one test."""
@@ -165,7 +168,7 @@ class GradeRecord:
     @property
     def first_failures(self) -> list[GradedRun]:
         """The `first_failure` of each test that has one."""
-        return [run for run in map(self.first_failure, self.settings.faults) if run]
+        return [run for run in map(self.first_failure, self.settings.tests) if run]
 
     def missing(self, fault: str) -> Sequence[int]:
         """Return the run numbers that are still outstanding for a fault test.
@@ -174,6 +177,8 @@ class GradeRecord:
         """
         settings = self.settings
         if self.reason or (self.failures(fault) and not settings.all_runs):
+            return []
+        if fault == WORDS and not self._is_ready_for_unusual_words:
             return []
 
         finished = {run.number for run in self.under(fault)}
@@ -190,25 +195,33 @@ class GradeRecord:
         return bool(self.runs) and self.grader != grader_version()
 
     @property
+    def _is_ready_for_unusual_words(self) -> bool:
+        """Whether the submission counts ordinary words correctly, as that check assumes."""
+        verdicts = _ordinary_words_verdicts(self.runs)
+        return self.needs_unusual_words and any(verdict.correct for verdict in verdicts)
+
+    @property
     def complete(self) -> bool:
-        return not any(self.missing(fault) for fault in self.settings.faults)
+        return not any(self.missing(test) for test in self.settings.tests)
 
     @property
     def words(self) -> RunVerdict | None:
-        """The verdict for the "words" test, which passes if any run had exact counts.
+        """The verdict for the "words" test, which covers both ordinary and unusual words."""
+        ordinary = self.ordinary_words
+        if ordinary and ordinary.correct and (runs := self.under(WORDS)):
+            return runs[0].verdict
+        return ordinary
+
+    @property
+    def ordinary_words(self) -> RunVerdict | None:
+        """The verdict on the words in the input, which is correct if any run had exact counts.
 
         If top() is broken, only the runs that got far enough to show it are considered.
         """
-        runs = [run for run in self.runs if run.fault != SEARCH]
-        runs_with_broken_top = [run for run in runs if run.outcome.top_error]
-
-        verdicts = []
-        for run in runs_with_broken_top or runs:
-            if run.words:
-                verdicts.append(run.words)
-            elif run.verdict.correct:
-                # Older versions stored no such verdict, but always compared with the serial count.
-                verdicts.append(run.verdict)
+        runs_with_broken_top = [run for run in self.runs if run.outcome.top_error]
+        verdicts = _ordinary_words_verdicts(runs_with_broken_top)
+        if not verdicts:
+            verdicts = _ordinary_words_verdicts(self.runs)
 
         preference = ("correct", "wrong", "unknown")
         return min(verdicts, key=lambda verdict: preference.index(verdict.result), default=None)
@@ -254,6 +267,21 @@ class GradeRecord:
         return min(self.results.values(), key=WORST_FIRST.index)
 
 
+def _ordinary_words_verdicts(runs: Sequence[GradedRun]) -> list[RunVerdict]:
+    """Return what each run shows about how the submission counts the words in the input."""
+    verdicts = []
+    for run in runs:
+        if run.fault in (SEARCH, WORDS):
+            continue
+
+        if run.words:
+            verdicts.append(run.words)
+        elif run.verdict.correct:
+            # Older versions stored no such verdict, but always compared with the serial count.
+            verdicts.append(run.verdict)
+    return verdicts
+
+
 @decodable
 @dataclass(frozen=True)
 class _RecordStart:
@@ -264,6 +292,7 @@ class _RecordStart:
     reason: str = ""
     grader: str = ""
     starter_files: tuple[str, ...] = ()
+    needs_unusual_words: bool = False
 
 
 def has_stored_runs(folder: Path) -> bool:
@@ -333,7 +362,7 @@ class Store:
             return
 
         run = msgspec.convert(entry["run"], GradedRun)
-        if run.fault in settings.faults:
+        if run.fault in settings.tests:
             record = self._histories[run.submission][-1]
             other_runs = [other for other in record.runs if not other.is_same_run(run)]
             record.runs = [*other_runs, run]
@@ -357,6 +386,7 @@ class Store:
 
         record = history[-1]
         record.runs = [run for run in record.runs if self._is_reusable(run)]
+        record.needs_unusual_words = True
         return record
 
     def _is_current(self, record: GradeRecord, submission: Submission) -> bool:
@@ -381,6 +411,7 @@ class Store:
             reason=submission.reason,
             grader=grader_version(),
             starter_files=submission.starter_files,
+            needs_unusual_words=True,
         )
         self._append(asdict(start))
         return self._histories[submission.name][-1]

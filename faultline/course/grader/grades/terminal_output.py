@@ -36,7 +36,7 @@ class Grades(TypedDict):
     #: One entry for each run of a submission, with these keys:
     #:
     #: - `submission`, `fault`, `run`: the submission, the test, and the run's number, which is also
-    #:   its seed.
+    #:   its seed. The check of unusual words has `words` as its `fault`.
     #: - `result`: `correct`, `wrong` or `unknown`. `correct` has the same as a boolean, and `cause`
     #:   explains a result that is not correct.
     #: - `words`: the verdict so far on whether the submission's counts without faults match the

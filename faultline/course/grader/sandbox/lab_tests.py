@@ -167,6 +167,11 @@ LAB_TESTS = {test.name: test for test in _IN_ORDER}
 GRADED_LABS = sorted({lab for test in _IN_ORDER for lab in test.labs})
 
 
+def fault_free_test(*, is_replicated: bool) -> str:
+    """Return the name of the test that shows how a solution counts when nothing goes wrong."""
+    return "healthy" if is_replicated else "none"
+
+
 def names_for_lab(lab: int) -> tuple[str, ...]:
     """Return the names of the tests that --lab runs."""
     return tuple(test.name for test in _IN_ORDER if lab in test.labs)

@@ -182,3 +182,18 @@ class Outcome:
     timed_out: bool = False
     lacks_checkpoint: bool = False
     names: list[str] = field(default_factory=list)
+
+    @property
+    def ran_on_hosts(self) -> bool:
+        """Whether this is the outcome of a test on the real hosts of lab 5."""
+        return bool(self.stage)
+
+    @property
+    def unfinished(self) -> int:
+        """The number of stream entries that were never acknowledged."""
+        return self.pending + self.unread
+
+    @property
+    def is_stream_drained(self) -> bool:
+        """Whether a consumer group has acknowledged every entry in the stream."""
+        return self.group and not self.unfinished
