@@ -206,6 +206,42 @@ def test_submissions_without_code_are_listed_as_not_graded(tmp_path):
     assert list(rows_by_submission(grades.decode("utf-8-sig"))) == ["'=zoe", "[b]ada"]
 
 
+def test_a_directory_without_a_solution_is_told_so_before_root_is_needed(tmp_path, monkeypatch):
+    (tmp_path / "ada/results").mkdir(parents=True)
+    (tmp_path / "ada/count.py").touch()
+    monkeypatch.setattr(grade_command, "handle_hangup", lambda: None)
+    monkeypatch.setattr(grade_command, "is_rootless", lambda: True)
+    monkeypatch.setenv("PATH", "")  # so that bwrap and Redis are missing too
+
+    options = grade_command.GradeOptions(str(tmp_path / "ada"), tmp_path / "grades")
+    settings = Settings(("none",), 1, 1, 120, keep_client=False, all_runs=False)
+    result = grade_command.grade(options, settings, Listener())
+
+    (row,) = result.answer["submissions"]
+    assert row["cause"].startswith("worker.py is missing")
+    assert result.unknown == "ada: not graded."
+
+
+def test_the_edited_files_alone_get_a_grade_for_gradescope(tweets, tmp_path):
+    folder = tmp_path / "submission"
+    (folder / "report").mkdir(parents=True)  # this must not be taken for another student
+    (folder / "code").mkdir()
+    for name in ("mrds.py", "mylib.lua"):
+        shutil.copy(REFERENCE / name, folder / "code")
+    points = tmp_path / "points.toml"
+    points.write_text("one-worker = 5")
+    results_file = tmp_path / "results.json"
+
+    options = (f"--data={tweets}/00?.csv", "--runs=1", "--faults=one-worker")
+    done = fab_grade(folder, *options, f"--points={points}", f"--gradescope={results_file}", code=0)
+
+    assert "does not mention words" in done.stderr
+    results = json.loads(results_file.read_text())
+    assert results["score"] == 5
+    assert "config.py and worker.py from the starter" in results["output"]
+    assert "worker.py from the starter" in (tmp_path / "grades/feedback/submission.md").read_text()
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -217,6 +253,7 @@ def test_submissions_without_code_are_listed_as_not_graded(tmp_path):
         (("--lab=5", "--replay=h1w1"), "--replay needs a single test"),
         (("--faults=search", "--replay=h1w1,h4:save"), "'h4:save', which is not a step"),
         (("--points=POINTS",), "Unknown fault 'crahs'"),
+        (("--gradescope=results.json",), "--gradescope needs --points"),
     ],
 )
 def test_invalid_arguments_are_reported_as_usage_errors(tmp_path, options, message):

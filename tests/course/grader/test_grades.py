@@ -7,18 +7,21 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from rich.console import Console
 
 from faultline.course.grader.grade_command import caveats
 from faultline.course.grader.grades import gradebook
 from faultline.course.grader.grades.feedback import feedback
-from faultline.course.grader.grades.grade_store import RUNS, GradedRun, Settings, Store
+from faultline.course.grader.grades.grade_store import LATER_TESTS, RUNS, GradedRun, Settings, Store
 from faultline.course.grader.grades.gradebook import GRADES
 from faultline.course.grader.grades.points import read_points
-from faultline.course.grader.grades.terminal_output import common_failure
+from faultline.course.grader.grades.terminal_output import Progress, common_failure
 from faultline.course.grader.judge import CORRECT, Result, RunVerdict
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, names_for_lab
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.grader.submissions import Submission
 from faultline_common.reporting.exit_codes import UsageError
+from faultline_common.reporting.result import Listener
 
 SETTINGS = Settings(
     faults=("none", "crash"),
@@ -49,13 +52,18 @@ def run(
     return GradedRun(name, fault, number, 60, verdict, outcome, CORRECT)
 
 
-def test_adding_the_search_keeps_the_stored_runs_and_the_order_of_columns(tmp_path: Path) -> None:
+@pytest.mark.parametrize("test", [test for test in LAB_TESTS if test in LATER_TESTS])
+def test_a_later_test_keeps_the_stored_runs_and_the_order_of_columns(
+    tmp_path: Path, test: str
+) -> None:
     (tmp_path / RUNS).write_text(RELEASED)
-    store = Store(tmp_path, replace(SETTINGS, faults=("none", "search"), runs=1))
+    store = Store(tmp_path, replace(SETTINGS, faults=("none", test), runs=1))
+
     record = store.record(Submission("ada", digest="1"))
-    assert (record.missing("none"), record.missing("search")) == ([], [1])
+
+    assert record.results == {"words": "correct", "none": "correct", test: "unfinished"}
     (row,) = gradebook.grade_rows([record], {})
-    assert [*row][-3:] == ["feedback", "words", "search"]
+    assert list(row)[-3:] == ["feedback", "words", test]
 
 
 def test_stored_runs_are_reused_until_the_submission_is_modified(tmp_path: Path) -> None:
@@ -130,7 +138,7 @@ def test_the_feedback_says_if_the_top_method_was_not_checked(
 
 def test_timed_out_runs_are_repeated_if_the_timeout_is_increased(tmp_path: Path) -> None:
     """A run with an unknown verdict is repeated even if the timeout has not changed."""
-    given: dict[str, tuple[Result, float]] = {
+    outcomes: dict[str, tuple[Result, float]] = {
         "right": ("correct", 9),
         "wrong": ("wrong", 9),
         "late": ("wrong", 60),
@@ -138,13 +146,13 @@ def test_timed_out_runs_are_repeated_if_the_timeout_is_increased(tmp_path: Path)
     }
     settings = replace(SETTINGS, runs=1)
     store = Store(tmp_path, settings)
-    for name, (result, seconds) in given.items():
+    for name, (result, seconds) in outcomes.items():
         store.record(Submission(name))
         store.add(run(name, "none", 1, result, seconds))
     for limit, repeated in ((60, ["slow"]), (90, ["late", "slow"])):
         del store
         store = Store(tmp_path, replace(settings, seconds=limit))
-        missing = {name: store.record(Submission(name)).missing("none") for name in given}
+        missing = {name: store.record(Submission(name)).missing("none") for name in outcomes}
         assert [name for name, numbers in missing.items() if numbers] == repeated
 
 
@@ -197,6 +205,70 @@ def test_the_feedback_includes_the_injected_faults(tmp_path: Path) -> None:
     outcome = Outcome("", 1, broken=["0.5 s: worker 12 killed"])
     store.add(replace(run("ada", "crash", 1, "wrong"), outcome=outcome))
     assert "\n- 0.5 s: worker 12 killed\n" in feedback(record, {})
+
+
+class Terminal(Listener):
+    is_person = True
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.lines: list[str] = []
+
+    def say(self, text: str) -> None:
+        self.lines += text.splitlines()
+
+
+@pytest.mark.parametrize(
+    ("results", "heading"),
+    [
+        (["unknown"], "unknown in run 1, 1 skipped"),
+        (["correct", "unknown"], "unknown in run 2, 1 correct"),
+        (["unknown", "wrong"], "0 of 2 runs correct, 1 unknown"),
+        (["wrong"], "0 of 1 run correct, 1 skipped"),
+        (["correct", "correct"], "2 of 2 runs correct"),
+    ],
+)
+def test_the_heading_of_a_test_tells_unknown_runs_from_wrong_ones(
+    tmp_path: Path, results: list[Result], heading: str
+) -> None:
+    store = Store(tmp_path, SETTINGS)
+    record = store.record(Submission("ada"))
+    for number, result in enumerate(results, start=1):
+        store.add(run("ada", "crash", number, result))
+
+    terminal = Terminal()
+    Progress(terminal, {}, as_csv=False).add(record.runs[-1], record)
+
+    assert terminal.lines[0].startswith(f"ada (crash): {heading} (max")
+
+
+def test_the_feedback_does_not_call_an_unknown_run_wrong(tmp_path: Path) -> None:
+    store = Store(tmp_path, replace(SETTINGS, all_runs=True))
+    record = store.record(Submission("ada"))
+    store.add(run("ada", "crash", 1, "unknown"))
+    store.add(run("ada", "crash", 2, "wrong"))
+
+    text = feedback(record, {})
+
+    assert "**wrong** in run 2\n" in text
+    assert "## crash: wrong in run 2" in text
+
+
+def test_the_table_for_lab_5_fits_in_80_columns(tmp_path: Path) -> None:
+    tests = names_for_lab(5)
+    store = Store(tmp_path, replace(SETTINGS, faults=tests, runs=1))
+    record = store.record(Submission("submission_123456789"))
+    for test in tests:
+        store.add(run(record.submission, test, 1, "wrong" if test == "killed" else "correct"))
+
+    progress = Progress(Listener(), {"healthy": 5}, as_csv=False)
+    progress.begin([record])
+    console = Console(width=80)
+    with console.capture() as capture:
+        console.print(*progress.end([], []).text)
+
+    last_line = capture.get().splitlines()[-1]
+    assert last_line.split() == ["submission_123456789", "wrong", "wrong:", "killed", "5"]
 
 
 def test_a_common_failure_is_reported_if_most_submissions_raise_the_same_exception(

@@ -32,34 +32,34 @@ def pack(path: Path, files: dict[str, str | bytes]) -> bytes:
     return path.read_bytes()
 
 
-def found(given: Path, scratch: Path) -> dict[str, Submission]:
+def find_by_name(folder: Path, scratch: Path) -> dict[str, Submission]:
     scratch.mkdir(exist_ok=True)
-    return {item.name: item for item in find(str(given), scratch, given / "grades")}
+    return {item.name: item for item in find(str(folder), scratch, folder / "grades")}
 
 
 def test_every_submission_is_found_or_rejected_with_a_reason(tmp_path: Path) -> None:
-    given = tmp_path / "given"
+    folder = tmp_path / "given"
     # These submissions are valid, although their layouts differ.
-    write(given / "plain")
-    write(given / "deeper/labs/lab2")
-    write(given / "Case", {"Worker.py": "pass", "Client.py": "pass"})
-    pack(given / "2020CSZ2445_Ada.zip", {f"x/{name}": text for name, text in FILES.items()})
-    pack(given / "Ben_12345_assignsubmission_file_/x.ZIP", {"a\\worker.py": "pass"})
-    pack(given / "both.zip", FILES)
-    write(given / "both")
-    with tarfile.open(given / "tar.tar.gz", "w:gz") as archive:
+    write(folder / "plain")
+    write(folder / "deeper/labs/lab2")
+    write(folder / "Case", {"Worker.py": "pass", "Client.py": "pass"})
+    pack(folder / "2020CSZ2445_Ada.zip", {f"x/{name}": text for name, text in FILES.items()})
+    pack(folder / "Ben_12345_assignsubmission_file_/x.ZIP", {"a\\worker.py": "pass"})
+    pack(folder / "both.zip", FILES)
+    write(folder / "both")
+    with tarfile.open(folder / "tar.tar.gz", "w:gz") as archive:
         for name, text in FILES.items():
             member = tarfile.TarInfo(f"./{name}")
             member.size = len(text)
             archive.addfile(member, io.BytesIO(text.encode()))
     # These entries are either ambiguous or not submissions at all.
-    write(given / "two/old")
-    write(given / "two/new", {"worker.py": "other"})
-    write(given / "hidden/old")
-    write(given / "hidden", {"new.7z": ""})
-    write(given, {"report.pdf": "", "damaged.zip": "PK", ".DS_Store": "", "grades/runs.jsonl": ""})
-    write(given / "mac", {"__MACOSX/worker.py": "", ".git/worker.py": ""})
-    students = found(given, tmp_path / "scratch")
+    write(folder / "two/old")
+    write(folder / "two/new", {"worker.py": "other"})
+    write(folder / "hidden/old")
+    write(folder / "hidden", {"new.7z": ""})
+    write(folder, {"report.pdf": "", "damaged.zip": "PK", ".DS_Store": "", "grades/runs.jsonl": ""})
+    write(folder / "mac", {"__MACOSX/worker.py": "", ".git/worker.py": ""})
+    students = find_by_name(folder, tmp_path / "scratch")
 
     graded = {name: item for name, item in students.items() if not item.reason}
     assert set(graded) == {
@@ -88,7 +88,7 @@ def test_an_archive_can_hold_one_submission_or_a_whole_class(tmp_path: Path) -> 
     for name, names in (
         ("ada.zip", {"ada"}), ("all.zip", {"ada_file_", "ben_file_"}), ("deep.zip", {"deep"})
     ):  # fmt: skip
-        assert set(found(tmp_path / name, tmp_path / "scratch")) == names
+        assert set(find_by_name(tmp_path / name, tmp_path / "scratch")) == names
 
 
 def test_a_folder_of_python_files_is_one_submission_even_if_worker_py_is_missing(
@@ -98,9 +98,50 @@ def test_a_folder_of_python_files_is_one_submission_even_if_worker_py_is_missing
     write(tmp_path / "ada", files)
     pack(tmp_path / "ada.zip", files)
     for name in ("ada", "ada.zip"):
-        (ada,) = found(tmp_path / name, tmp_path / "scratch").values()
+        (ada,) = find_by_name(tmp_path / name, tmp_path / "scratch").values()
         assert ada.name == "ada"
         assert re.match(f"worker.py is missing.* only {name}/client.py, {name}/main.py", ada.reason)
+
+
+def test_a_folder_with_loose_files_and_no_solution_is_not_a_class(tmp_path: Path) -> None:
+    write(tmp_path / "ada", {"one.txt": "", "count.py": "", "results/part-0": ""})
+
+    (ada,) = find_by_name(tmp_path / "ada", tmp_path / "scratch").values()
+
+    assert ada.reason.startswith("worker.py is missing")
+
+
+def test_the_metadata_of_a_gradescope_export_is_not_a_student(tmp_path: Path) -> None:
+    export = {
+        "assignment_7_export/submission_metadata.yml": "submission_1: {}",
+        "assignment_7_export/submission_1/worker.py": "pass",
+        "assignment_7_export/submission_2/mrds.py": "pass",
+    }
+    pack(tmp_path / "export.zip", {**export})
+    write(tmp_path, export)
+
+    for name in ("export.zip", "assignment_7_export"):
+        students = find_by_name(tmp_path / name, tmp_path / "scratch")
+        reasons = {name: submission.reason for name, submission in students.items()}
+        assert reasons == {"submission_1": "", "submission_2": ""}
+
+
+@pytest.mark.parametrize(
+    ("files", "chosen"),
+    [
+        (["mrds.py", "backup/mrds.py"], "."),
+        (["lab/mrds.py", "report.pdf"], "lab"),
+        (["lab/worker.py", "backup/mrds.py"], "lab"),
+    ],
+)
+def test_mrds_py_marks_a_submission_unless_there_is_a_worker(
+    tmp_path: Path, files: list[str], chosen: str
+) -> None:
+    write(tmp_path / "class/ada", dict.fromkeys(files, "pass"))
+
+    students = find_by_name(tmp_path / "class", tmp_path / "scratch")
+
+    assert students["ada"].folder == tmp_path / "class/ada" / chosen
 
 
 def test_an_archive_cannot_escape_its_folder_or_exceed_the_size_limit(
@@ -115,4 +156,4 @@ def test_an_archive_cannot_escape_its_folder_or_exceed_the_size_limit(
     # A nested archive shares one size limit with the archive that contains it.
     pack(tmp_path / "given/ada/y.zip", {"x.zip": (tmp_path / "x.zip").read_bytes(), "y": "0" * 10})
     monkeypatch.setattr(submissions, "STUDENT_BYTES", 150_000)
-    assert "Cannot unpack" in found(tmp_path / "given", tmp_path / "scratch")["ada"].reason
+    assert "Cannot unpack" in find_by_name(tmp_path / "given", tmp_path / "scratch")["ada"].reason

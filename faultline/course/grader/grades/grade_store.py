@@ -257,9 +257,11 @@ class GradeRecord:
         return min(results, key=WORST_FIRST.index)
 
     def _words_result(self) -> Result:
-        if not self.complete:
-            return "unfinished"
-        return self.words.result if self.words else "unknown"
+        # A grade that predates one of the later tests keeps its result for "words".
+        faults = [fault for fault in self.settings.faults if fault not in LATER_TESTS]
+        if self.words and not any(map(self.missing, faults)):
+            return self.words.result
+        return "unknown" if self.complete else "unfinished"
 
     @property
     def overall(self) -> Result:

@@ -23,6 +23,8 @@ from faultline_common.wording import plural
 
 #: How many lines to show from the end of the submission's output.
 OUTPUT_LINES = 3
+#: With more tests than this, a column for each would not fit in 80 characters.
+MAX_TEST_COLUMNS = 5
 #: With fewer submissions than this, identical failures could be a coincidence.
 MIN_SUBMISSIONS = 3
 #: The parts of an exception's message that differ from run to run.
@@ -280,27 +282,41 @@ def _failure_details(run: GradedRun, settings: Settings) -> Iterator[str]:
 
 
 def _grade_table(records: Sequence[GradeRecord], points: Points) -> object:
-    """Return a Rich table with a row for each submission and a column for each test."""
+    """Return a Rich table with a row for each submission."""
     from rich import box  # noqa: PLC0415 - slow to import, and only needed for text output
     from rich.table import Table  # noqa: PLC0415
     from rich.text import Text  # noqa: PLC0415
 
-    settings = records[0].settings
-    gap = 0 if settings.is_replicated else 1  # so that lab 5 fits in 80 columns
-    table = Table(box=box.SIMPLE_HEAD, padding=(0, gap, 0, 0), pad_edge=False, show_edge=False)
-    table.add_column("submission", overflow="fold")
-    for test in settings.tests:
-        table.add_column(test, no_wrap=True)
-    if points:
-        table.add_column("points", no_wrap=True)
+    rows = [_table_row(record, points) for record in records]
 
-    for record in records:
-        cells: list[str] = list(record.results.values())
-        if points:
-            cells.append(str(Score.of(record.results, points).total))
-        table.add_row(Text(record.submission), *cells)
+    table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
+    for column in rows[0]:
+        table.add_column(column, overflow="fold", no_wrap=column not in ("submission", "details"))
+    for row in rows:
+        table.add_row(*map(Text, row.values()))  # a student's name must not be read as markup
 
     return table
+
+
+def _table_row(record: GradeRecord, points: Points) -> dict[str, str]:
+    """Return a submission's cells by column. If there are many tests, list only the failed ones."""
+    row = {"submission": record.submission}
+
+    if len(record.results) <= MAX_TEST_COLUMNS:
+        row.update(record.results)
+    else:
+        row["result"] = record.overall
+        row["details"] = "\n".join(_tests_not_passed(record))
+
+    if points:
+        row["points"] = str(Score.of(record.results, points).total)
+    return row
+
+
+def _tests_not_passed(record: GradeRecord) -> Iterator[str]:
+    for result in ("wrong", "unknown"):
+        if tests := [test for test in record.results if record.result(test) == result]:
+            yield f"{result}: {', '.join(tests)}"
 
 
 def common_failure(records: Sequence[GradeRecord]) -> str:
