@@ -7,6 +7,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from selenium.webdriver import Keys
 
 from faultline.course.grader import bubblewrap
 from faultline.course.grader.grades import trace
@@ -232,6 +233,9 @@ def test_the_page_steps_through_the_story_and_keeps_the_solutions_text_as_text(
     graded = search([('SLOTS = "slots"', f"SLOTS = {markup!r}"), (ID, "os.urandom(4).hex()")])
     (page := tmp_path / "page.html").write_text(trace.page(markup, graded.outcome.search))
     browser.get(page.as_uri())
+    assert "The counts go wrong here." in browser.find_element("css selector", ".now").text
+    assert "ant2 of 1" in browser.find_element("css selector", "aside").text
+    browser.find_element("css selector", "body").send_keys(Keys.ARROW_UP * 50)
     assert "ant0 of 1" in browser.find_element("css selector", "aside").text
     browser.find_elements("css selector", ".row")[-1].click()
     shown = browser.find_element("css selector", "aside").text
@@ -264,7 +268,7 @@ def test_an_endless_loop_is_reported_with_its_line(search, monkeypatch, tmp_path
         pytest.param(
             (("mylib.lua", ADD_ONCE, "redis.call('SADD', done, entry) do"),),
             (),
-            "was added twice",
+            "was counted twice",
             marks=large,
         ),
         pytest.param((NO_TAKEOVER,), (), "made no progress for 90 s", marks=large),

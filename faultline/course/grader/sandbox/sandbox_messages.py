@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Literal, Required, TypedDict
+from typing import Literal, NotRequired, Required, TypedDict
 
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, LabTest
 
@@ -70,7 +70,8 @@ class Step(TypedDict):
     """One step of a failing schedule.
 
     ``where`` has (file and line, code) pairs, innermost first. If ``what`` is a command, it went
-    to ``server``. ``replicas`` has the servers that changed.
+    to ``server``. ``replicas`` has the servers that changed. The first step after which a count
+    is wrong says how in ``wrong``.
     """
 
     who: str
@@ -80,6 +81,7 @@ class Step(TypedDict):
     reply: str
     fault: str
     replicas: dict[str, Replica]
+    wrong: NotRequired[str]
 
 
 class Search(TypedDict, total=False):

@@ -15,9 +15,10 @@ launcher.py runs in the sandbox's own process. The rest runs in the submission's
 - scheduler.py and clock.py provide threads and time.
 - simulated_processes.py forks and kills processes. Each has its own globals (private_state.py) and
   IDs (identities.py), and stdlib_patches.py connects the standard library to them.
-- servers.py talks to Redis.
+- servers.py controls the real servers. A submission reaches them through simulated_sockets.py.
 - simulated_network.py delivers or loses commands, and process_runner.py gives processes turns.
 - world.py carries out the actions in actions.py, with a subclass for each lab. It reports the
-  events in world_events.py, from which story.py describes a failure.
+  events in world_events.py, which step_recorder.py turns into steps.
+- story.py chooses the steps to show, and wrong_counts.py finds the one to blame.
 - search_strategies.py says which schedules each test tries, and searcher.py tries them.
 """

@@ -96,10 +96,19 @@ def use_separate_hash_seeds() -> None:
 def _hash_with_process_seed(value: object, /) -> int:
     shared_hash = _real_hash(value)
     task = current()
-    if task is None or not _may_vary_for(sys._getframe(1)) or not _depends_on_seed(value):
+    caller = sys._getframe(1)
+    if task is None or not _may_vary_for(caller) or not _depends_on_seed(value):
         return shared_hash
 
-    return _real_hash(f"{process_of(task).hash_seed} {shared_hash}")
+    process = process_of(task)
+    process_hash = _real_hash(f"{process.hash_seed} {shared_hash}")
+
+    line = caller.f_code.co_filename, caller.f_lineno
+    if line not in process.hashing_lines:
+        process.hashing_lines.add(line)
+        note = f"gets {process_hash} from hash({value!r:.60}), which differs between processes"
+        process.system.note(process, note, process.where())
+    return process_hash
 
 
 def _may_vary_for(caller: FrameType) -> bool:

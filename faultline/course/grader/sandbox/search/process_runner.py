@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from faultline.course.grader.sandbox.search.clock import Clock
-from faultline.course.grader.sandbox.search.servers import Request
 from faultline.course.grader.sandbox.search.simulated_network import Network
 from faultline.course.grader.sandbox.search.simulated_processes import Failure, Process
+from faultline.course.grader.sandbox.search.simulated_sockets import Request
 from faultline.course.grader.sandbox.search.world_events import (
     CommandSent,
     Loss,

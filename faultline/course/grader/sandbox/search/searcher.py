@@ -23,7 +23,8 @@ from faultline.course.grader.sandbox.search.schedules import replay
 from faultline.course.grader.sandbox.search.search_settings import LANES
 from faultline.course.grader.sandbox.search.search_strategies import Stage, strategy_for
 from faultline.course.grader.sandbox.search.simulated_processes import Hang, Unsearchable
-from faultline.course.grader.sandbox.search.story import Narrator
+from faultline.course.grader.sandbox.search.step_recorder import StepRecorder
+from faultline.course.grader.sandbox.search.story import tell
 from faultline.course.grader.sandbox.search.world import Plan, Setup, World
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
@@ -177,8 +178,8 @@ class Searcher:
         return fails(PATIENTLY, partial(replay, shortest)) or shrink_in(QUICKLY_THEN_PATIENTLY)
 
     def _explain(self, actions: list[Action], is_first: bool) -> Search:
-        narrator = Narrator(self._setup)
-        with narrator.world as world:
+        recorder = StepRecorder(self._setup)
+        with recorder.world as world:
             failure = world.run(partial(replay, actions))
             if not failure:
                 raise Unsearchable("failed once, but not when the same schedule ran again")
@@ -187,14 +188,16 @@ class Searcher:
             if is_simplest and not failure.args and world.has_wrong_words():
                 raise Unsearchable("does not count the right words. Fix the words test first")
 
+            output = "\n".join(world.system.output)
+            story = tell(recorder, failure)
             return Search(
                 result="wrong",
-                cause=str(failure) or narrator.conclusion(),
+                cause=story.cause,
                 covered="",
-                output="\n".join(world.system.output),
-                expected=world.expected(),
+                output=output,
+                expected=story.expected,
                 schedule=format_schedule(actions or EMPTY_SCHEDULE),
-                steps=narrator.story(),
+                steps=story.steps,
             )
 
 

@@ -7,9 +7,11 @@ from dataclasses import dataclass, replace
 
 from redis import Connection
 
+from faultline.course.grader.sandbox.search.redis_protocol import Error
 from faultline.course.grader.sandbox.search.scheduler import Task, redirected
-from faultline.course.grader.sandbox.search.servers import Error, Link, Request, Server, can_read
+from faultline.course.grader.sandbox.search.servers import Server
 from faultline.course.grader.sandbox.search.simulated_processes import Process, process_of
+from faultline.course.grader.sandbox.search.simulated_sockets import Link, Request, can_read
 from faultline.course.grader.sandbox.search.world_events import Loss
 from faultline.course.lab_contract import REDIS_PORT
 

@@ -24,8 +24,7 @@ from greenlet import GreenletExit  # type: ignore[import-untyped]
 
 from faultline.course.grader.sandbox.search import scheduler
 from faultline.course.grader.sandbox.search.clock import Clock
-from faultline.course.grader.sandbox.search.private_state import HOME as HOME  # noqa: PLC0414
-from faultline.course.grader.sandbox.search.private_state import PrivateState
+from faultline.course.grader.sandbox.search.private_state import HOME, PrivateState
 from faultline.course.grader.sandbox.search.scheduler import KILLED, Task, current
 
 #: How much CPU time a process may use between two Redis commands, in seconds.
@@ -118,6 +117,8 @@ class Process(scheduler.Process):
         # This does not depend on the other processes, so it stays the same as a schedule shrinks.
         system.starts[name] += 1
         self.hash_seed = f"{name} {system.starts[name]}"
+        #: The lines of code, as (file, number), whose use of the hash seed has been noted.
+        self.hashing_lines: set[tuple[str, int]] = set()
 
         self.forks = 0
         self.may_fork = True

@@ -5,8 +5,8 @@ from __future__ import annotations
 import signal
 
 from faultline.course.grader.sandbox.search.actions import worker_name
+from faultline.course.grader.sandbox.search.redis_protocol import pairs
 from faultline.course.grader.sandbox.search.search_files import CLIENT_FILES, FILES, AddedFile
-from faultline.course.grader.sandbox.search.servers import pairs
 from faultline.course.grader.sandbox.search.simulated_processes import Process
 from faultline.course.grader.sandbox.search.world import Counts, World
 

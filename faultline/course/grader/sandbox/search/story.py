@@ -1,188 +1,189 @@
-"""Run a failing schedule once more, and describe each step and the servers after it."""
+"""Tell the story of a failing schedule: the steps that matter, and the servers after each one."""
 
 from __future__ import annotations
 
 import linecache
-from collections.abc import Iterable
-from contextlib import suppress
-from typing import Any
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import groupby
 
 from faultline.course.grader.sandbox.sandbox_messages import Replica, Step
-from faultline.course.grader.sandbox.search import world_events as events
-from faultline.course.grader.sandbox.search.replicated_world import repair
-from faultline.course.grader.sandbox.search.scheduler import current
-from faultline.course.grader.sandbox.search.servers import Error, pairs
-from faultline.course.grader.sandbox.search.simulated_processes import HOME, Failure, Process
-from faultline.course.grader.sandbox.search.world import Setup
-from faultline_common.reporting.formats import format_list, format_times
+from faultline.course.grader.sandbox.search.private_state import HOME
+from faultline.course.grader.sandbox.search.redis_text import LINE_WIDTH, format_keys
+from faultline.course.grader.sandbox.search.search_files import AddedFile
+from faultline.course.grader.sandbox.search.server_snapshots import Snapshot
+from faultline.course.grader.sandbox.search.simulated_processes import Failure
+from faultline.course.grader.sandbox.search.step_recorder import RecordedStep, StepRecorder
+from faultline.course.grader.sandbox.search.world import Counts, World
+from faultline.course.grader.sandbox.search.wrong_counts import State, WrongCounts
 from faultline_common.wording import plural
 
-#: The most characters to show of one value and of a whole command, and the most steps to show.
-WORD, LINE, STEPS = 60, 160, 150
-FATES = {
-    "request": "the request is lost",
-    "reply": "the command runs, but its reply is lost",
-    "reset": "the restart has broken the connection",
-}
+#: A long story is cut down to its start, its end, and the steps on either side of the wrong one.
+FIRST_STEPS = 140
+LAST_STEPS = 10
+STEPS_AROUND_WRONG_STEP = 10
+#: The shortest pause between two steps that is worth mentioning, in seconds.
+NOTABLE_PAUSE = 1.5
+#: The most calls to show of a step's stack, and the most words to report of a server's counts.
+MAX_STACK_DEPTH = 4
+MAX_COUNTED_WORDS = 100
 
 
-def text(value: Any, width: int = LINE) -> str:
-    """Format a Redis value on one line."""
-    if isinstance(value, list):
-        items = (text(one, LINE if isinstance(one, list) else WORD) for one in value)
-        result = f"[{', '.join(items)}]"
-    elif isinstance(value, bytes):
-        result = " ".join(value.decode(errors="surrogateescape").split()) or '""'
-        result = result if result.isprintable() else repr(value)
-        result = f"error: {result}" if isinstance(value, Error) else result
-    else:
-        result = "nil" if value is None else str(value)
-    return result if len(result) <= width or isinstance(value, Error) else f"{result[:width]}..."
+@dataclass(frozen=True)
+class Story:
+    """What went wrong in the end, the counts that would have been right, and how it came about."""
+
+    cause: str
+    expected: Counts
+    steps: list[Step]
 
 
-def _aside(what: str) -> Step:
-    return Step(who="", where=[], what=what, server="", reply="", fault="", replicas={})
+def tell(recorder: StepRecorder, failure: Failure) -> Story:
+    """Return the story of a schedule that has just failed. This ends the recorder's world."""
+    world = recorder.world
+    recorder.stop()
+    world.kill_processes()
+
+    wrong_counts = WrongCounts(world.files, world.replicas)
+    words = _words_to_report(world, wrong_counts)
+    teller = _Teller(world, words)
+    steps = [step for step in recorder.steps if not step.is_idle]
+
+    # A failure that has a message of its own is not about the counts.
+    if not failure.args:
+        teller.mark_wrong_step(steps, wrong_counts, recorder.final_repair)
+
+    expected = _only(words, world.expected())
+    return Story(str(failure) or wrong_counts.conclusion(), expected, teller.present(steps))
 
 
-def _title(process: Process) -> str:
-    return f"repair on {process.host}" if process.call is repair else process.name
+def _words_to_report(world: World, wrong_counts: WrongCounts) -> list[str]:
+    """Return the words whose counts the story follows. If there are many, wrong ones come first."""
+    wrong_words = wrong_counts.wrong_words(*world.replicas.values())
+    words = list(dict.fromkeys([*world.expected(), *wrong_words]))
+    if len(words) > MAX_COUNTED_WORDS:
+        words = list(dict.fromkeys([*wrong_words, *words]))
+    return words[:MAX_COUNTED_WORDS]
 
 
-class Narrator:
-    """Observes a patient ``world``, and records its ``steps``."""
+def _only(words: Sequence[str], counts: Counts) -> Counts:
+    return {word: counts[word] for word in words if word in counts}
 
-    def __init__(self, setup: Setup) -> None:
-        self.world = setup.new_world(is_patient=True, observer=self._observe)
-        self.steps: list[Step] = []
-        self._is_ending = False
-        self._keys: dict[str, dict[str, list[str]]] = {}
-        self._dumps: list[tuple[str, bytes, Replica]] = []
-        #: Each process's steps since it last changed anything or slept. They may just be polling.
-        self._unsure: dict[Process, list[Step]] = {}
-        self._hidden: set[int] = set()
-        self._times: dict[int, float] = {}
 
-    def _observe(self, event: events.Event) -> None:  # noqa: C901, PLR0912
-        match event:
-            case events.CommandSent():
-                self._note_command(event)
-            case events.TurnEnded(process):
-                self._hidden.update(map(id, self._unsure.pop(process, ())))
-            case events.ProcessNoted(process, what, where):
-                self._note_process(process, what, where)
-            case events.ProcessExited(process):
-                self._unsure.pop(process, None)
-                self._note(_title(process), "exits")
-            case events.ProcessKilled(process, where):
-                self._note_process(process, "is killed", where, fault="kill")
-            case events.ProcessStuck(process, where):
-                self._note_process(process, "is here when the grader gives up", where)
-            case events.WorkerReplaced(process):
-                self._note(process.name, "is replaced by a new process")
-            case events.FileAdded(process, file):
-                contents = file.source.text[:40]
-                self._note_process(process, f"adds {file.path}, which contains {contents!r}")
-            case events.RepairStarted(process, is_final):
-                what = "starts the final read repair" if is_final else "starts read repair"
-                self._note(f"repair on {process.host}", what)
-            case events.CheckpointSaved(host):
-                self._note(f"server on {host}", "saves a checkpoint")
-            case events.ServerRolledBack(host):
-                self._note(f"server on {host}", "restarts from its checkpoint", fault="restore")
-            case events.ProcessesStalled():
-                self._note("", "all processes stall", fault="wait")
-            case events.FaultsEnded():
-                self._is_ending = True
-                self._note("", "no more faults: all processes run, and idle polling is not shown")
+class _Teller:
+    """Works out the counts after each step, and chooses the steps to show."""
 
-    def _note_process(
-        self, process: Process, text: str, where: Iterable[str] = (), **details: Any
-    ) -> None:
-        if not process.is_quiet():
-            self._unsure.pop(process, None)
-            self._note(_title(process), text, where, **details)
+    def __init__(self, world: World, words: Sequence[str]) -> None:
+        self._world = world
+        self._words = words
+        self._counts: dict[Snapshot, Counts | None] = {}
+        self._wrong_step: RecordedStep | None = None
+        self._wrong_reason = ""
 
-    def _note(self, who: str, text: str, where: Iterable[str] = (), **details: Any) -> None:
-        lines = []
-        for place in [*where][:4]:
-            path, _, number = place.rpartition(":")
-            lines.append((place, linecache.getline(HOME + path, int(number)).strip()[:LINE]))
-        self.steps.append(step := _aside(text))
-        step.update(who=who, where=lines, **details)  # type: ignore[call-arg]
-        self._times[id(step)] = self.world.clock.monotonic()
-        if not current():  # a simulated thread cannot reach the real servers
-            self._look()
+    def _counts_in(self, snapshot: Snapshot) -> Counts | None:
+        """Return the counts in a snapshot, or None if the submission cannot read them."""
+        if snapshot not in self._counts:
+            self._counts[snapshot] = self._read(snapshot)
+        return self._counts[snapshot]
 
-    def _note_command(self, event: events.CommandSent) -> None:
-        process, request, reply = event.process, event.request, event.reply
-        fault = event.loss or ""
-        commands = [" ".join(text(word, WORD) for word in words) for words in request.commands]
-        what = "; ".join(one[:LINE] + "..." * (len(one) > LINE) for one in commands[:8])
-        unsure = self._unsure.get(process, [])
-        host = request.link.server.host
-        self._note_process(process, what, request.where, server=host, fault=fault)
-        self.steps[-1]["reply"] = FATES.get(fault) or text(reply)
-        if not self.steps[-1]["replicas"] and not process.call and not isinstance(reply, Error):
-            self._unsure[process] = [*unsure, self.steps[-1]] if self._is_ending else []
-
-    def _look(self) -> None:
-        """Attach the servers that have changed to the last step."""
-        for host, server in self.world.servers.items():
-            keys = {}
-            for key, kind, value in server.contents():
-                rows = [*pairs(value)] if kind in (b"hash", b"zset") else []
-                items = [f"{text(k, WORD)}: {text(v, WORD)}" for k, v in rows[:30]]
-                values = sorted(value) if kind == b"set" else value
-                values = values if isinstance(values, list) else [values]
-                keys[text(key, WORD)] = items or [text(one) for one in values[:30]]
-            if keys != self._keys.get(host):
-                replica = self.steps[-1]["replicas"][host] = Replica(keys=keys, counts={})
-                self._keys[host] = keys
-                self._dumps.append((host, server.save(), replica))
-
-    def story(self) -> list[Step]:
-        """Return the steps that matter. Reading their counts ends the world."""
-        steps: list[Step] = []
-        for step in [one for one in self.steps if id(one) not in self._hidden]:
-            if steps and (seconds := self._times[id(step)] - self._times[id(steps[-1])]) >= 1.5:
-                steps.append(_aside(f"{seconds:.0f} s later"))
-            steps.append(step)
-        if (extra := len(steps) - STEPS) > 0:
-            gap = _aside(f"{plural(extra, 'step is', 'steps are')} left out")
-            for step in steps[STEPS - 10 : -10]:
-                gap["replicas"] |= step["replicas"]
-            steps[STEPS - 10 : -10] = [gap]
-        shown = {id(replica) for step in steps for replica in step["replicas"].values()}
-        self.world.kill_processes()
+    def _read(self, snapshot: Snapshot) -> Counts | None:
         # get_counts() may write, so it could not be called while the schedule ran.
-        for host, checkpoint, replica in self._dumps:
-            if id(replica) in shown and host in self.world.drivers:
-                self.world.servers[host].restart(checkpoint)
-                with suppress(Failure):
-                    replica["counts"] = self.world.read(host)
-        return steps
+        if snapshot.host not in self._world.drivers:
+            return None
 
-    def conclusion(self) -> str:
-        """Say how the replicas differ from the files."""
-        expected, sentences = self.world.expected(), []
-        wrong = [counts for counts in self.world.replicas.values() if counts != expected]
-        for counts in [one for at, one in enumerate(wrong) if one not in wrong[:at]]:
-            hosts = [host for host, found in self.world.replicas.items() if found == counts]
-            words = [w for w in sorted({*expected, *counts}) if expected[w] != counts.get(w, 0)]
-            found = format_list(f"{w[:WORD]}={counts.get(w, 0)}" for w in words[:6])
-            right = format_list(f"{w[:WORD]}={expected[w]}" for w in words[:6])
-            reasons = format_list(filter(None, (self._explain(w, counts.get(w, 0)) for w in words)))
-            sentences.append(
-                f"{format_list(hosts)} end{'s' * (len(hosts) == 1)} with {found}, but the files "
-                f"contain {right}{': ' * bool(reasons)}{reasons}."
-            )
-        return " ".join(sentences)
+        snapshot.restore(self._world.servers[snapshot.host])
+        try:
+            return _only(self._words, self._world.read(snapshot.host))
+        except Failure:  # get_counts() need not work in the middle of a write
+            return None
 
-    def _explain(self, word: str, number: int) -> str:
-        files = [file for file in self.world.files if file.source.marker == word]
-        names = [file.path for file in files]
-        if len(files) > 1:
-            names = [f"{file.path} on {file.host}" for file in files]
-            return f"{format_list(names)} are different files, and each must be counted once"
-        how = f"was added {format_times(number)}" if number else "is missing"
-        return f"{names[0]} {how}" if names else ""
+    def mark_wrong_step(
+        self,
+        steps: Sequence[RecordedStep],
+        wrong_counts: WrongCounts,
+        final_repair: RecordedStep | None,
+    ) -> None:
+        repair_index = steps.index(final_repair) if final_repair else None
+        wrong_step = wrong_counts.first_wrong_step(list(self._states(steps)), repair_index)
+        self._wrong_step = steps[wrong_step.index]
+        self._wrong_reason = wrong_step.reason
+
+    def _states(self, steps: Sequence[RecordedStep]) -> Iterator[State]:
+        """Yield the state after each step. Counts that cannot be read are taken to be unchanged."""
+        replicas: dict[str, Counts] = {}
+        queues: dict[str, list[AddedFile]] = {}
+        for step in steps:
+            for host, snapshot in step.snapshots.items():
+                queues[host] = _queued_files(snapshot, step.files)
+                if (counts := self._counts_in(snapshot)) is not None:
+                    replicas[host] = counts
+
+            queued = [file for queue in queues.values() for file in queue]
+            yield State(step.files, queued, dict(replicas))
+
+    def present(self, steps: Sequence[RecordedStep]) -> list[Step]:
+        """Return the steps to show, with remarks where time passes or steps are left out."""
+        shown = self._choose(steps)
+        story = []
+        previous_time = steps[0].time if steps else 0.0
+        for is_shown, group in groupby(steps, lambda step: step in shown):
+            stretch = list(group)
+            for step in stretch if is_shown else [_summarize(stretch)]:
+                if (pause := step.time - previous_time) >= NOTABLE_PAUSE:
+                    story.append(self._encode(RecordedStep("", f"{pause:.0f} s later")))
+                story.append(self._encode(step))
+                previous_time = step.time
+        return story
+
+    def _choose(self, steps: Sequence[RecordedStep]) -> set[RecordedStep]:
+        candidates = [step for step in steps if not step.is_repetition or step is self._wrong_step]
+        shown = {*candidates[:FIRST_STEPS], *candidates[-LAST_STEPS:]}
+        if self._wrong_step:
+            index = candidates.index(self._wrong_step)
+            start = max(0, index - STEPS_AROUND_WRONG_STEP)
+            shown.update(candidates[start : index + STEPS_AROUND_WRONG_STEP + 1])
+        return shown
+
+    def _encode(self, step: RecordedStep) -> Step:
+        replicas = {
+            host: Replica(keys=format_keys(snapshot.keys), counts=self._counts_in(snapshot) or {})
+            for host, snapshot in step.snapshots.items()
+        }
+        encoded = Step(
+            who=step.who,
+            where=[(place, _source_line(place)) for place in step.where[:MAX_STACK_DEPTH]],
+            what=step.what,
+            server=step.server,
+            reply=step.reply,
+            fault=step.fault,
+            replicas=replicas,
+        )
+        if step is self._wrong_step:
+            encoded["wrong"] = self._wrong_reason
+        return encoded
+
+
+def _queued_files(snapshot: Snapshot, files: Sequence[AddedFile]) -> list[AddedFile]:
+    """Return the files that a server's stream still holds, either unread or not acknowledged."""
+    local_files = [file for file in files if file.host == snapshot.host]
+    queued = set()
+    for entry in snapshot.unfinished_entries():
+        text = b" ".join(entry).decode(errors="replace")
+        # An entry that does not contain a path could stand for any file.
+        queued.update([file for file in local_files if file.path in text] or local_files)
+    return [file for file in local_files if file in queued]
+
+
+def _summarize(omitted_steps: Sequence[RecordedStep]) -> RecordedStep:
+    """Return a remark that takes the place of some steps, and makes their changes."""
+    what = f"{plural(len(omitted_steps), 'step is', 'steps are')} left out"
+    summary = RecordedStep("", what, time=omitted_steps[-1].time)
+    for step in omitted_steps:
+        summary.snapshots |= step.snapshots
+    return summary
+
+
+def _source_line(place: str) -> str:
+    """Return the submission's code at a place such as "mrds.py:47"."""
+    path, _, line_number = place.rpartition(":")
+    return linecache.getline(HOME + path, int(line_number)).strip()[:LINE_WIDTH]

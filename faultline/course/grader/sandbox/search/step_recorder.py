@@ -1,0 +1,265 @@
+"""Turn the events of a schedule into steps, and record how each step changes the servers."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import assert_never
+
+from faultline.course.grader.sandbox.search import world_events as events
+from faultline.course.grader.sandbox.search.redis_protocol import Error
+from faultline.course.grader.sandbox.search.redis_text import (
+    format_commands,
+    format_name,
+    format_value,
+)
+from faultline.course.grader.sandbox.search.replicated_world import repair
+from faultline.course.grader.sandbox.search.scheduler import current
+from faultline.course.grader.sandbox.search.search_files import AddedFile
+from faultline.course.grader.sandbox.search.server_snapshots import (
+    Snapshot,
+    StoredKey,
+    data_version,
+)
+from faultline.course.grader.sandbox.search.simulated_processes import Process
+from faultline.course.grader.sandbox.search.world import Setup
+from faultline.course.grader.sandbox.search.world_events import Loss
+from faultline_common.reporting.formats import format_list
+
+#: What to show in place of a reply that never came.
+LOSSES = {
+    Loss.REQUEST: "the request is lost",
+    Loss.REPLY: "the command runs, but its reply is lost",
+    Loss.CONNECTION: "the restart has broken the connection",
+}
+#: The most characters to quote from a file, and the most keys to name when several expire together.
+MAX_QUOTE = 40
+MAX_EXPIRED_KEYS = 3
+#: A snapshot after each word of a large file would take far too long. Once a server holds this many
+#: strings, only the first writes from each line of a process's code are followed by one.
+LARGE_SNAPSHOT = 100
+FIRST_WRITES = 10
+
+
+@dataclass(eq=False)
+class RecordedStep:
+    """A step in a story. One without ``who`` is a remark about the schedule as a whole.
+
+    - ``where``: the submission's lines that took the step, innermost first.
+    - ``server``, ``reply``: where a command went, and what came back.
+    - ``fault``: the kind of fault that the step suffered or was, if any.
+    - ``time``, ``files``: the Unix time, and the files that had been added by then.
+    - ``snapshots``: the new contents of each server that changed.
+    - ``is_idle``: whether it was only polling for work.
+    - ``is_repetition``: whether it was a late iteration of a long loop.
+    """
+
+    who: str
+    what: str
+    where: Sequence[str] = ()
+    server: str = ""
+    reply: str = ""
+    fault: str = ""
+    time: float = 0.0
+    files: Sequence[AddedFile] = ()
+    snapshots: dict[str, Snapshot] = field(default_factory=dict)
+    is_idle: bool = False
+    is_repetition: bool = False
+
+
+class StepRecorder:
+    """Observes a patient ``world``, and records its ``steps`` until `stop` is called."""
+
+    def __init__(self, setup: Setup) -> None:
+        self.world = setup.new_world(is_patient=True, observer=self._observe)
+        self.steps: list[RecordedStep] = []
+        #: The step that starts the final repair, if there is one.
+        self.final_repair: RecordedStep | None = None
+        self._is_stopped = False
+        self._faults_have_ended = False
+        #: Each process's steps since it last changed anything or slept. They may just be polling.
+        self._maybe_idle: defaultdict[Process, list[RecordedStep]] = defaultdict(list)
+
+        #: The latest snapshot and data version of each host's server.
+        self._snapshots: dict[str, Snapshot] = {}
+        self._versions: dict[str, object] = {}
+        #: How often each process has written to each server from each line.
+        self._writes: Counter[object] = Counter()
+        #: For each server whose snapshot is out of date, the step that last wrote to it.
+        self._unrecorded_writes: dict[str, RecordedStep] = {}
+
+    def stop(self) -> None:
+        self._catch_up()
+        self._is_stopped = True
+
+    def _observe(self, event: events.Event) -> None:
+        if self._is_stopped:
+            return
+
+        self._record_expiries()
+        if isinstance(event, events.TurnEnded):
+            for idle_step in self._maybe_idle.pop(event.process, []):
+                idle_step.is_idle = True
+
+        step = _describe(event)
+        if not step:
+            return
+
+        self._append(step)
+        if isinstance(event, events.CommandSent):
+            self._follow_command(event, step)
+        else:
+            self._follow_event(event, step)
+
+    def _follow_event(self, event: events.Event, step: RecordedStep) -> None:
+        """Record the effects of anything other than a command."""
+        match event:
+            case events.FaultsEnded():
+                self._faults_have_ended = True
+            case events.RepairStarted(is_final=True):
+                self.final_repair = step
+            case events.ProcessNoted(process) | events.ProcessExited(process):
+                self._maybe_idle.pop(process, None)  # the commands before it may explain it
+
+        if not current():  # a simulated thread cannot reach the real servers
+            for host in self._changed_servers():
+                self._take_snapshot(host, step)
+            self._catch_up()
+
+    def _follow_command(self, event: events.CommandSent, step: RecordedStep) -> None:
+        """Record a command's effects, or that it may only be polling."""
+        process = event.process
+        for host in self._changed_servers():
+            if self._is_long_loop(process, host, step):
+                step.is_repetition = True
+                self._unrecorded_writes[host] = step
+            else:
+                self._take_snapshot(host, step)
+
+        has_effect = step.snapshots or step.is_repetition or isinstance(event.reply, Error)
+        if has_effect or process.call or not self._faults_have_ended:
+            self._maybe_idle.pop(process, None)
+        else:
+            self._maybe_idle[process].append(step)
+
+    def _append(self, step: RecordedStep) -> None:
+        step.time = step.time or self.world.clock.time()
+        step.files = tuple(self.world.files)
+        self.steps.append(step)
+
+    # These methods follow the servers' contents.
+
+    def _changed_servers(self) -> list[str]:
+        """Return the hosts whose servers may have changed since the last call."""
+        previous_versions = self._versions
+        self._versions = {host: data_version(server) for host, server in self.world.servers.items()}
+        return [
+            host for host in self._versions if self._versions[host] != previous_versions.get(host)
+        ]
+
+    def _is_long_loop(self, process: Process, host: str, step: RecordedStep) -> bool:
+        """Count a write, and return whether it should go without a snapshot."""
+        call_site = process, host, tuple(step.where)
+        self._writes[call_site] += 1
+        if step.fault or self._writes[call_site] <= FIRST_WRITES:
+            return False
+        return self._snapshots[host].size >= LARGE_SNAPSHOT
+
+    def _take_snapshot(self, host: str, step: RecordedStep) -> None:
+        """Look at a server, and attach its contents to a step if they have changed."""
+        previous = self._snapshots.get(host)
+        snapshot = Snapshot.take(self.world.servers[host])
+        self._snapshots[host] = snapshot
+        self._unrecorded_writes.pop(host, None)
+        if not previous or snapshot.keys != previous.keys:
+            step.snapshots[host] = snapshot
+
+    def _catch_up(self) -> None:
+        """Take the snapshots that were put off during long loops."""
+        for host, step in list(self._unrecorded_writes.items()):
+            self._take_snapshot(host, step)
+
+    def _record_expiries(self) -> None:
+        """Add a step for each moment since the last event at which keys have expired.
+
+        Redis says nothing when that happens, so this goes by the times in the latest snapshots.
+        """
+        up_to_date_hosts = [host for host in self._snapshots if host not in self._unrecorded_writes]
+        while up_to_date_hosts:
+            host = min(up_to_date_hosts, key=lambda host: self._snapshots[host].next_expiry)
+            snapshot = self._snapshots[host]
+            moment = snapshot.next_expiry
+            if moment > self.world.clock.time():
+                return
+
+            what = _describe_expiry(snapshot.expiring_by(moment))
+            self._snapshots[host] = snapshot.after_expiry(moment)
+            step = RecordedStep(f"server on {host}", what, time=moment)
+            step.snapshots[host] = self._snapshots[host]
+            self._append(step)
+
+
+def _title(process: Process) -> str:
+    return f"repair on {process.host}" if process.call is repair else process.name
+
+
+def _describe_command(event: events.CommandSent) -> RecordedStep:
+    request = event.request
+    return RecordedStep(
+        _title(event.process),
+        format_commands(request.commands),
+        request.where,
+        server=request.link.server.host,
+        reply=LOSSES[event.loss] if event.loss else format_value(event.reply),
+        fault=event.loss or "",
+    )
+
+
+def _describe_expiry(keys: Sequence[StoredKey]) -> str:
+    names = [format_name(key) for key in keys[:MAX_EXPIRED_KEYS]]
+    if len(keys) == 1:
+        return f"the key {names[0]} expires"
+
+    if len(keys) > len(names):
+        names.append(f"{len(keys) - len(names):,} more")
+    return f"the keys {format_list(names)} expire"
+
+
+def _describe(event: events.Event) -> RecordedStep | None:  # noqa: C901, PLR0911, PLR0912
+    """Return the step for each kind of event, or None if it is not part of the story."""
+    match event:
+        case events.CommandSent():
+            return _describe_command(event)
+        case events.TurnEnded():
+            return None
+        case events.ProcessNoted(process) if process.is_quiet():
+            return None
+        case events.ProcessNoted(process, what, where):
+            return RecordedStep(_title(process), what, where)
+        case events.ProcessExited(process):
+            return RecordedStep(_title(process), "exits")
+        case events.ProcessKilled(process, where):
+            return RecordedStep(_title(process), "is killed", where, fault="kill")
+        case events.ProcessStuck(process, where):
+            return RecordedStep(_title(process), "is here when the grader gives up", where)
+        case events.WorkerReplaced(process):
+            return RecordedStep(process.name, "is replaced by a new process")
+        case events.FileAdded(process, file):
+            quote = file.source.text[:MAX_QUOTE]
+            return RecordedStep(_title(process), f"adds {file.path}, which contains {quote!r}")
+        case events.RepairStarted(process, is_final):
+            what = "starts the final read repair" if is_final else "starts read repair"
+            return RecordedStep(f"repair on {process.host}", what)
+        case events.CheckpointSaved(host):
+            return RecordedStep(f"server on {host}", "saves a checkpoint")
+        case events.ServerRolledBack(host):
+            what = "restarts from its checkpoint"
+            return RecordedStep(f"server on {host}", what, fault="restore")
+        case events.ProcessesStalled():
+            return RecordedStep("", "all processes stall", fault="wait")
+        case events.FaultsEnded():
+            what = "no more faults: all processes run, and idle polling is not shown"
+            return RecordedStep("", what)
+        case _:
+            assert_never(event)
