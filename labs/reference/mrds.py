@@ -21,7 +21,9 @@ from redis.retry import Retry
 from base import Worker
 from config import config
 
-IN, FNAME, COUNT = config["IN"], config["FNAME"], config["COUNT"]
+IN = config["IN"]
+FNAME = config["FNAME"]
+COUNT = config["COUNT"]
 DONE = "done"
 LIBRARY = Path(__file__).with_name("mylib.lua")
 

@@ -20,7 +20,9 @@ from redis import VERSION, Redis
 from base import Worker
 from config import config
 
-IN, FNAME, COUNT = config["IN"], config["FNAME"], config["COUNT"]
+IN = config["IN"]
+FNAME = config["FNAME"]
+COUNT = config["COUNT"]
 LIBRARY = Path(__file__).with_name("mylib.lua")
 
 

@@ -30,7 +30,7 @@ REPLICATED_LAB = 5
 SOURCES = (
     "faultline/course/lab_contract.py",
     "faultline/course/solution/host/*.py",
-    "faultline/course/grader/sandbox/clients/[ds]*.py",
+    "faultline/course/grader/sandbox/clients/sitecustomize.py",
 )
 
 
@@ -52,7 +52,8 @@ def version(inventory: Inventory) -> str:
 def _pack(inventory: Inventory, wanted: Callable[[Path], bool], extra: dict[str, bytes]) -> bytes:
     """Return an archive of the solution's `wanted` files, its listed `files`, and `extra`."""
     folder = inventory.path.parent.absolute()
-    if not (folder / "worker.py").is_file():
+    # The hosts also accept a name such as Worker.py, as the grader does.
+    if not any(path.name.lower() == "worker.py" and path.is_file() for path in folder.iterdir()):
         raise UsageError(
             f"There is no worker.py in {folder}. Keep {inventory.path.name} next to your solution."
         )

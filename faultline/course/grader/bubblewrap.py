@@ -25,10 +25,8 @@ from provision.own_namespaces import is_only_user
 from provision.software.cache import DATA, PACKAGES
 
 #: The code that runs inside the sandbox, and its location there relative to PYTHONPATH.
-CODE, PACKAGE_PATH = (
-    Path(__file__).resolve().with_name("sandbox"),
-    "faultline/course/grader/sandbox",
-)
+CODE = Path(__file__).resolve().with_name("sandbox")
+PACKAGE_PATH = "faultline/course/grader/sandbox"
 #: The other code that the sandbox imports, to call solutions, partition hosts and word messages.
 SHARED = (
     "provision",
@@ -39,16 +37,24 @@ SHARED = (
 )
 #: The capabilities that the sandbox's root user needs to chown files and manage processes.
 CAPABILITIES = (
-    "CHOWN", "DAC_OVERRIDE", "FOWNER", "KILL", "NET_ADMIN", "SETGID", "SETUID", "SYS_PTRACE",
+    "CHOWN",
+    "DAC_OVERRIDE",
+    "FOWNER",
+    "KILL",
+    "NET_ADMIN",
+    "SETGID",
+    "SETUID",
+    "SYS_PTRACE",
     "SYS_RESOURCE",
-)  # fmt: skip
+)
 #: The additional capabilities that it needs to create and partition the hosts in lab 5.
 HOST_CAPABILITIES = ("NET_RAW", "SYS_ADMIN")
 #: The ID of bwrap's own process in a rootless sandbox, which must differ from the submission's.
 NOBODY = "65534"
+#: Where the bytecode caches are mounted.
 BYTECODE = "/bytecode"
 #: The tmpfs mounts and their modes. multiprocessing needs /dev/shm for locks and queues.
-FOLDERS = {
+WRITABLE_FOLDERS = {
     "/home/student": "0755",
     "/var/lib/redis": "0755",
     "/tmp": "1777",  # noqa: S108 - inside the sandbox
@@ -56,6 +62,8 @@ FOLDERS = {
 }
 #: How long the sandbox may keep running beyond the submission's time limit.
 GRACE_SECONDS = 180.0
+#: How many characters to report from the end of a failed sandbox's error output.
+MAX_ERROR_LENGTH = 1000
 
 
 class SandboxUnavailable(CommandError):
@@ -75,17 +83,9 @@ def run(submission: Path, data: Path, task: Task, environment: Environment) -> O
     Raises CommandError if the sandbox cannot be set up.
     """
     seconds = task.seconds + GRACE_SECONDS
-    command = _bwrap_command(submission, data, task, environment)
-    if is_rootless():
-        command += ["unshare", "--map-root-user", *(["--net"] if task.test.needs_hosts else [])]
-    command += [sys.executable, "-m", "faultline.course.grader.sandbox"]
-    command += [environment.python, environment.server]
-    if dispositions.reset_in_child():
-        # A preexec_fn would require fork(), which can hang a NumPy call in another thread.
-        command = ["env", "--default-signal", *command]
     try:
-        done = subprocess.run(
-            command,
+        finished = subprocess.run(
+            _command(submission, data, task, environment),
             input=json.dumps(vars(task)),
             umask=0o022,  # the submission must be able to read the sandbox's files
             process_group=0,  # otherwise Ctrl-C could kill bwrap and orphan a starting sandbox
@@ -97,68 +97,104 @@ def run(submission: Path, data: Path, task: Task, environment: Environment) -> O
     except subprocess.TimeoutExpired:
         reason = f"The sandbox did not respond within {seconds:g} s."
         return Outcome(reason, seconds, grader_failed=True)
-    began, _, outcome = done.stdout.partition("\n")
-    if not began:
-        reason = done.stderr.strip()[-1000:]
-        raise SandboxUnavailable(f"Cannot create a sandbox for {submission}: {reason}")
-    if not outcome:
-        reason = done.stderr.strip()[-1000:] or f"exit code {done.returncode}"
+
+    # The sandbox prints one line when it has started, and a second one with the outcome.
+    started_line, _, outcome_line = finished.stdout.partition("\n")
+    errors = finished.stderr.strip()[-MAX_ERROR_LENGTH:]
+    if not started_line:
+        raise SandboxUnavailable(f"Cannot create a sandbox for {submission}: {errors}")
+    if not outcome_line:
+        reason = errors or f"exit code {finished.returncode}"
         return Outcome(f"The sandbox exited unexpectedly: {reason}", seconds, grader_failed=True)
-    return Outcome(**json.loads(outcome))
+    return Outcome(**json.loads(outcome_line))
 
 
-def _bwrap_command(submission: Path, data: Path, task: Task, environment: Environment) -> list[str]:
-    command = ["bwrap", "--die-with-parent", "--new-session", "--hostname", "lab", "--clearenv"]
-    command += [f"--unshare-{what}" for what in ("pid", "net", "ipc", "uts")]
-    command += ["--chdir", "/"]  # the working directory may be mounted too, such as /usr/src/app
-    command += ["--cap-drop", "ALL"]
-    if is_rootless():
-        command += ["--unshare-user", "--uid", NOBODY, "--gid", NOBODY]
-    else:
-        for name in CAPABILITIES + (HOST_CAPABILITIES if task.test.needs_hosts else ()):
-            command += ["--cap-add", f"CAP_{name}"]
-    for folder in ("bin", "sbin", "lib", "lib64"):
-        if (path := Path("/", folder)).is_symlink():
-            command += ["--symlink", str(path.readlink()), str(path)]
-        elif path.exists():
-            command += ["--ro-bind", str(path), str(path)]
-    command += ["--proc", "/proc", "--dev", "/dev", "--dir", "/run", "--dir", "/etc"]
-    command += ["--ro-bind-try", "/etc/alternatives", "/etc/alternatives"]  # for iptables
-    for folder, mode in FOLDERS.items():
-        command += ["--perms", mode, "--size", str(task.disk), "--tmpfs", folder]
-    # Mount both Python environments (the grader's and the submission's), Redis and the grader.
-    paths = (sys.prefix, sys.base_prefix, *environment.paths)
-    bound = {"/usr": "/usr"} | {path: path for path in paths if not path.startswith("/usr/")}
-    bound |= {str(PACKAGES / path): f"/grader/{path}" for path in SHARED}
-    bound[str(CODE)] = f"/grader/{PACKAGE_PATH}"
-    bound[str(submission)] = "/submission"
-    bound[str(data)] = "/data"
-    bound |= {environment.greenlet: "/greenlet"} if environment.greenlet else {}
-    cache = _bytecode()
-    for source, target in (bound | cache).items():
-        for parent in [*Path(target).parents][-2::-1]:
-            command += ["--perms", "0755", "--dir", str(parent)]  # the default mode is root-only
-        command += ["--ro-bind", source, target]
-        for folder in _solutions(source, target):
-            command += ["--tmpfs", folder, "--remount-ro", folder]
-    programs = [Path(program).parent for program in (environment.python, environment.server)]
-    variables = {
-        "HOME": "/home/student",
-        "PATH": f"/grader/{PACKAGE_PATH}/bin:{programs[0]}:{programs[1]}:/usr/sbin:/usr/bin:/run",
-        "PYTHONPATH": "/grader",
-        "LANG": "C.UTF-8",
-        "PYTHONDONTWRITEBYTECODE": "1",
-        "PYTHONNODEBUGRANGES": "1",  # shorter tracebacks
-        "OPENBLAS_NUM_THREADS": "1",
-    }
-    if cache:
-        variables["PYTHONPYCACHEPREFIX"] = BYTECODE
-    for name, value in variables.items():
+def _command(submission: Path, data: Path, task: Task, environment: Environment) -> list[str]:
+    """Return the command that creates a sandbox, and runs the grader's code inside it."""
+    command = []
+    if dispositions.reset_in_child():
+        # A preexec_fn would require fork(), which can hang a NumPy call in another thread.
+        command += ["env", "--default-signal"]
+
+    command += ["bwrap", *_isolation_options(task), *_system_folder_options(task)]
+    for source, target in _read_only_mounts(submission, data, environment).items():
+        command += _mount_options(source, target)
+    for name, value in _variables(environment).items():
         command += ["--setenv", name, value]
-    return command
+
+    if is_rootless():
+        command += ["unshare", "--map-root-user"]
+        if task.test.needs_hosts:
+            command.append("--net")
+
+    command += [sys.executable, "-m", "faultline.course.grader.sandbox"]
+    return [*command, environment.python, environment.server]
 
 
-def _solutions(source: str, target: str) -> Iterator[str]:
+def _isolation_options(task: Task) -> list[str]:
+    """Return the options that give the sandbox its namespaces and privileges."""
+    options = ["--die-with-parent", "--new-session", "--hostname", "lab", "--clearenv"]
+    options += [f"--unshare-{namespace}" for namespace in ("pid", "net", "ipc", "uts")]
+    options += ["--chdir", "/"]  # the working directory may be mounted too, such as /usr/src/app
+    options += ["--cap-drop", "ALL"]
+    if is_rootless():
+        return [*options, "--unshare-user", "--uid", NOBODY, "--gid", NOBODY]
+
+    capabilities = CAPABILITIES + (HOST_CAPABILITIES if task.test.needs_hosts else ())
+    for name in capabilities:
+        options += ["--cap-add", f"CAP_{name}"]
+    return options
+
+
+def _system_folder_options(task: Task) -> list[str]:
+    """Return the options that create the system's directories, and the writable ones."""
+    options = []
+    for path in (Path("/bin"), Path("/sbin"), Path("/lib"), Path("/lib64")):
+        if path.is_symlink():
+            options += ["--symlink", str(path.readlink()), str(path)]
+        elif path.exists():
+            options += ["--ro-bind", str(path), str(path)]
+
+    options += ["--proc", "/proc", "--dev", "/dev", "--dir", "/run", "--dir", "/etc"]
+    options += ["--ro-bind-try", "/etc/alternatives", "/etc/alternatives"]  # for iptables
+    for folder, mode in WRITABLE_FOLDERS.items():
+        options += ["--perms", mode, "--size", str(task.disk), "--tmpfs", folder]
+    return options
+
+
+def _read_only_mounts(submission: Path, data: Path, environment: Environment) -> dict[str, str]:
+    """Map each file or directory that the sandbox can read to its path there."""
+    mounts = {"/usr": "/usr"}
+
+    # Both Python environments (the grader's and the submission's) and Redis keep their paths.
+    for path in (sys.prefix, sys.base_prefix, *environment.paths):
+        if not path.startswith("/usr/"):
+            mounts[path] = path
+
+    for path in SHARED:
+        mounts[str(PACKAGES / path)] = f"/grader/{path}"
+    mounts[str(CODE)] = f"/grader/{PACKAGE_PATH}"
+    mounts[str(submission)] = "/submission"
+    mounts[str(data)] = "/data"
+    if environment.greenlet:
+        mounts[environment.greenlet] = "/greenlet"
+    return mounts | _bytecode_caches()
+
+
+def _mount_options(source: str, target: str) -> list[str]:
+    """Return the options that mount ``source`` read-only, without any reference solutions."""
+    options = []
+    parents = Path(target).parents[:-1]  # all but /
+    for parent in reversed(parents):
+        options += ["--perms", "0755", "--dir", str(parent)]  # the default mode is root-only
+
+    options += ["--ro-bind", source, target]
+    for folder in _reference_solutions(source, target):
+        options += ["--tmpfs", folder, "--remount-ro", folder]
+    return options
+
+
+def _reference_solutions(source: str, target: str) -> Iterator[str]:
     """Yield the paths at which mounting ``source`` would reveal the labs' reference solutions.
 
     An installed faultline keeps them in its Python environment, and a checkout may be under /usr.
@@ -170,13 +206,41 @@ def _solutions(source: str, target: str) -> Iterator[str]:
             yield str(target / labs.relative_to(mounted))
 
 
-def _bytecode() -> dict[str, str]:
+def _variables(environment: Environment) -> dict[str, str]:
+    """Return the sandbox's environment variables."""
+    search_path = [
+        f"/grader/{PACKAGE_PATH}/bin",
+        str(Path(environment.python).parent),
+        str(Path(environment.server).parent),
+        "/usr/sbin",
+        "/usr/bin",
+        "/run",
+    ]
+    variables = {
+        "HOME": "/home/student",
+        "PATH": ":".join(search_path),
+        "PYTHONPATH": "/grader",
+        "LANG": "C.UTF-8",
+        "PYTHONDONTWRITEBYTECODE": "1",
+        "PYTHONNODEBUGRANGES": "1",  # shorter tracebacks
+        "OPENBLAS_NUM_THREADS": "1",
+    }
+    if _bytecode_caches():
+        variables["PYTHONPYCACHEPREFIX"] = BYTECODE
+    return variables
+
+
+def _bytecode_caches() -> dict[str, str]:
     """Map any bytecode caches under PYTHONPYCACHEPREFIX to their paths in the sandbox.
 
     Without these caches, every sandbox would have to recompile the grader's dependencies.
     """
-    return {
-        cache: f"{BYTECODE}{folder}"
-        for folder in {sys.prefix, sys.base_prefix}
-        if sys.pycache_prefix and Path(cache := f"{sys.pycache_prefix}{folder}").is_dir()
-    }
+    if not sys.pycache_prefix:
+        return {}
+
+    caches = {}
+    for folder in (sys.prefix, sys.base_prefix):
+        cache = f"{sys.pycache_prefix}{folder}"
+        if Path(cache).is_dir():
+            caches[cache] = f"{BYTECODE}{folder}"
+    return caches

@@ -332,8 +332,7 @@ UNDER_REDIS_FAULTS = {
         "redis",
         "wrong",
         "never saved a checkpoint",
-        edits=(PACED,),
-        deleted=("checkpoint.py",),
+        edits=(PACED, ("checkpoint.py", "rds.checkpoint()", "pass")),
         sandbox_edits=(
             ("sandbox_nemesis.py", "CHECKPOINT_SECONDS = 8.0", "CHECKPOINT_SECONDS = 0.5"),
         ),
@@ -342,7 +341,7 @@ UNDER_REDIS_FAULTS = {
     "restart-raises-in-the-older-layout": Planted(
         "redis",
         "wrong",
-        r"call to MyRedis.restart\(\)",
+        r"MyRedis.restart\(\) failed: SystemExit: no",
         edits=(
             seconds_per_file(0.3),
             ("mrds.py", RESTART, f"{RESTART}\n        raise SystemExit('no')"),
@@ -357,6 +356,23 @@ UNDER_REDIS_FAULTS = {
             seconds_per_file(0.3),
             ("mrds.py", "ConstantBackoff(0.1), 600", "ConstantBackoff(0), 0"),
         ),
+    ),
+    # These workers retry for long enough to survive a kill, after which Redis is back at once, but
+    # not the downtime of a restart.
+    "empty-restart-and-few-retries": Planted(
+        "redis",
+        "wrong",
+        "No worker survived",
+        edits=(
+            seconds_per_file(0.3),
+            ("mrds.py", RESTART, f"{RESTART}\n        return"),
+            ("mrds.py", "ConstantBackoff(0.1), 600", "ConstantBackoff(0.1), 5"),
+        ),
+    ),
+    "no-restart-method": Planted(
+        "redis",
+        "correct",
+        edits=(seconds_per_file(0.3), ("mrds.py", "def restart(", "def unused(")),
     ),
 }
 
@@ -380,8 +396,8 @@ TWO_STEP_COMMIT = Planted(
             "            time.sleep(0.03)\n"
             f"            {SECOND_STEP}",
         ),
-        ("mrds.py", RESTART, f"{RESTART}\n        return"),
         ("worker.py", WRITE, f"{WRITE}; time.sleep(0.2)"),
         ("checkpoint.py", "time.sleep(interval)", "time.sleep(0.5)"),
     ),
+    sandbox_edits=(("clients/client.py", "self._restart_redis()", "pass"),),
 )

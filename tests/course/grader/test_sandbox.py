@@ -103,7 +103,7 @@ redis.set("files", "not a stream")
     outcome = run(keep_client=True)
     assert "not an integer" in outcome.ended, outcome.output
     assert (outcome.complete, outcome.group) == (True, False)
-    words = {"\udcff\0": 1, "half": 1, "endless": 1 << 53, "x" * 10_000_000: 2}
+    words = {"\\xff\0": 1, "half": 1, "endless": 1 << 53, "x" * 10_000_000: 2}
     assert outcome.counts == words
     assert outcome.library_error.startswith("mylib.lua: Error compiling function: line 2: ")
 

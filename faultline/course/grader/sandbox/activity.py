@@ -11,13 +11,12 @@ from faultline.course.grader.sandbox import load
 from faultline.course.grader.sandbox.redis_service import Entries
 from faultline.course.grader.sandbox.sandbox_messages import TIMED_OUT
 from faultline.course.grader.sandbox.user_processes import select, survey, workers
+from faultline.course.lab_contract import QUIET_SECONDS
 
 #: A run is aborted after this long without activity, if no workers are left.
 GONE_SECONDS = 10.0
 #: If the workers died from an exception, the grader's own client is given only this long.
 RAISED_SECONDS = 1.0
-#: A run is aborted after this long if all workers are waiting. This must exceed their leases.
-QUIET_SECONDS = 90.0
 #: The workers are livelocked if no entry is added or acknowledged for this many seconds, while one
 #: entry is redelivered this many times (three times per worker).
 LIVELOCK_SECONDS = 10.0

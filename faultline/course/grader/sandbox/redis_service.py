@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +23,7 @@ from redis.exceptions import ConnectionError, RedisError, ResponseError
 from redis.retry import Retry
 
 from faultline.course.grader.sandbox.user_processes import as_user, give_access
-from faultline.course.lab_contract import STREAM
+from faultline.course.lab_contract import STREAM, StoredCounts, find_counts, read_counts
 from faultline_common.waiting import Deadline
 
 FOLDER = Path("/var/lib/redis")
@@ -41,9 +40,6 @@ MAX_UNREAD = 100_000
 #: The most pending entries to inspect.
 MAX_PENDING = 1000
 KEYS_PER_SCAN = 1000
-WORDS_PER_REQUEST = 10_000
-#: Scores are doubles, which can represent every integer up to this value.
-MAX_EXACT_SCORE = 1 << 53
 
 #: The commands that take over an entry, as they are named in INFO.
 CLAIM_COMMANDS = ("xautoclaim", "xclaim")
@@ -92,14 +88,6 @@ class Saves:
 
     run_id: str
     count: int
-
-
-@dataclass(frozen=True)
-class StoredCounts:
-    """A submission's word counts. If some are not integers, ``mistake`` describes one of them."""
-
-    counts: dict[str, int]
-    mistake: str = ""
 
 
 @dataclass(frozen=True)
@@ -336,40 +324,15 @@ class RedisService:
 
         Raises TooLarge if they use more than ``max_bytes``.
         """
-        key = self._find_sorted_set(key_name)
-        if key is None:
-            return StoredCounts({})
-
-        size = self.client.memory_usage(key, samples=0)
+        send = self.client.execute_command
+        key = find_counts(send, key_name)
+        size = 0 if key is None else self.client.memory_usage(key, samples=0)
         if size > max_bytes:
             raise TooLarge(
                 f"The sorted set uses {size >> 20} MB, but the limit is {max_bytes >> 20} MB."
             )
-
-        counts = {}
-        mistake = ""
-        for word, score in self._scores(key):
-            counts[word] = int(min(max(score, -MAX_EXACT_SCORE), MAX_EXACT_SCORE))
-            if not score.is_integer():
-                mistake = f"The count for {word[:50]!a} is {score}, which is not an integer."
-        return StoredCounts(counts, mistake)
-
-    def _find_sorted_set(self, key_name: str) -> bytes | None:
-        """Return the key of the sorted set with this name or, failing that, of the only one."""
-        key = key_name.encode(errors="surrogateescape")
-        if self.client.type(key) == b"zset":
-            return key
-
-        first_two = list(islice(self.sorted_sets(), 2))
-        return first_two[0] if len(first_two) == 1 else None
+        return read_counts(send, key)
 
     def sorted_sets(self) -> Iterator[bytes]:
         """Yield the key of every sorted set."""
         yield from self.client.scan_iter(_type="zset", count=KEYS_PER_SCAN)
-
-    def _scores(self, key: bytes) -> Iterator[tuple[str, float]]:
-        """Yield each member of a sorted set with its score."""
-        for first in range(0, self.client.zcard(key), WORDS_PER_REQUEST):
-            last = first + WORDS_PER_REQUEST - 1
-            for member, score in self.client.zrange(key, first, last, withscores=True):
-                yield member.decode(errors="surrogateescape"), score

@@ -7,6 +7,7 @@ import json
 import os
 import shutil
 import signal
+import socket
 import socketserver
 import tarfile
 import threading
@@ -14,79 +15,126 @@ import time
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import NamedTuple, NoReturn
 from zlib import crc32
 
-from faultline.course.solution.host import job_parts, mistakes
-from faultline.course.solution.host.calls import calls_for, grader_driver
-from faultline.course.solution.host.program_settings import Site
-from faultline.course.solution.host.records import PLAN, RUNNING, read_plan
+from faultline.course import lab_contract
+from faultline.course.solution.host import job_parts, mistakes, process_patches
+from faultline.course.solution.host.calls import Calls, calls_for, configure
+from faultline.course.solution.host.program_settings import Program
+from faultline.course.solution.host.records import PLAN, RUNNING
 from faultline.course.solution.host.requests import Requests
 
-POLL_SECONDS, RETRY_SECONDS = 0.05, 1.0
-SITE = Site(**json.loads(Path("settings.json").read_bytes()))
+POLL_SECONDS = 0.05
+#: How long to wait before replacing a child that has failed.
+RETRY_SECONDS = 1.0
+#: How long after its deadline a request's process is killed, if it could not even report a hang.
+GRACE_SECONDS = 5
+DRIVER_SOCKET = "driver.sock"
+PROGRAM = Program(**json.loads(Path("settings.json").read_bytes()))
+
+
+class Assignment(NamedTuple):
+    """The job and the version of the solution that a child runs."""
+
+    plan_written_ns: int
+    code: Path
 
 
 class Keeper:
+    """Keeps one child process running this program's part of the current job."""
+
     def __init__(self) -> None:
-        self._child, self._retry_at, self._running = 0, 0.0, (0, Path())
+        self._child: int | None = None
+        self._assignment: Assignment | None = None
+        self._retry_at = 0.0
 
     def step(self) -> None:
         """Replace the child if the job or the code has changed, or if it has failed."""
-        wanted = 0, Path()
-        with suppress(FileNotFoundError):
-            code = SITE.latest_code.resolve(strict=True)
-            wanted = Path(SITE.jobs, PLAN).stat().st_mtime_ns, code
-        if wanted != self._running:
-            self._end()
-            self._running, self._retry_at = wanted, 0.0
-        elif self._child and os.waitid(os.P_PID, self._child, os.WEXITED | os.WNOHANG | os.WNOWAIT):
-            self._end()
-        if wanted[0] and not self._child and time.monotonic() > self._retry_at:
-            self._child = os.fork() or _run_job()
-            os.setpgid(self._child, self._child)
+        assignment = _current_assignment()
+        if assignment != self._assignment:
+            self._kill_child()
+            self._assignment = assignment
+            self._retry_at = 0.0
+        elif self._child and _has_exited(self._child):
+            self._kill_child()
+            self._retry_at = time.monotonic() + RETRY_SECONDS
 
-    def _end(self) -> None:
+        if assignment and not self._child and time.monotonic() > self._retry_at:
+            self._start_child()
+
+    def _start_child(self) -> None:
+        child = os.fork()
+        # Both processes create the group, so that it exists whichever of them runs first.
+        os.setpgid(child, child)
+        if not child:
+            _run_job()
+        self._child = child
+
+    def _kill_child(self) -> None:
+        """Kill the child along with the workers that it has forked."""
         if self._child:
             os.killpg(self._child, signal.SIGKILL)
             os.waitpid(self._child, 0)
-        self._child, self._retry_at = 0, time.monotonic() + RETRY_SECONDS
+        self._child = None
+
+
+def _current_assignment() -> Assignment | None:
+    """Return what a child should be running, or None if there is no job or no code."""
+    try:
+        code = PROGRAM.latest_code.resolve(strict=True)
+        return Assignment(Path(PROGRAM.jobs, PLAN).stat().st_mtime_ns, code)
+    except FileNotFoundError:
+        return None
+
+
+def _has_exited(child: int) -> bool:
+    """Check on a child without reaping it, so that its ID still names its process group."""
+    return os.waitid(os.P_PID, child, os.WEXITED | os.WNOHANG | os.WNOWAIT) is not None
 
 
 def _run_job() -> NoReturn:
-    os.setpgid(0, 0)
-    own, calls = os.getpid(), None
+    """Run this program's part of the job in a new child, and report the exception that ends it."""
+    child_pid = os.getpid()
+    calls: Calls | None = None
 
     def report(error: BaseException | None) -> None:
         if error and not isinstance(error, SystemExit):
-            SITE.note("problem", mistakes.describe(error, calls.grader.doing if calls else ""))
+            doing = calls.solution.doing if calls else ""
+            PROGRAM.note("problem", mistakes.describe(error, doing))
 
     threading.excepthook = lambda raised: report(raised.exc_value)
     try:
-        fcntl.flock(os.open(Path(SITE.jobs, RUNNING), os.O_RDONLY), fcntl.LOCK_SH)
-        if plan := read_plan(Path(SITE.jobs), SITE.drivers):
-            calls = calls_for(SITE, plan)
-            (job_parts.run_driver if SITE.name == "driver" else job_parts.run_worker)(
-                SITE, plan, calls
-            )
-    except SystemExit as exit:  # workers that were started with os.fork() also end up here
-        os._exit(int(bool(exit.code) or os.getpid() == own))
+        fcntl.flock(os.open(Path(PROGRAM.jobs, RUNNING), os.O_RDONLY), fcntl.LOCK_SH)
+        if plan := PROGRAM.current_plan():
+            configure(PROGRAM, PROGRAM.code, plan)
+            calls = calls_for(PROGRAM)
+            part = job_parts.Driver if PROGRAM.is_driver else job_parts.Worker
+            part(PROGRAM, plan, calls).run()
+    except SystemExit as exiting:
+        is_forked_worker = os.getpid() != child_pid  # those from os.fork() also end up here
+        if is_forked_worker and not exiting.code:
+            os._exit(0)
     except BaseException as error:
         report(error)
     os._exit(1)
 
 
 class Handler(socketserver.StreamRequestHandler):
+    """Answers one request from the controller, in a process of its own."""
+
     def handle(self) -> None:
-        if not (line := self.rfile.readline()):  # a readiness check
+        line = self.rfile.readline()
+        if not line:  # a readiness check
             return
+
         call, values, seconds = json.loads(line)
-        signal.alarm(int(seconds) + 5)  # in case even the deadline's thread cannot run
-        requests = Requests(SITE)
+        signal.alarm(int(seconds) + GRACE_SECONDS)  # in case even the deadline's thread cannot run
+        requests = Requests(PROGRAM)
 
         def answer(error: str = "") -> NoReturn:
+            reply = requests.reply | ({"error": error} if error else {})
             with suppress(OSError):  # the controller has stopped waiting
-                reply = requests.reply | ({"error": error} if error else {})
                 self.wfile.write(json.dumps(reply).encode() + b"\n")
             os._exit(0)
 
@@ -94,50 +142,72 @@ class Handler(socketserver.StreamRequestHandler):
             with mistakes.deadline(seconds, answer):
                 getattr(requests, call)(**values)
         except BaseException as error:
-            answer(mistakes.describe(error, requests.calls.grader.doing))
+            answer(mistakes.describe(error, requests.calls.solution.doing))
         answer()
 
 
 class Server(socketserver.ForkingMixIn, socketserver.UnixStreamServer):
-    timeout, _installed = POLL_SECONDS, 0
+    """A driver's socket for the controller's requests. It also keeps the code up to date."""
+
+    timeout = POLL_SECONDS
+    _archive_written_ns = 0
 
     def update_code(self) -> None:
         """Install the solution if `fab provision` has replaced its archive."""
-        if (written := os.stat(SITE.archive).st_mtime_ns) != self._installed:
-            _install()
-            self._installed = written
+        written_ns = os.stat(PROGRAM.archive).st_mtime_ns
+        if written_ns != self._archive_written_ns:
+            _install(Path(PROGRAM.archive))
+            self._archive_written_ns = written_ns
 
-    def process_request(self, *arguments: Any) -> None:
+    def process_request(
+        self, request: socket.socket | tuple[bytes, socket.socket], client_address: str
+    ) -> None:
         self.update_code()  # so that a request never runs code that has been replaced
-        super().process_request(*arguments)
+        super().process_request(request, client_address)
 
 
-def _install() -> None:
+def _install(archive: Path) -> None:
     """Unpack the solution into a new directory, and switch the driver and its workers to it."""
-    archive = Path(SITE.archive)
-    folder = Path(f"{mistakes.CODE}{crc32(archive.read_bytes()):08x}")
-    if SITE.latest_code != folder.resolve():
-        with tarfile.open(archive) as tar:
-            tar.extraction_filter = lambda member, _: member  # we packed it ourselves
-            tar.extractall(folder)  # noqa: S202
-        (folder / ".notes").mkdir(exist_ok=True)
-        Path("next").unlink(missing_ok=True)
-        Path("next").symlink_to(folder)
-        Path("next").replace("code")
-    for old in set(Path().glob(f"{mistakes.CODE}*")) - {folder}:
-        shutil.rmtree(old, ignore_errors=True)  # a worker may still be writing notes
+    folder = Path(f"{mistakes.CODE_PREFIX}{crc32(archive.read_bytes()):08x}")
+    if PROGRAM.latest_code == folder.resolve():
+        lab_contract.normalize(folder)  # an older faultline may have unpacked it
+    else:
+        _unpack(archive, folder)
+        next_link = Path("next")
+        next_link.unlink(missing_ok=True)
+        next_link.symlink_to(folder)
+        next_link.replace("code")
+
+    for old_folder in set(Path().glob(f"{mistakes.CODE_PREFIX}*")) - {folder}:
+        shutil.rmtree(old_folder, ignore_errors=True)  # a worker may still be writing notes
+
+
+def _unpack(archive: Path, folder: Path) -> None:
+    with tarfile.open(archive) as tar:
+        tar.extraction_filter = lambda member, _: member  # we packed it ourselves
+        tar.extractall(folder)  # noqa: S202
+    (folder / ".notes").mkdir(exist_ok=True)
+
+    lab_contract.normalize(folder)
+    configure(PROGRAM, folder, plan=None)  # so that the code can be checked before the first job
 
 
 def main() -> NoReturn:
-    grader_driver()  # once, instead of in every child
-    server, keeper = None, Keeper()
-    if SITE.name == "driver":
-        Path("driver.sock").unlink(missing_ok=True)
-        server = Server("driver.sock", Handler)
+    # Patch the libraries and import pandas once, instead of in every child.
+    process_patches.behave_as_in_the_grader()
+    process_patches.use_host_name(PROGRAM)
+
+    server = None
+    if PROGRAM.is_driver:
+        Path(DRIVER_SOCKET).unlink(missing_ok=True)
+        server = Server(DRIVER_SOCKET, Handler)
         server.update_code()
+
     os.environ["OPENBLAS_NUM_THREADS"] = "1"  # or every process would start a thread for each core
     with suppress(ImportError):
-        import_module("pandas")  # once, instead of in every child
+        import_module("pandas")
+
+    keeper = Keeper()
     while True:
         keeper.step()
         if server:

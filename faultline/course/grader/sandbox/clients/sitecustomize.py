@@ -4,7 +4,10 @@ Python imports this module automatically at startup. It runs with the submission
 redis-py, which may be older than faultline's.
 """
 
+from __future__ import annotations
+
 import fcntl
+import importlib.util
 import multiprocessing.context
 import os
 import select
@@ -15,48 +18,65 @@ import sys
 import termios
 import threading
 import traceback
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from types import FrameType, TracebackType
+from typing import Any, TextIO
 
 import redis
 
-# Python 3.14 defaults to "forkserver", which requires picklable arguments. Avoid
-# set_start_method(), because it can be called only once and the submission may need it.
-multiprocessing.context._default_context._default_context = multiprocessing.get_context("fork")
+CONTRACT = "faultline.course.lab_contract"
+HOME = "/home/student/"
+#: The files in which error replies and stacks are reported (see captured_output.py).
+REPLIES = "/tmp/redis-replies"  # noqa: S108 - inside the sandbox
+STACKS = "/tmp/stacks"  # noqa: S108
+#: Error replies that correct submissions get all the time.
+EXPECTED_ERRORS = ("BUSYGROUP", "No matching script", "already in progress", "unknown subcommand")
+#: How many different error replies a process reports, and how many characters of each.
+MAX_REPLIES = 5
+MAX_REPLY_LENGTH = 200
+#: How many of a thread's innermost frames to report.
+MAX_FRAMES = 4
+
+_original_send_command: Callable[..., None] = redis.Connection.send_command
+_original_init = redis.Redis.__init__
+_reported_replies: set[str] = set()
 
 
-def print_exception(kind, error, frames):
-    """Print a traceback in one write, so that output from several workers is not interleaved."""
-    sys.stderr.write("".join(traceback.format_exception(kind, error, frames)))
+def import_contract() -> None:
+    """Let the clients import the contract, without importing the packages that contain it.
 
-
-def print_thread_exception(raised):
-    if raised.exc_type is not SystemExit:
-        print_exception(raised.exc_type, raised.exc_value, raised.exc_traceback)
-
-
-def print_exc(limit=None, file=None, chain=True):
-    """Like traceback.print_exc(), but print the whole traceback in one write.
-
-    This replacement is needed because `multiprocessing` uses print_exc() to report exceptions.
+    This interpreter may have its own copy of faultline. Importing that would also take names such
+    as `wc`, which a submission may use for its files.
     """
-    (file or sys.stderr).write(traceback.format_exc(limit, chain))
+    path = Path(__file__).parents[3] / "lab_contract.py"
+    spec = importlib.util.spec_from_file_location(CONTRACT, path)
+    if CONTRACT not in sys.modules and spec and spec.loader:
+        sys.modules[CONTRACT] = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(sys.modules[CONTRACT])
 
 
-sys.excepthook, threading.excepthook = print_exception, print_thread_exception
-traceback.print_exc = print_exc
-
-_send, _init = redis.Connection.send_command, redis.Redis.__init__
+# Behaving like the course's machines.
 
 
-def send_command(self, *words, **options):
+def fork_by_default() -> None:
+    """Make `multiprocessing` fork. Python 3.14 uses "forkserver", which pickles the arguments.
+
+    Avoid set_start_method(), because it can be called only once and the submission may need it.
+    """
+    default_context = vars(multiprocessing.context)["_default_context"]
+    default_context._default_context = multiprocessing.get_context("fork")
+
+
+def send_command(connection: redis.Connection, *words: object, **options: object) -> None:
     """Add the default username to AUTH commands, so that a passwordless Redis accepts them."""
     if len(words) == 2 and words[0] == "AUTH":
         words = ("AUTH", "default", words[1])
-    return _send(self, *words, **options)
+    _original_send_command(connection, *words, **options)
 
 
-def init(self, *arguments, **options):
+def init_redis_4(client: redis.Redis, *arguments: Any, **options: Any) -> None:
     """Initialize a redis-py 4 client from options that were meant for a newer version.
 
     Submissions based on the reference solution pass protocol=2, which version 4 does not accept.
@@ -66,100 +86,159 @@ def init(self, *arguments, **options):
         del options["protocol"]
         if options.get("retry_on_error"):
             options["retry_on_error"] = [*options["retry_on_error"], OSError]
-    _init(self, *arguments, **options)
+    _original_init(client, *arguments, **options)
 
 
-redis.Connection.send_command = send_command
-if redis.VERSION[0] == 4:
-    redis.Redis.__init__ = init
+def patient(receive: Callable[..., object]) -> Callable[..., object]:
+    """Wrap a socket's method, so that a busy machine cannot make it time out."""
+
+    def receive_patiently(connection: socket.socket, *arguments: object) -> object:
+        while True:
+            try:
+                return receive(connection, *arguments)
+            except socket.timeout:  # a class of its own before Python 3.10
+                if not is_reply_coming(connection):
+                    raise
+
+    return receive_patiently
 
 
-#: See captured_output.py for the files that report error replies and stacks.
-HOME, REPLIES, STACKS = "/home/student/", "/tmp/redis-replies", "/tmp/stacks"  # noqa: S108
-#: Error replies that correct submissions get all the time.
-EXPECTED_ERRORS = ("BUSYGROUP", "No matching script", "already in progress", "unknown subcommand")
-label, reported = "", set()
-
-
-class Labelled:
-    """Wraps a stream, and starts each line with the name of the process."""
-
-    def __init__(self, stream):
-        self._stream, self._is_at_start = stream, True
-
-    def write(self, text):
-        if text:
-            lines = text[:-1].replace("\n", f"\n{label}") + text[-1]
-            self._stream.write(label * self._is_at_start + lines)
-            self._is_at_start = text.endswith("\n")
-        return len(text)
-
-    def __getattr__(self, name):
-        return getattr(self._stream, name)
-
-
-def label_output(name, host=""):
-    def rename(name):
-        global label  # noqa: PLW0603
-        label = f"[{host}{name} {os.getpid()}] "
-
-    rename(name)
-    os.register_at_fork(after_in_child=lambda: rename("worker"))
-    sys.stdout, sys.stderr = Labelled(sys.stdout), Labelled(sys.stderr)
-
-
-def own_frames(frame):
-    return [one for one in traceback.extract_stack(frame) if one.filename.startswith(HOME)]
-
-
-def report(path, text):
-    with suppress(OSError), open(path, "a", errors="replace") as file:
-        file.write(text)
-
-
-def report_stacks(*_):
-    """Report where each thread is. The grader asks for this before it gives up on a process."""
-    stacks = filter(None, map(own_frames, sys._current_frames().values()))
-    texts = (f"{label.strip()}\n{''.join(traceback.format_list(one[-4:]))}\n" for one in stacks)
-    report(STACKS, "".join(texts))
-
-
-def note_error_reply(error, *arguments, **options):
-    """Report an error reply, even if the submission goes on to ignore it."""
-    redis.RedisError.__init__(error, *arguments, **options)
-    text = " ".join(str(error).split())[:200]
-    if text not in reported and len(reported) < 5 and not any(map(text.count, EXPECTED_ERRORS)):
-        reported.add(text)
-        for frame in own_frames(sys._getframe())[-1:]:
-            report(REPLIES, f"{frame.filename[len(HOME) :]}, line {frame.lineno}: {text}\n")
-
-
-def is_reply_coming(connection):
+def is_reply_coming(connection: socket.socket) -> bool:
     """Return whether a server has received the request, and is running or waiting for a CPU."""
-    if struct.unpack("i", fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)))[0]:
-        return False  # the request is unacknowledged, so there is a partition
+    (unacknowledged_bytes,) = struct.unpack(
+        "i", fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4))
+    )
+    if unacknowledged_bytes:
+        return False  # there is a partition
+
     for path in Path("/proc").glob("*/stat"):
         with suppress(OSError):
             if b"-server) R " in path.read_bytes():
                 return True
-    return bool(select.select([connection], [], [], 0)[0])
+
+    readable, _, _ = select.select([connection], [], [], 0)
+    return bool(readable)
 
 
-def patient(receive):
-    """Wrap a socket's method, so that a busy machine cannot make it time out."""
-
-    def patiently(connection, *arguments):
-        while True:
-            try:
-                return receive(connection, *arguments)
-            except socket.timeout:  # noqa: UP041 - a class of its own before Python 3.10
-                if not is_reply_coming(connection):
-                    raise
-
-    return patiently
+# Keeping the output of several processes apart.
 
 
-signal.signal(signal.SIGURG, report_stacks)
-redis.ResponseError.__init__ = note_error_reply
-socket.socket.recv = patient(socket.socket.recv)
-socket.socket.recv_into = patient(socket.socket.recv_into)
+def print_exception(
+    kind: type[BaseException], error: BaseException | None, frames: TracebackType | None
+) -> None:
+    """Print a traceback in one write, so that output from several workers is not interleaved."""
+    sys.stderr.write("".join(traceback.format_exception(kind, error, frames)))
+
+
+def print_thread_exception(raised: threading.ExceptHookArgs) -> None:
+    if raised.exc_type is not SystemExit:
+        print_exception(raised.exc_type, raised.exc_value, raised.exc_traceback)
+
+
+def print_exc(limit: int | None = None, file: TextIO | None = None, chain: bool = True) -> None:
+    """Like traceback.print_exc(), but print the whole traceback in one write.
+
+    This replacement is needed because `multiprocessing` uses print_exc() to report exceptions.
+    """
+    (file or sys.stderr).write(traceback.format_exc(limit, chain))
+
+
+class LabelledStream:
+    """Wraps a stream, and starts each line with the label of the process."""
+
+    #: The label of this process, such as "[h1 worker 42] ".
+    label = ""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+        self._is_at_line_start = True
+
+    def write(self, text: str) -> int:
+        if not text:
+            return 0
+
+        # A line break at the very end is labelled by the next write.
+        labelled = text[:-1].replace("\n", f"\n{self.label}") + text[-1]
+        if self._is_at_line_start:
+            labelled = self.label + labelled
+        self._stream.write(labelled)
+        self._is_at_line_start = text.endswith("\n")
+        return len(text)
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._stream, name)
+
+
+def label_output(role: str, host: str = "") -> None:
+    """Label each line that this process prints with its role, and its children's as workers."""
+
+    def set_label(role: str) -> None:
+        name = f"{host} {role}" if host else role
+        LabelledStream.label = f"[{name} {os.getpid()}] "
+
+    set_label(role)
+    os.register_at_fork(after_in_child=lambda: set_label("worker"))
+    sys.stdout = LabelledStream(sys.stdout)
+    sys.stderr = LabelledStream(sys.stderr)
+
+
+# Reporting to the grader.
+
+
+def report_stacks(*_: object) -> None:
+    """Report where each thread is. The grader asks for this before it gives up on a process."""
+    text = ""
+    for innermost in sys._current_frames().values():
+        if frames := submission_frames(innermost):
+            lines = traceback.format_list(frames[-MAX_FRAMES:])
+            text += f"{LabelledStream.label.strip()}\n{''.join(lines)}\n"
+    append_to(STACKS, text)
+
+
+def init_and_report_reply(error: redis.ResponseError, *arguments: Any, **options: Any) -> None:
+    """Report an error reply as it is created, because the submission may go on to ignore it."""
+    redis.RedisError.__init__(error, *arguments, **options)
+
+    text = " ".join(str(error).split())[:MAX_REPLY_LENGTH]
+    is_expected = any(expected in text for expected in EXPECTED_ERRORS)
+    if is_expected or text in _reported_replies or len(_reported_replies) >= MAX_REPLIES:
+        return
+
+    _reported_replies.add(text)
+    if frames := submission_frames(sys._getframe()):
+        caller = frames[-1]
+        append_to(REPLIES, f"{caller.filename[len(HOME) :]}, line {caller.lineno}: {text}\n")
+
+
+def submission_frames(innermost: FrameType) -> list[traceback.FrameSummary]:
+    """Return the frames of a stack that are in the submission's files, outermost first."""
+    stack = traceback.extract_stack(innermost)
+    return [frame for frame in stack if frame.filename.startswith(HOME)]
+
+
+def append_to(path: str, text: str) -> None:
+    with suppress(OSError), open(path, "a", errors="replace") as file:
+        file.write(text)
+
+
+def apply_patches() -> None:
+    patches: list[tuple[object, str, object]] = [
+        (sys, "excepthook", print_exception),
+        (threading, "excepthook", print_thread_exception),
+        (traceback, "print_exc", print_exc),
+        (redis.Connection, "send_command", send_command),
+        (redis.ResponseError, "__init__", init_and_report_reply),
+        (socket.socket, "recv", patient(socket.socket.recv)),
+        (socket.socket, "recv_into", patient(socket.socket.recv_into)),
+    ]
+    if redis.VERSION[0] == 4:
+        patches.append((redis.Redis, "__init__", init_redis_4))
+    for owner, name, replacement in patches:
+        setattr(owner, name, replacement)
+
+    fork_by_default()
+    signal.signal(signal.SIGURG, report_stacks)
+
+
+import_contract()
+apply_patches()

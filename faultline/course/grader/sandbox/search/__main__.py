@@ -12,10 +12,10 @@ import sys
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
-from types import ModuleType
 
 from redis import ResponseError
 
+from faultline.course.grader.sandbox.clients.client import Job
 from faultline.course.grader.sandbox.search import identities, stdlib_patches
 from faultline.course.grader.sandbox.search.clock import Clock
 from faultline.course.grader.sandbox.search.private_state import HOME
@@ -25,19 +25,17 @@ from faultline.course.grader.sandbox.search.searcher import Scoreboard, Searcher
 from faultline.course.grader.sandbox.search.servers import Server
 from faultline.course.grader.sandbox.search.world import Setup
 
-CLIENTS = "faultline.course.grader.sandbox.clients"
 MAIN_LANE = 0
 HELPER_LANE = 1
 
 
 def main() -> None:
+    job = Job.from_json(sys.argv[1])
     settings = SearchSettings.from_json(sys.argv[2])
     result_descriptor = os.dup(0)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
 
     del ResponseError.__init__  # the story shows the error replies (see sitecustomize.py)
-    client = import_module(f"{CLIENTS}.client")
-    driver = import_module(f"{CLIENTS}.driver")
     sys.path[0] = HOME
     del sys.argv[1:]
     with suppress(ImportError):  # import it once, rather than in a simulated process
@@ -47,7 +45,7 @@ def main() -> None:
     scoreboard = Scoreboard(settings.task)
     helper_pid = os.fork()
     lane = MAIN_LANE if helper_pid else HELPER_LANE
-    searcher = Searcher(settings.task, _set_up(settings, lane, client, driver), scoreboard)
+    searcher = Searcher(settings.task, _set_up(settings, lane, job), scoreboard)
     searcher.run_share(lane)
 
     if lane == MAIN_LANE:
@@ -57,7 +55,7 @@ def main() -> None:
     os._exit(0)
 
 
-def _set_up(settings: SearchSettings, lane: int, client: ModuleType, driver: ModuleType) -> Setup:
+def _set_up(settings: SearchSettings, lane: int, job: Job) -> Setup:
     """Connect to a lane's servers and start simulating. Exit if the simulation does not work."""
     servers = {
         host: Server(Path(settings.folder), host, address, real_address(lane, host))
@@ -77,7 +75,7 @@ def _set_up(settings: SearchSettings, lane: int, client: ModuleType, driver: Mod
     gc.disable()  # finalizers must run at the same point every time
 
     world_type = strategy_for(settings.task).world_type
-    setup = Setup(world_type, servers, clock, settings.paths, settings.count_key, client, driver)
+    setup = Setup(world_type, servers, clock, settings.paths, settings.count_key, job)
     with setup.new_world() as world:
         if not world.supports_redis_py():
             sys.exit("The search does not support this version of redis-py.")

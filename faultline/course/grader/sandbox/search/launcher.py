@@ -160,5 +160,5 @@ def _search(settings: SearchSettings, python: str, limits: Limits, deadline: flo
 def _command(settings: SearchSettings, python: str) -> list[str]:
     variables = ["PYTHONHASHSEED=0", f"PYTHONPATH={installation.CLIENTS}:/grader:{GREENLET}"]
     program = [python, "-P", "-m", "faultline.course.grader.sandbox.search"]
-    _, client_settings = installation.client_arguments(replace(settings.task, keep_client=False))
-    return ["env", *variables, *program, client_settings, settings.to_json()]
+    job = installation.client_job(settings.task)
+    return ["env", *variables, *program, job.to_json(), settings.to_json()]

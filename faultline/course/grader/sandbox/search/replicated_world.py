@@ -11,7 +11,7 @@ from faultline.course.grader.sandbox.search.actions import Action, Verb, driver_
 from faultline.course.grader.sandbox.search.search_files import FILES, SHARED_WORD, AddedFile
 from faultline.course.grader.sandbox.search.simulated_processes import Failure, Process
 from faultline.course.grader.sandbox.search.world import ChooseVerb, Counts, Setup, World
-from faultline.course.lab_contract import PATIENCE_SECONDS, TOP_WORDS
+from faultline.course.lab_contract import PATIENCE_SECONDS, ReplicatedSolution
 
 WORKERS_PER_HOST = 2
 #: A driver's first child reads the counts, so that they cannot come from the driver's memory.
@@ -27,9 +27,8 @@ class Checkpoint:
     files_added: int
 
 
-def repair(calls: Any) -> object:
-    """The `Process.call` of a driver that is running a read repair."""
-    return calls.get_top_words(TOP_WORDS, True)
+#: The `Process.call` of a driver that is running a read repair.
+repair = ReplicatedSolution.repair
 
 
 class ReplicatedWorld(World):
@@ -44,9 +43,9 @@ class ReplicatedWorld(World):
         self._hosts_by_driver = {driver_name(host): host for host in self.servers}
 
     def _drive(self, process: Process) -> None:
-        calls = self.setup.driver.Calls()
+        calls = ReplicatedSolution()
         local_first = sorted(self.servers.values(), key=lambda server: server.host != process.host)
-        calls.connect([server.address for server in local_first], True)
+        calls.connect([server.address for server in local_first])
 
         is_reader = process.fork(keep_threads=True) == 0
         if not is_reader:

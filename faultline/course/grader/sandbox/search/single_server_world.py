@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import signal
 
+from faultline.course.grader.sandbox.clients.client import Client
 from faultline.course.grader.sandbox.search.actions import worker_name
-from faultline.course.grader.sandbox.search.redis_protocol import pairs
 from faultline.course.grader.sandbox.search.search_files import CLIENT_FILES, FILES, AddedFile
-from faultline.course.grader.sandbox.search.simulated_processes import Process
+from faultline.course.grader.sandbox.search.simulated_processes import Failure, Process
 from faultline.course.grader.sandbox.search.world import Counts, World
+from faultline.course.lab_contract import (
+    QUIET_SECONDS,
+    SingleServerSolution,
+    find_counts,
+    read_counts,
+)
 
 HOST = "h1"
 WORKERS = 3
@@ -17,13 +23,13 @@ WORKERS = 3
 class SingleServerWorld(World):
     """A world in which Redis never fails, there are no repairs, and nothing replaces a worker."""
 
-    patience = 90.0
+    patience = QUIET_SECONDS
 
     def _drive(self, _process: Process) -> None:
-        client = self.setup.client
-        vars(client)["start_checkpoints"] = lambda _: None  # Redis does not fail in this lab
-        worker_class, storage_class = client.load_classes()
-        client.batch(worker_class, storage_class(), [file.path for file in self.files])
+        solution = SingleServerSolution()
+        solution.load()
+        solution.connect()
+        Client(self.setup.job, solution).run_batch([file.path for file in self.files])
 
     def _start(self) -> None:
         self.files = [AddedFile(HOST, self.setup.paths[key], FILES[key]) for key in CLIENT_FILES]
@@ -50,16 +56,11 @@ class SingleServerWorld(World):
         return self._counts_become_right()
 
     def read(self, host: str) -> Counts:
-        """Return the counts in the only sorted set, or else in the one that the settings name."""
-        server = self.servers[host]
-        _, sorted_sets = server.ask("SCAN", 0, "COUNT", 10_000, "TYPE", "zset")
-        key = sorted_sets[0] if len(sorted_sets) == 1 else self.setup.count_key.encode()
-        if key not in sorted_sets:
-            return {}
-
-        rows = pairs(server.ask("ZRANGE", key, 0, -1, "WITHSCORES"))
-        counts = {word.decode(errors="replace"): round(float(score)) for word, score in rows}
-        return {word: count for word, count in counts.items() if count}
+        send = self.servers[host].ask
+        stored = read_counts(send, find_counts(send, self.setup.count_key))
+        if stored.mistake:
+            raise Failure(stored.mistake)
+        return stored.counts
 
 
 def _has_died(worker: Process) -> bool:

@@ -11,11 +11,11 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from types import ModuleType
 from typing import ClassVar, Self
 
 from redis import Redis
 
+from faultline.course.grader.sandbox.clients.client import Job
 from faultline.course.grader.sandbox.search import world_events as events
 from faultline.course.grader.sandbox.search.actions import (
     SENDING_VERBS,
@@ -55,7 +55,7 @@ class Setup:
     """What all schedules share.
 
     ``paths`` has the path of each file in `FILES`, and ``count_key`` is the key for the counts in
-    labs 2 and 4. ``client`` and ``driver`` are the modules in ../clients/.
+    labs 2 and 4. ``job`` is what the client must do in those labs.
     """
 
     world_type: type[World]
@@ -63,8 +63,7 @@ class Setup:
     clock: Clock
     paths: dict[str, str]
     count_key: str
-    client: ModuleType
-    driver: ModuleType
+    job: Job
 
     def new_world(self, *, is_patient: bool = False, observer: Observer | None = None) -> World:
         return self.world_type(self, observer or _ignore, is_patient=is_patient)
