@@ -1,8 +1,8 @@
 """The list of all commands. The cluster and each tool declare their own."""
 
-from faultline.cluster.commands.command import Command
+from faultline.cluster.commands import word_count_protocol
 from faultline.cluster.dispatch.core_cluster import CoreCluster, groups_of
-from faultline.course.course_commands import CourseCommands, run_on_solution
+from faultline.course.course_commands import CourseCommands, open_solution
 from faultline.dashboard.dashboard_commands import DashboardCommands
 from faultline.testing.testing_commands import ChaosCommands
 
@@ -20,4 +20,4 @@ GROUPS = groups_of(AllCommands)
 COMMANDS = AllCommands.commands()
 
 # The course lets a student's solution stand in for the word count.
-Command.run_on_solution = run_on_solution
+word_count_protocol.open_solution = open_solution

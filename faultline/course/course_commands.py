@@ -1,6 +1,5 @@
 """The commands of the course: `experiments`, `experiment`, `report` and `grade`."""
 
-from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -15,8 +14,8 @@ from faultline.cluster.commands.option_types import (
     Value,
     path_of,
 )
+from faultline.cluster.commands.word_count_protocol import WordCount
 from faultline_common.files import user_paths
-from faultline_common.reporting.printer import AnyResult
 from faultline_common.reporting.result import Listener, Result
 from provision.inventory import units
 from provision.inventory.schema import Inventory
@@ -32,17 +31,11 @@ OrderSeed = Annotated[Number, "Random seed for the order of the runs (default: 1
 Folder = Annotated[File, "Output directory (default: report)."]
 
 
-def run_on_solution(
-    name: str,
-    inventory: Inventory,
-    options: Mapping[str, object],
-    listener: Listener,
-    run_normally: Callable[[], AnyResult],
-) -> AnyResult:
-    """Run one of the cluster's commands on the student's solution that the inventory names."""
-    from faultline.course.solution.solution_operations import perform
+def open_solution(inventory: Inventory, listener: Listener) -> WordCount:
+    """Return the student's solution that the inventory names, for the cluster's commands to use."""
+    from faultline.course.solution.solution_word_count import SolutionWordCount
 
-    return perform(name, inventory, options, listener, run_normally)
+    return SolutionWordCount(inventory, listener)
 
 
 class CourseCommands(Commands):

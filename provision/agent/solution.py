@@ -10,9 +10,12 @@ from provision.agent.protocol import Request
 
 #: The extra time that a driver gets to start, and to report that the solution has hung.
 GRACE_SECONDS = 10
+#: A driver's reply, on its way to the request that decodes it (see
+#: faultline/course/solution/driver_requests.py).
+DriverReply = dict[str, Any]
 
 
-class AskDriver(Request[dict[str, Any]]):
+class AskDriver(Request[DriverReply]):
     """Return the driver's reply to `call`, or {"error": message} if there is none.
 
     The solution may take `seconds` to answer. `user` is the user that it runs as.
@@ -20,12 +23,12 @@ class AskDriver(Request[dict[str, Any]]):
 
     user: str
     call: str
-    values: dict[str, Any]
+    values: dict[str, object]
     seconds: float
 
-    def run(self, folder: str) -> dict[str, Any]:
+    def run(self, folder: str) -> DriverReply:
         try:
-            reply: dict[str, Any] = json.loads(self._ask(folder))
+            reply: DriverReply = json.loads(self._ask(folder))
         except (FileNotFoundError, ConnectionRefusedError):
             return {"error": "The driver is not running. Run `fab provision`."}
         except (OSError, ValueError):

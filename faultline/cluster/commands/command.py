@@ -4,9 +4,9 @@ import inspect
 import json
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import cached_property, partial
+from functools import cached_property
 from inspect import Parameter
-from typing import Any, ClassVar, get_args, get_type_hints
+from typing import Any, get_args, get_type_hints
 
 from faultline.cluster.commands import result_copies
 from faultline.cluster.commands.option_types import flag_for, is_set, kind_of, normalize
@@ -21,9 +21,6 @@ from provision.named_inventory import open_inventory, require_counting
 Options = dict[str, Any]
 #: The data that a command prints with `--json`. Each command has its own keys.
 ResultData = dict[str, Any]
-#: Runs a command on a student's solution. The arguments are the command's name, the inventory, the
-#: options, the listener, and a function that runs the command as it would without a solution.
-SolutionRunner = Callable[[str, Inventory, Options, Listener, Callable[[], AnyResult]], AnyResult]
 
 
 class Error(CommandError):
@@ -102,9 +99,9 @@ class Reply:
 class Command:
     """A command's name, help text and implementation.
 
-    `own_process`, `no_cluster` and `for_solutions` are set by the decorators of the same name. If
-    the command is an alias, `preset` holds the fixed options to pass to the original command, and
-    `hidden` names the options that never apply to the alias.
+    `own_process` and `no_cluster` are set by the decorators of the same name. If the command is an
+    alias, `preset` holds the fixed options to pass to the original command, and `hidden` names the
+    options that never apply to the alias.
     """
 
     body: Callable[..., AnyResult]
@@ -113,12 +110,7 @@ class Command:
     preset: Options = field(default_factory=dict)
     own_process: bool = False
     no_cluster: bool = False
-    for_solutions: bool = False
     hidden: tuple[str, ...] = ()
-
-    #: Solutions belong to the course, which the cluster never imports, so this is None until
-    #: faultline/all_commands.py has been imported.
-    run_on_solution: ClassVar[SolutionRunner | None] = None
 
     @cached_property
     def parameters(self) -> dict[str, Parameter]:
@@ -153,37 +145,12 @@ class Command:
             if is_set(value)
         }
 
-    def applies_to_solution(self, inventory: str | None) -> bool:
-        """Return True if the inventory has a student's solution that takes over this command."""
-        if not self.for_solutions:
-            return False
-
-        try:
-            return bool(open_inventory(inventory, reaches_hosts=False).solution.lab)
-        except CommandError:  # the command reports this, if it needs the inventory
-            return False
-
     def run(self, inventory: str | None, options: Options, listener: Listener) -> AnyResult:
         """Run the command in this process. Validate the options with `validate_options()` first."""
         context = Commands(inventory, listener)
-        run_body = partial(self.body, context, **options, **self.preset)
-
-        if self.applies_to_solution(inventory):
-            run_on_solution = self._require_solution_runner()
-            result = run_on_solution(self.name, context._open(), options, listener, run_body)
-        else:
-            result = run_body()
-
+        result = self.body(context, **options, **self.preset)
         result_copies.save(self.name, result.answer)
         return result
-
-    def _require_solution_runner(self) -> SolutionRunner:
-        if Command.run_on_solution is None:
-            raise CommandError(
-                f"{self.name} cannot run on a solution, because the course is not loaded. Import"
-                " faultline.all_commands first."
-            )
-        return Command.run_on_solution
 
     def reply(self, inventory: str | None, options: Options) -> Reply:
         """Run the command in this process and return its result or error as a `Reply`.

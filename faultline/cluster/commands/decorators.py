@@ -69,16 +69,6 @@ def own_process(method: Method) -> Method:
     return method
 
 
-def for_solutions(method: Method) -> Method:
-    """Declare that a student's solution can stand in for faultline's word count in a command.
-
-    If the inventory has one, the operation comes from
-    faultline/course/solution/solution_operations.py.
-    """
-    command_of(method).for_solutions = True
-    return method
-
-
 def no_cluster(method: Method) -> Method:
     """Declare that a command does not use an inventory."""
     command_of(method).no_cluster = True

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, TypedDict, Unpack
 
 from faultline.cluster.commands.command import Commands
-from faultline.cluster.commands.decorators import alias, command, for_solutions, own_process
+from faultline.cluster.commands.decorators import alias, command, own_process
 from faultline.cluster.commands.injected_fault import lasting_command
 from faultline.cluster.commands.option_types import (
     DryRun,
@@ -18,6 +18,7 @@ from faultline.cluster.commands.option_types import (
     Text,
     Value,
 )
+from faultline.cluster.commands.word_count_protocol import word_count_of
 from faultline.cluster.faults.fault_call import FaultCall
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
@@ -424,7 +425,6 @@ class FaultCommands(Commands):
         seconds = units.duration(0).optional("--last", last, default=3600.0)
         return faults(inventory, seconds, self._listener)
 
-    @for_solutions
     @own_process
     @command
     def heal(
@@ -445,9 +445,7 @@ class FaultCommands(Commands):
         Example: fab heal --all
         """
         from faultline.cluster.faults.heal import heal
-        from faultline.cluster.replicas.after_heal import report_drift
 
-        inventory = self._open()
-        report = heal(inventory, self._listener, listed(only), every=all)
-        report_drift(inventory, report)
+        report = heal(self._open(), self._listener, listed(only), every=all)
+        word_count_of(self).report_drift(report)
         return report.result()

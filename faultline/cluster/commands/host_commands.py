@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Annotated
 
 from faultline.cluster.commands.command import Commands
-from faultline.cluster.commands.decorators import command, for_solutions, no_cluster, own_process
+from faultline.cluster.commands.decorators import command, no_cluster, own_process
 from faultline.cluster.commands.option_types import (
     Duration,
     File,
@@ -15,6 +15,7 @@ from faultline.cluster.commands.option_types import (
     Text,
     path_of,
 )
+from faultline.cluster.commands.word_count_protocol import word_count_of
 from faultline.cluster.jobs import option_values
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
 class HostCommands(Commands):
     """Hosts"""
 
-    @for_solutions
     @own_process
     @command
     def provision(
@@ -66,11 +66,8 @@ class HostCommands(Commands):
 
         Example: fab provision --check --diff --limit h1,h2
         """
-        from provision import provisioning
         from provision.host.plan import Options
 
-        inventory = self._open()
-        hosts = named_hosts(inventory, "--limit", limit)
         options = Options(
             check=check,
             diff=diff,
@@ -79,7 +76,7 @@ class HostCommands(Commands):
             take_over=take_over,
             force=force,
         )
-        return provisioning.run(inventory, hosts, options, self._listener)
+        return word_count_of(self).provision(options, limit=limit)
 
     @own_process
     @command
@@ -284,7 +281,6 @@ class HostCommands(Commands):
             return logs.follow(inventory, hosts, program, line_count, self._listener)
         return logs.of_program(inventory, hosts, program, line_count, self._listener)
 
-    @for_solutions
     @command
     def connect(
         self, *, host: Annotated[Text, "Host name (default: the first host)."] = None
@@ -295,11 +291,7 @@ class HostCommands(Commands):
 
         Example: fab connect --host h1
         """
-        from faultline.cluster.replicas.connect import connect
-
-        inventory = self._open_counting()
-        target = named_host(inventory, "--host", host, inventory.redis_hosts)
-        return connect(inventory, target, self._listener)
+        return word_count_of(self).connect(host=host)
 
     @command
     def checkpoint(

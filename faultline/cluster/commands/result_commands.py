@@ -2,10 +2,10 @@
 
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated
 
 from faultline.cluster.commands.command import Commands
-from faultline.cluster.commands.decorators import command, for_solutions, own_process
+from faultline.cluster.commands.decorators import command, own_process
 from faultline.cluster.commands.option_types import (
     File,
     Hosts,
@@ -14,14 +14,14 @@ from faultline.cluster.commands.option_types import (
     Several,
     Text,
     Value,
-    path_of,
 )
+from faultline.cluster.commands.replica_options import replica_names, replicas_to_query
+from faultline.cluster.commands.word_count_protocol import word_count_of
 from faultline.cluster.jobs import option_values
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Result
-from provision.inventory.schema import Host, Inventory
 from provision.inventory.units import listed
-from provision.named_inventory import named_host, named_hosts
+from provision.named_inventory import named_host
 
 if TYPE_CHECKING:
     from faultline.cluster.counts.verify import Verification
@@ -42,7 +42,6 @@ Each = Annotated[bool, "Query every replica and show the counts side by side."]
 class ResultCommands(Commands):
     """Results"""
 
-    @for_solutions
     @command
     def top(
         self,
@@ -64,25 +63,8 @@ class ResultCommands(Commands):
 
         Example: fab top --limit 25
         """
-        from faultline.cluster.counts.export import export
-        from faultline.cluster.counts.words import top
-
-        inventory = self._open_counting()
-        path = path_of(output)
-        default_limit = inventory.job.top if path is None else 0  # a file gets all the words
-        word_limit = option_values.ROWS.optional("--limit", limit, default_limit)
-        replicas, side_by_side = _replicas_to_query(inventory, host, each)
-
-        if path is None:
-            return top(inventory, job or "", word_limit, replicas, each=side_by_side, repair=repair)
-
-        if side_by_side:
-            raise UsageError(
-                "--output writes the counts of one replica, so it cannot be used with --each or "
-                "several hosts. Export each replica separately with --host."
-            )
-        return export(
-            inventory, job or "", word_limit, replicas, self._listener, output=path, repair=repair
+        return word_count_of(self).top(
+            job=job, limit=limit, repair=repair, host=host, each=each, output=output
         )
 
     @command
@@ -111,7 +93,7 @@ class ResultCommands(Commands):
         from faultline.cluster.counts.words import count
 
         inventory = self._open_counting()
-        replicas, side_by_side = _replicas_to_query(inventory, host, each)
+        replicas, side_by_side = replicas_to_query(inventory, host, each)
         requested_words = _requested_words(words, exact_words=word)
         return count(inventory, job or "", requested_words, replicas, each=side_by_side)
 
@@ -138,7 +120,6 @@ class ResultCommands(Commands):
 
         return windows(self._open(), job or "", word_limit)
 
-    @for_solutions
     @command
     def verify(
         self,
@@ -160,25 +141,8 @@ class ResultCommands(Commands):
 
         Example: fab verify --job books
         """
-        max_differences = option_values.ROWS.optional("--limit", limit, default=10)
-        if output is not None:
-            if job or without:
-                raise UsageError("--output cannot be used with --job or --without.")
+        return word_count_of(self).verify(job=job, limit=limit, without=without, output=output)
 
-            from faultline.cluster.counts.verify_output import verify_output
-
-            return verify_output(str(output), max_differences, self._listener)
-
-        from faultline.cluster.counts.verify import verify
-
-        inventory = self._open_counting()
-        lost_replicas = _replica_names(inventory, "--without", without or None)
-        if len(lost_replicas) == len(inventory.replicas):
-            raise UsageError("--without must leave at least one replica to compare.")
-
-        return verify(inventory, job or "", max_differences, lost_replicas, self._listener)
-
-    @for_solutions
     @command
     def read_repair(
         self,
@@ -194,12 +158,7 @@ class ResultCommands(Commands):
 
         Example: fab read-repair --from h1 --to h2,h3
         """
-        from faultline.cluster.replicas.read_repair_command import read_repair
-
-        inventory = self._open_counting()
-        sources = _replica_names(inventory, "--from", from_ or None)
-        targets = _replica_names(inventory, "--to", to or None)
-        return read_repair(inventory, job or "", sources, targets, self._listener, check=check)
+        return word_count_of(self).read_repair(job=job, from_=from_, to=to, check=check)
 
     @command
     def merge_counters(
@@ -228,7 +187,7 @@ class ResultCommands(Commands):
 
         inventory = self._open_counting()
         job_name = job or ""
-        targets = _replica_names(inventory, "--to", to)
+        targets = replica_names(inventory, "--to", to)
 
         values = {
             "--from": from_,
@@ -240,7 +199,7 @@ class ResultCommands(Commands):
         flags = {flag for flag, value in values.items() if value is not None}
 
         if flags == {"--from", "--to"}:
-            sources = _replica_names(inventory, "--from", from_)
+            sources = replica_names(inventory, "--from", from_)
             return merge_counters.merge(inventory, job_name, sources, targets)
 
         if flags == {"--export", "--file"}:
@@ -302,7 +261,6 @@ class ResultCommands(Commands):
             return run_commands.remove(run, self._listener, yes=yes)
         return run_commands.runs(open_inventory())
 
-    @for_solutions
     @own_process
     @command
     def timeline(
@@ -319,39 +277,10 @@ class ResultCommands(Commands):
 
         Example: fab timeline --job books
         """
-        from faultline.cluster.observe.run_commands import timeline
-
         if run and job:
             raise UsageError("--run and --job cannot be used together.")
 
-        # Only --job needs the hosts, because its run may have to be recorded first.
-        open_inventory = partial(self._open, reaches_hosts=bool(job))
-        return timeline(
-            open_inventory, path_of(run), job, self._listener, show=open, everything=all
-        )
-
-
-def _replica_names(inventory: Inventory, flag: str, value: Several) -> list[str]:
-    """Return the replica names given in an option, or [] if the option is not set."""
-    if value is None:
-        return []
-    return [host.name for host in named_hosts(inventory, flag, value, inventory.replicas)]
-
-
-class _ReplicaQuery(NamedTuple):
-    replicas: list[Host]
-    #: True to query all the replicas. Otherwise, the first one that responds is enough.
-    side_by_side: bool
-
-
-def _replicas_to_query(inventory: Inventory, host: Several, each: bool) -> _ReplicaQuery:
-    """Interpret --host and --each. Naming several hosts implies --each."""
-    if host is not None and each:
-        raise UsageError("--host and --each cannot be used together.")
-
-    replicas = named_hosts(inventory, "--host", host, inventory.replicas)
-    names_several = host is not None and len(replicas) > 1
-    return _ReplicaQuery(replicas, side_by_side=each or names_several)
+        return word_count_of(self).timeline(run=run, job=job, show=open, everything=all)
 
 
 def _requested_words(words: Several, exact_words: Several) -> list[str]:

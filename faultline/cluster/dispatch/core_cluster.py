@@ -10,6 +10,7 @@ import warnings
 from collections.abc import Sequence
 from typing import Any
 
+from faultline.cluster.commands import word_count_protocol
 from faultline.cluster.commands.command import Command, Error, Options, Reply, ResultData
 from faultline.cluster.commands.fault_commands import FaultCommands
 from faultline.cluster.commands.host_commands import HostCommands
@@ -20,6 +21,7 @@ from faultline.cluster.dispatch import command_process
 from faultline_common.files.user_paths import absolute
 from faultline_common.reporting.exit_codes import DONE, INTERRUPTED, CommandError
 from provision.connect.factory import capabilities
+from provision.inventory.schema import Inventory
 from provision.named_inventory import open_inventory
 from provision.user_files import other_owner
 
@@ -126,7 +128,7 @@ def commands_of(group: type) -> list[Command]:
     return [method.command for method in vars(group).values() if hasattr(method, "command")]
 
 
-def _needs_subprocess(command: Command, inventory: str | None, options: Options) -> bool:
+def _needs_subprocess(command: Command, path: str | None, options: Options) -> bool:
     """Return True if a command cannot run in the caller's process."""
     if command.own_process:
         return True
@@ -135,25 +137,24 @@ def _needs_subprocess(command: Command, inventory: str | None, options: Options)
     if "engine" in options:
         return True
 
-    # A student's solution needs the course's code, which the fork server always has loaded.
-    is_course_loaded = Command.run_on_solution is not None
-    if not is_course_loaded and command.applies_to_solution(inventory):
-        return True
-
-    return _changes_user(inventory)
-
-
-def _changes_user(path: str | None) -> bool:
-    """Return True if commands need to switch users, which would affect every thread.
-
-    A command may need to become root inside the user's namespaces, or to run as the owner of the
-    `runs` directory.
-    """
     try:
         inventory = open_inventory(path, reaches_hosts=False)
     except CommandError:  # the command reports it
         return False
 
+    # A student's solution needs the course's code, which the fork server always has loaded.
+    if not word_count_protocol.is_available(inventory):
+        return True
+
+    return _changes_user(inventory)
+
+
+def _changes_user(inventory: Inventory) -> bool:
+    """Return True if commands need to switch users, which would affect every thread.
+
+    A command may need to become root inside the user's namespaces, or to run as the owner of the
+    `runs` directory.
+    """
     if os.geteuid() != 0:
         return capabilities(inventory).has_namespace
     return other_owner(inventory.runs.folder) is not None

@@ -15,7 +15,7 @@ from faultline.cluster.faults.network import reachability
 from faultline.cluster.jobs.progress import worker_statistics
 from faultline.cluster.jobs.progress.job_state import job_state, latest, recheck, unanswered
 from faultline.cluster.observe.job_details import JobDetails, job_details
-from faultline.cluster.wc_client import old_hosts, replica_drift
+from faultline.cluster.wc_client import old_hosts, replica_drift, solution_state
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.cluster.wc_client.replica_reader import best_reader
 from faultline.cluster.wc_client.split_rows import SplitRows
@@ -309,8 +309,16 @@ def _decode_snapshot(inventory: Inventory, host: Host, raw: RawSnapshot) -> Snap
         "processes": [cast(ProcessFacts, asdict(process)) for process in processes],
         "faults": [cast(FaultFacts, {**fault, "host": host.name}) for fault in raw["faults"]],
         "reaches": reachability.row_from_probe(inventory, raw["reaches"], faults=raw["faults"]),
-        "state": old_hosts.upgrade("state", dict(raw["state"])),
+        "state": _decode_state(inventory, raw),
     }
+
+
+def _decode_state(inventory: Inventory, raw: RawSnapshot) -> HostState:
+    if inventory.solution.lab:
+        return solution_state.decode(cast(solution_state.DriverState, raw["state"]))
+
+    state: HostState = old_hosts.upgrade("state", dict(raw["state"]))
+    return state
 
 
 def _active_faults(snapshot: Snapshot) -> list[ActiveFault]:

@@ -11,6 +11,7 @@ from faultline.course.experiments.experiment_result import UNKNOWN
 from faultline.course.experiments.lab import HOSTS, PER_HOST, LabCluster, Table, equal_files
 from faultline.course.experiments.model import on_one_line
 from faultline.course.experiments.theory import Expectations
+from faultline.course.solution.driver_requests import HasCheckpoint
 from faultline.course.solution.drivers import Drivers
 from faultline.course.solution.tweets import make_data
 from faultline_common.files.archive import unpack
@@ -99,8 +100,7 @@ class SolutionLab(LabCluster):
         with Drivers(open_inventory(str(self.inventory)), Listener()) as drivers:
 
             def has_saved() -> bool:
-                replies = drivers.ask("checkpoint")
-                return any(reply.get("saved") for reply in replies.values())
+                return any(drivers.ask_all(HasCheckpoint()).values())
 
             if not wait_until(has_saved, CHECKPOINT_SECONDS, every=0.1):
                 self.effects.append(f"no checkpoint was saved within {CHECKPOINT_SECONDS:g} s")

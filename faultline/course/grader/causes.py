@@ -11,7 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from faultline.course.grader.sandbox.captured_output import explain_missing
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.solution import miscounts
-from faultline.course.solution.miscounts import Expected, Wrong, too_high, word_rule
+from faultline.course.solution.miscounts import Expected, Wrong, too_high
+from faultline.course.solution.tokenizer_mistakes import tokenizer_difference, word_rule
 from faultline_common.reporting.formats import format_times
 from faultline_common.wording import plural, sentence
 
@@ -188,7 +189,7 @@ def _wrong_counts(
 ) -> list[str]:
     """Return sentences that describe how the counts differ from the expected ones."""
     if not has_baseline:
-        difference = miscounts.tokenizer_difference(total, outcome.counts, wrong)
+        difference = tokenizer_difference(total, outcome.counts, wrong)
         if difference:
             return [difference, word_rule(expected)]
 

@@ -10,7 +10,8 @@ from functools import cached_property
 from pathlib import Path
 
 from faultline.course.grader.sandbox.sandbox_messages import MIN_FILES
-from faultline.course.solution.miscounts import SERIAL, Expected, list_files, markers
+from faultline.course.solution import serial_reference
+from faultline.course.solution.miscounts import Expected, Marker, list_files, markers
 from faultline_common.files.user_paths import (
     FILE,
     descriptor_problem,
@@ -50,12 +51,13 @@ class Data:
 
         self.folder, self.pattern = _split_glob(globs[0])
         self.expected: Expected = {
-            str(path.relative_to(self.folder)): SERIAL["count"](str(path)) for path in paths
+            str(path.relative_to(self.folder)): serial_reference.count_file(str(path))
+            for path in paths
         }
         self.digest = _digest(self.folder, self.expected)
 
     @cached_property
-    def markers(self) -> dict[str, tuple[str, int]]:
+    def markers(self) -> dict[str, Marker]:
         """The word that identifies each file in lab 5, and its count.
 
         Raises UsageError if the files are unsuitable for that lab.
@@ -113,7 +115,7 @@ def _matching_files(glob: str) -> list[Path]:
     if problem := descriptor_problem(glob):
         raise UsageError(problem)
 
-    paths = SERIAL["files"]([glob])
+    paths = serial_reference.matching_files([glob])
     if not paths:
         raise UsageError(f"No files match --data {glob}.")
     return [Path(path) for path in paths]

@@ -22,8 +22,8 @@ from faultline.course.solution.miscounts import (
     list_files,
     markers,
     too_high,
-    word_rule,
 )
+from faultline.course.solution.tokenizer_mistakes import tokenizer_difference, word_rule
 from faultline_common.reporting.formats import format_list, format_times
 from faultline_common.wording import plural
 
@@ -163,7 +163,7 @@ def _different_tokenizer(
 ) -> list[str]:
     """Describe the tokenizing mistake that explains a host's counts, if there is one."""
     total = miscounts.add_up(expected, outcome.added)
-    difference = miscounts.tokenizer_difference(total, outcome.replicas[host], wrong)
+    difference = tokenizer_difference(total, outcome.replicas[host], wrong)
     return [difference, word_rule(expected)] if difference else []
 
 

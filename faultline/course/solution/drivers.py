@@ -1,22 +1,29 @@
-"""Send requests to the drivers of a solution (see host/requests.py)."""
+"""Talk to the drivers of a solution, through requests and through the files that they share."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from functools import cached_property
-from typing import Any
+from typing import TypeVar
 
-from faultline.cluster.wc_client import old_hosts
-from faultline.cluster.wc_client.job_hosts import Answer, JobHosts
-from faultline.course.lab_contract import PATIENCE_SECONDS
-from faultline.course.solution.host.records import Plan, read_plan
+from faultline.cluster.wc_client.job_hosts import JobHosts
+from faultline.course.lab_contract import PATIENCE_SECONDS, SETTLE_SECONDS
+from faultline.course.solution.driver_requests import DriverRequest
+from faultline.course.solution.host.records import END, Plan, read_plan
+from faultline_common.files import file_locks
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.result import Listener
-from provision.agent.solution import AskDriver
+from faultline_common.waiting import wait_until
+from provision.agent.solution import AskDriver, DriverReply
 from provision.connect.hosts import results_or_raise
 from provision.host import solution_files
 from provision.inventory.schema import Host, Inventory
-from wc.protocol.replies import HostState
+
+R = TypeVar("R")
+
+#: How long to wait for the solution's processes to release a lock.
+LOCK_SECONDS = 2 * SETTLE_SECONDS
 
 
 class SolutionError(CommandError):
@@ -30,53 +37,80 @@ class Drivers(JobHosts):
 
     def __init__(self, inventory: Inventory, listener: Listener) -> None:
         super().__init__(inventory, may_only_run=True)
-        self.listener, self.folder = listener, solution_files.job_folder(inventory)
-        self._is_current = True
+        self.listener = listener
+        self.folder = solution_files.job_folder(inventory)
+        self._has_warned_of_other_code = False
 
     @cached_property
-    def code(self) -> str:
+    def local_version(self) -> str:
         """The checksum of the solution's files in the inventory's directory."""
         return solution_files.version(self.inventory)
 
-    def ask(
-        self, call: str, hosts: Iterable[Host] | None = None, /, **values: Any
-    ) -> dict[str, Answer]:
-        """Return the reply of each driver, which has an "error" if the request failed."""
-        user = self.inventory.worker_user
-        request = AskDriver(user=user, call=call, values=values, seconds=PATIENCE_SECONDS)
-        hosts = self.inventory.solution_replicas if hosts is None else hosts
-        replies = results_or_raise(self.each(lambda host: self.call(host, request), hosts))
-        versions = (reply.get("code", self.code) for reply in replies.values())
-        if self._is_current and any(version != self.code for version in versions):
-            self._is_current = False
+    def ask_all(self, request: DriverRequest[R]) -> dict[str, R]:
+        """Send a request to every driver, and return the replies by host.
+
+        Raises SolutionError if the request fails on any host, unless it tolerates errors.
+        """
+        return self._ask(self.inventory.solution_replicas, request)
+
+    def ask(self, host: Host, request: DriverRequest[R]) -> R:
+        """Like `ask_all`, but for the driver on one host."""
+        return self._ask([host], request)[host.name]
+
+    def _ask(self, hosts: Iterable[Host], request: DriverRequest[R]) -> dict[str, R]:
+        message = AskDriver(
+            user=self.inventory.worker_user,
+            call=request.call,
+            values=vars(request),
+            seconds=PATIENCE_SECONDS,
+        )
+        replies = results_or_raise(self.each(lambda host: self.call(host, message), hosts))
+        self._warn_of_other_code(replies.values())
+
+        for host_name, reply in replies.items():
+            if "error" in reply and not request.tolerates_errors:
+                raise SolutionError(f"{host_name}: {reply['error']}")
+        return {host_name: request.decode(reply) for host_name, reply in replies.items()}
+
+    def _warn_of_other_code(self, replies: Iterable[DriverReply]) -> None:
+        """Warn, once per command, if the solution has been edited since it was provisioned."""
+        if self._has_warned_of_other_code:
+            return
+
+        running_versions = {reply["code"] for reply in replies if "code" in reply}
+        if running_versions - {self.local_version}:
+            self._has_warned_of_other_code = True
             self.listener.warn(
                 "warning: The hosts are not running the code that is in this directory. Run"
                 " `fab provision` to update them."
             )
-        return replies
-
-    def require(
-        self, call: str, hosts: Iterable[Host] | None = None, /, **values: Any
-    ) -> dict[str, Answer]:
-        """Like `ask`, but raise SolutionError if the request fails on any host."""
-        replies = self.ask(call, hosts, **values)
-        for host, reply in replies.items():
-            if "error" in reply:
-                raise SolutionError(f"{host}: {reply['error']}")
-        return replies
-
-    def states(self, call: str = "state", /, **values: Any) -> dict[str, HostState]:
-        blank = {"reachable": False, "job": None}
-        replies = self.ask(call, **values).items()
-        return {host: old_hosts.upgrade("state", blank | reply) for host, reply in replies}
 
     def current_plan(self) -> Plan | None:
+        """Return the current job, or None if there is none."""
         return read_plan(self.folder, (host.name for host in self.inventory.solution_replicas))
 
-    def plan(self, name: str | None = None) -> Plan:
+    def require_plan(self, name: str | None = None) -> Plan:
         """Return the current job. Raises SolutionError if there is none, or ``name`` differs."""
-        if not (plan := self.current_plan()):
+        plan = self.current_plan()
+        if plan is None:
             raise SolutionError("There is no job yet. Start one with `fab start-job`.")
         if name and name != plan.name:
             raise SolutionError(f"A solution keeps only its latest job, which is {plan.name}.")
         return plan
+
+    def stop_adding_files(self) -> None:
+        """Tell the drivers not to add any more files to the current job."""
+        (self.folder / END).touch()
+
+    @contextmanager
+    def locked(self, lock_name: str) -> Iterator[None]:
+        """Wait for the solution's processes to release a lock, and keep them from taking it."""
+        path = self.folder / lock_name
+        with path.open("a") as file:
+            path.chmod(0o644)
+            if not wait_until(lambda: file_locks.try_lock(file.fileno()), LOCK_SECONDS, 0.01):
+                raise SolutionError(
+                    "One of the solution's processes is paused or stuck. Run `fab status` to see"
+                    " which, and `fab resume` or `fab restart` to get it going."
+                )
+            yield

@@ -6,11 +6,15 @@ import json
 import time
 from bisect import bisect_right
 from collections import Counter, defaultdict
+from collections.abc import Mapping
 from math import ceil
+from pathlib import Path
 from typing import Any, TypedDict
 
-from faultline.cluster.faults.past_faults import history
+from faultline.cluster.faults import past_faults
+from faultline.cluster.jobs.progress.job_state import job_state
 from faultline.cluster.runs import events, stream_recovery
+from faultline.cluster.runs.events import Event
 from faultline.cluster.runs.per_second import (
     Row,
     csv_text,
@@ -19,10 +23,15 @@ from faultline.cluster.runs.per_second import (
     per_second_table,
 )
 from faultline.cluster.runs.run_folders import VERDICT, RunFolders
+from faultline.course.solution.driver_requests import JournalSummary, ReadJournal, ReadReplica
 from faultline.course.solution.drivers import Drivers
 from faultline.course.solution.host.records import Plan
+from faultline.history.verdict import VALID
 from provision.connect.hosts import results_or_raise
+from provision.inventory.schema import Host
 from provision.software.cache import version
+
+MICROSECONDS_PER_SECOND = 1e6
 
 
 class SolutionFigures(TypedDict):
@@ -37,75 +46,142 @@ class SolutionFigures(TypedDict):
 
 
 class RecordedJob(SolutionFigures):
+    """A job's statistics, with its name and the path of its run."""
+
     job: str
     run: str
 
 
-def record(drivers: Drivers, plan: Plan, *, is_complete: bool) -> RecordedJob:
-    """Record the job so far, and return its figures and the path of the `run`.
+class _Timings:
+    """When a job's files were due and when they were acknowledged, as Unix times.
 
     A file's latency runs from when it was due until its stream entry was acknowledged.
     """
-    inventory, journals = drivers.inventory, drivers.require("journal")
-    times = [journal["times"] for journal in journals.values()]
-    start = min(one.get("began", plan.created) for one in times)
-    end = max(one.get("finished", time.time()) for one in times)
-    due, done = [], []
-    latencies = defaultdict[int, Counter[str]](Counter)
-    for origin, journal in journals.items():
-        for number, file in enumerate(plan.files[origin][: journal["added"]]):
-            due.append(journal["times"].get("began", start) + file.seconds)
-            if at := journal["done"].get(str(number)):
-                done.append(at)
-                latencies[ceil(at - start)][str(max(1, round(1e6 * (at - due[-1]))))] += 1
-    due.sort()
-    done.sort()
-    rows: list[Row] = [{"at": start}]
-    for second in range(1, max(1, ceil(end - start)) + 1):
-        at = min(end, start + second)
-        sent, counted = bisect_right(due, at), bisect_right(done, at)
-        rows.append({"at": at, "due": sent, "injected": sent, "committed": counted})
-        rows[-1]["latency"] = {"total": latencies[second]}
-    table = per_second_table({inventory.hosts[0].name: rows})
-    faults = drivers.each(lambda h: history(drivers.connector(h), inventory.folder(h), start))
-    happened = [
-        events.of_fault(fault, end, len(due) - bisect_right(done, fault["began"]))
-        for of_host in results_or_raise(faults).values()
-        for fault in of_host
-        if fault["began"] <= end
-    ]
-    happened.sort(key=lambda event: event["at"])
-    figures: SolutionFigures = {
-        "complete": is_complete,
-        "files": len(done),
-        "seconds": end - start,
-        "rate": len(done) / (end - start),
-        "latency": latency_columns(merge_histograms(latencies.values())),
-        "recoveries": stream_recovery.recoveries(table, happened, start)
-        if plan.kind != "job"
-        else [],
+
+    def __init__(self, plan: Plan, journals: Mapping[str, JournalSummary]) -> None:
+        self.start = min(journal.began_at or plan.created for journal in journals.values())
+        self.end = max(journal.finished_at or time.time() for journal in journals.values())
+        self.has_finished = all(journal.finished_at for journal in journals.values())
+        self.due: list[float] = []
+        self.acknowledged: list[float] = []
+        #: A histogram of the latencies of the files that were acknowledged in each second.
+        self.latencies: defaultdict[int, Counter[str]] = defaultdict(Counter)
+
+        for origin, journal in journals.items():
+            began_at = journal.began_at or self.start
+            for position, file in enumerate(plan.files[origin][: journal.added]):
+                self._add_file(began_at + file.seconds, journal.acknowledged_at.get(position))
+
+        self.due.sort()
+        self.acknowledged.sort()
+
+    def _add_file(self, due_at: float, acknowledged_at: float | None) -> None:
+        self.due.append(due_at)
+        if acknowledged_at is None:
+            return
+
+        self.acknowledged.append(acknowledged_at)
+        second = ceil(acknowledged_at - self.start)
+        microseconds = max(1, round(MICROSECONDS_PER_SECOND * (acknowledged_at - due_at)))
+        self.latencies[second][str(microseconds)] += 1
+
+    @property
+    def seconds(self) -> float:
+        return self.end - self.start
+
+    def files_left(self, at: float) -> int:
+        """Return how many of the job's files were still to be acknowledged at a given time."""
+        return len(self.due) - bisect_right(self.acknowledged, at)
+
+    def samples(self) -> list[Row]:
+        """Return a measurement for each second, like those that faultline's own drivers take."""
+        rows: list[Row] = [{"at": self.start}]
+        last_second = max(1, ceil(self.seconds))
+        for second in range(1, last_second + 1):
+            at = min(self.end, self.start + second)
+            files_due = bisect_right(self.due, at)
+            rows.append(
+                {
+                    "at": at,
+                    "due": files_due,
+                    "injected": files_due,
+                    "committed": bisect_right(self.acknowledged, at),
+                    "latency": {"total": self.latencies[second]},
+                }
+            )
+        return rows
+
+
+def record_so_far(drivers: Drivers, plan: Plan) -> str:
+    """Record a job that may still be running, and return the path of its run."""
+    state = job_state(plan.name, drivers.ask_all(ReadReplica()))
+    is_complete = state is not None and state.complete
+    return record(drivers, plan, is_complete=is_complete)["run"]
+
+
+def record(drivers: Drivers, plan: Plan, *, is_complete: bool) -> RecordedJob:
+    """Record a job as a run, and return its statistics."""
+    timings = _Timings(plan, drivers.ask_all(ReadJournal()))
+    table = per_second_table({drivers.inventory.hosts[0].name: timings.samples()})
+    faults = _fault_events(drivers, timings)
+
+    figures = SolutionFigures(
+        complete=is_complete,
+        files=len(timings.acknowledged),
+        seconds=timings.seconds,
+        rate=len(timings.acknowledged) / timings.seconds,
+        latency=latency_columns(merge_histograms(timings.latencies.values())),
+        recoveries=[],
+    )
+    if plan.kind != "job":
+        figures["recoveries"] = stream_recovery.recoveries(table, faults, timings.start)
+
+    files = {
+        "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in faults),
+        "samples.csv": csv_text(table),
     }
+    path = _save_run(drivers, plan, timings, figures, files)
+    return {**figures, "job": plan.name, "run": str(path)}
+
+
+def _fault_events(drivers: Drivers, timings: _Timings) -> list[Event]:
+    """Return the faults that were active during a job, in the order in which they began."""
+
+    def faults_on(host: Host) -> list[past_faults.PastFault]:
+        folder = drivers.inventory.folder(host)
+        return past_faults.history(drivers.connector(host), folder, timings.start)
+
+    fault_events = []
+    for host_faults in results_or_raise(drivers.each(faults_on)).values():
+        for fault in host_faults:
+            if fault["began"] <= timings.end:
+                files_left = timings.files_left(fault["began"])
+                fault_events.append(events.of_fault(fault, timings.end, files_left))
+    return sorted(fault_events, key=lambda event: event["at"])
+
+
+def _save_run(
+    drivers: Drivers, plan: Plan, timings: _Timings, figures: SolutionFigures, files: dict[str, str]
+) -> Path:
+    """Write a job's run, over any earlier recording of the same job, and return its path."""
+    inventory = drivers.inventory
     facts = {
         "name": plan.name,
         "kind": "job" if plan.kind == "job" else "stream",
         "unit": "file",
-        "start": start,
-        "end": end,
-        "ended": all("finished" in one for one in times),
-        "inputs": len(due),
+        "start": timings.start,
+        "end": timings.end,
+        "ended": timings.has_finished,
+        "inputs": len(timings.due),
         "figures": figures,
         "options": {"created": plan.created, "input": plan.pattern},
         "cluster": inventory.cluster.name,
         "hosts": {host.name: host.address for host in inventory.hosts},
-        "versions": {"faultline": version(), "solution": drivers.code},
+        "versions": {"faultline": version(), "solution": drivers.local_version},
     }
-    files = {
-        "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in happened),
-        "samples.csv": csv_text(table),
-    }
+
     runs = RunFolders(inventory.runs.folder)
-    earlier = runs.latest_of(inventory.cluster.name, plan.name.__eq__)
-    if earlier and earlier.verdict == "valid" and not is_complete:
-        files[VERDICT] = "{}"  # it does not cover what has happened since
-    run = runs.add(facts, files, inventory.runs.keep)
-    return {**figures, "job": plan.name, "run": str(run)}
+    earlier = runs.latest_of(inventory.cluster.name, lambda name: name == plan.name)
+    if earlier and earlier.verdict == VALID and not figures["complete"]:
+        files = files | {VERDICT: "{}"}  # that verdict does not cover what has happened since
+    return runs.add(facts, files, inventory.runs.keep)

@@ -15,7 +15,7 @@ from faultline.course.grader.sandbox.sandbox_messages import (
     MISSED_COMMIT,
     Outcome,
 )
-from faultline.course.solution.miscounts import describe_tokenizer
+from faultline.course.solution.tokenizer_mistakes import describe_tokenizer
 
 FILES = {"a": Counter(x=3, y=1), "b": Counter(x=1, z=2), "c": Counter(x=1, y=5)}
 RIGHT = {"x": 5, "y": 6, "z": 2}

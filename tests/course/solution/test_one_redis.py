@@ -10,6 +10,7 @@ import pytest
 import faultline
 from faultline.course.experiments.questions.any_solution import before_reading
 from faultline.course.experiments.solution_lab import SolutionLab
+from faultline.course.solution.driver_requests import HasCheckpoint, ReadReplica
 from faultline.course.solution.drivers import Drivers
 from faultline_common.reporting.result import Listener
 from tests.course.solution.conftest import edited, solution_cluster
@@ -79,7 +80,7 @@ def test_checkpoints_start_after_the_workers_as_they_do_in_the_course(hosts, twe
     with edited(hosts, "checkpoint.py", start, wait + start):
         assert hosts.call("start-job", "--input", tweets)["complete"]
         with Drivers(hosts.inventory, Listener()) as drivers:
-            assert drivers.require("checkpoint")["h1"]["saved"]
+            assert drivers.ask_all(HasCheckpoint()) == {"h1": True}
 
 
 @pytest.mark.parametrize(
@@ -97,7 +98,7 @@ def test_a_job_waits_for_workers_that_acknowledge_before_counting(hosts, public,
     ):
 
         def job():
-            return drivers.states()["h1"]["job"]["solution"]
+            return drivers.ask_all(ReadReplica())["h1"]["job"]["solution"]
 
         hosts.call("start-job", "--input", str(min(public.glob("tweets/*.csv"))), "--no-wait")
         poll(lambda: job()["acknowledged"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal, NotRequired, Required, TypedDict
 
@@ -49,7 +50,7 @@ class Task:
     keep_client: bool = False
     doubled: bool = False
     records_names: bool = False
-    markers: dict[str, tuple[str, int]] = field(default_factory=dict)
+    markers: Mapping[str, tuple[str, int]] = field(default_factory=dict)
     lab: int = 5
     schedules: int = SCHEDULES
     replay: str = ""

@@ -1,4 +1,4 @@
-"""A command never bypasses the inventory's solution, even if the course has not been imported."""
+"""A command never bypasses the inventory's solution, or ignores an option that it lacks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ import pytest
 import toml
 
 from faultline.all_commands import COMMANDS
-from faultline.cluster.commands.command import Command
+from faultline.cluster.commands import word_count_protocol
+from faultline.cluster.commands.option_types import flag_for, is_switch
+from faultline_common.reporting.exit_codes import UNKNOWN
 from tests.machine import needs_namespaces
 from tests.netns import CHECKOUT, unique_name
 
@@ -26,6 +28,15 @@ except Error as error:
     print(error)
 assert "faultline.course" not in sys.modules
 """
+
+#: The options that a solution supports, for each command in which it does not support them all.
+SUPPORTED_OPTIONS = {
+    "start-job": {"input", "name", "top", "no_wait", "replace"},
+    "stream": {"input", "name", "top", "no_wait", "rate", "duration"},
+    "top": {"limit", "host"},
+    "verify": {"job", "limit"},
+    "read-repair": {"job", "check"},
+}
 
 
 @pytest.fixture
@@ -50,6 +61,21 @@ def test_a_program_that_only_imports_the_cluster_runs_commands_on_the_solution(
 def test_running_a_command_directly_without_the_course_says_what_to_import(
     inventory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Command, "run_on_solution", None)
+    monkeypatch.setattr(word_count_protocol, "open_solution", None)
     reply = COMMANDS["top"].reply(str(inventory), {})
     assert "Import faultline.all_commands" in reply.reason
+
+
+@pytest.mark.parametrize("name", SUPPORTED_OPTIONS)
+def test_a_solution_refuses_every_option_that_it_does_not_support(
+    inventory: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    monkeypatch.setattr("provision.own_namespaces.enter_unless_root", lambda _: None)
+    command = COMMANDS[name]
+
+    for option in command.parameters.keys() - SUPPORTED_OPTIONS[name]:
+        value = True if is_switch(command.parameters[option]) else "0"
+        reply = command.reply(str(inventory), {option: value})
+
+        assert reply.code == UNKNOWN
+        assert reply.reason.startswith(f"{flag_for(option)} only works with faultline's own")

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from faultline.course.solution.miscounts import describe_tokenizer
+from faultline.course.solution.tokenizer_mistakes import describe_tokenizer
 
 TEXT = "The cat, the dog\nand THE well-fed cat"
 

@@ -1,0 +1,180 @@
+"""Wait for a solution's job to make progress, and notice when it is stuck."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Literal
+
+from faultline.cluster.jobs.progress.job_state import facts_of
+from faultline.cluster.observe import cluster_status
+from faultline.course.lab_contract import PATIENCE_SECONDS, SETTLE_SECONDS
+from faultline.course.solution.driver_requests import ReadProgress, ReadReplica
+from faultline.course.solution.drivers import Drivers, SolutionError
+from faultline.course.solution.host.records import HOLD, Plan
+from faultline_common.waiting import attempts, wait_until
+from faultline_common.wording import plural
+from wc.protocol.replies import SolutionFacts
+
+#: What to wait for: the end of the job, or only for its queues to be empty.
+Goal = Literal["finished", "drained"]
+
+#: The pause between two readings of the job's progress.
+POLL_SECONDS = 0.1
+#: The pause between two readings of the replicas' counts.
+COUNTS_POLL_SECONDS = 0.2
+#: How long a driver waits for the job to finish before it reports its progress.
+LONG_POLL_SECONDS = 2.0
+
+
+@dataclass(frozen=True)
+class Ending:
+    """How a wait for a job's final counts has ended."""
+
+    #: Why the job has stopped making progress, or an empty string.
+    stuck: str = ""
+    #: True if every replica matches a serial count of the files that were added.
+    is_exact: bool = False
+
+
+@dataclass(frozen=True)
+class _Progress:
+    """One reading of a job's progress on all drivers."""
+
+    #: The reports of the drivers that could describe the job.
+    reports: list[SolutionFacts]
+    is_from_every_driver: bool
+    #: The solution's exceptions and hangs, followed by the drivers' errors.
+    problems: list[str]
+
+    @property
+    def acknowledged(self) -> int:
+        return sum(report["acknowledged"] for report in self.reports)
+
+    @property
+    def stalled_seconds(self) -> float:
+        return max((report["stalled"] for report in self.reports), default=0.0)
+
+    @property
+    def patience_seconds(self) -> float:
+        """How long the job may go without progress before it counts as stuck."""
+        # Any other exception may be transient, for example if Redis was killed.
+        has_unwritten_code = any("NotImplementedError" in problem for problem in self.problems)
+        if has_unwritten_code and not self.acknowledged:
+            return SETTLE_SECONDS
+        return PATIENCE_SECONDS
+
+    def has_reached(self, goal: Goal) -> bool:
+        if not self.is_from_every_driver:
+            return False
+
+        unfinished = [report for report in self.reports if not report["finished"]]
+        if goal == "drained":
+            return not any(report["has_work"] for report in unfinished)
+        return not unfinished
+
+
+def _read_progress(drivers: Drivers, plan: Plan, wait_seconds: float = 0.0) -> _Progress:
+    """Ask the drivers about a job, which they give up to ``wait_seconds`` to finish."""
+    states = drivers.ask_all(ReadProgress(wait_seconds))
+    reports = [job["solution"] for job in facts_of(plan.name, states).values()]
+
+    problems = cluster_status.problems(states.values())
+    for host, state in states.items():
+        if error := state.get("error"):
+            problems.append(f"{host}: {error}")
+
+    return _Progress(reports, is_from_every_driver=len(reports) == len(states), problems=problems)
+
+
+def first_problems(drivers: Drivers, plan: Plan) -> list[str]:
+    """Wait for a job to begin, and for the sample's first files. Return any problems."""
+    for _ in attempts(PATIENCE_SECONDS, POLL_SECONDS):
+        progress = _read_progress(drivers, plan)
+        if progress.problems:
+            return progress.problems
+
+        if plan.kind == "sample":
+            is_under_way = all(report["acknowledged"] for report in progress.reports)
+        else:
+            is_under_way = all(report["began"] for report in progress.reports)
+        if is_under_way:
+            break
+    return []
+
+
+def wait(drivers: Drivers, plan: Plan, goal: Goal = "finished") -> str:
+    """Wait until a job reaches a goal. Return why it is stuck, or "" if it got there."""
+    wait_seconds = LONG_POLL_SECONDS if goal == "finished" else 0.0
+    began_waiting = time.monotonic()
+    heard_from_all = began_waiting
+
+    with drivers.listener.activity() as show:
+        while True:
+            progress = _read_progress(drivers, plan, wait_seconds)
+            if drivers.require_plan().created != plan.created:
+                raise SolutionError(f"Another command has replaced {plan.name}.")
+
+            show(_format_progress(plan, progress))
+            if progress.has_reached(goal):
+                return ""
+
+            now = time.monotonic()
+            if progress.is_from_every_driver:
+                heard_from_all = now
+            stalled_seconds = max(now - heard_from_all, progress.stalled_seconds)
+
+            # The cause of an earlier stall may have just been fixed, so only a part of the time
+            # before this wait counts against the job.
+            countable_seconds = now - began_waiting + PATIENCE_SECONDS / 2
+            if min(stalled_seconds, countable_seconds) > progress.patience_seconds:
+                headline = f"No file has been counted for {stalled_seconds:.0f} s."
+                return "\n  ".join([headline, *progress.problems])
+
+            time.sleep(POLL_SECONDS)
+
+
+def _format_progress(plan: Plan, progress: _Progress) -> str:
+    total = sum(len(files) for files in plan.files.values())
+    line = f"{plan.name}: {progress.acknowledged:,} of {plural(total, 'file')} counted"
+    if progress.problems:
+        return f"{line}. {progress.problems[0]}"
+    return line
+
+
+def wait_for_counts(drivers: Drivers, plan: Plan, goal: Goal = "finished") -> Ending:
+    """Wait until a job reaches a goal, and then for its last counts to appear."""
+    # A worker that has only just read the last file looks idle, so check for work a second time.
+    for settle_seconds in (SETTLE_SECONDS, 0.0):
+        if stuck := wait(drivers, plan, goal):
+            return Ending(stuck=stuck)
+        if settle(drivers, settle_seconds):
+            return Ending(is_exact=True)
+    return Ending(is_exact=False)
+
+
+def settle(drivers: Drivers, seconds: float = SETTLE_SECONDS) -> bool:
+    """Return True once every replica is exact, or False if late counts have had time to appear."""
+
+    def is_exact() -> bool:
+        jobs = [state["job"] for state in drivers.ask_all(ReadReplica()).values()]
+        return all(job and job["solution"]["is_exact"] for job in jobs)
+
+    return wait_until(is_exact, seconds, COUNTS_POLL_SECONDS)
+
+
+@contextmanager
+def held_back(drivers: Drivers, plan: Plan) -> Iterator[str]:
+    """Hold back the sample job's new files, so that the replicas can be compared at one moment.
+
+    Yield the reason why the solution has not caught up, or "" if it has. Other jobs are never held
+    back, because that would distort their measurements.
+    """
+    if plan.kind != "sample":
+        yield ""
+        return
+
+    with drivers.locked(HOLD):
+        yield wait(drivers, plan, "drained")
