@@ -29,10 +29,11 @@ def answer(result: ExperimentResult) -> str:
         return f"Completed {plural(result.completed_runs, 'run')} so far."
 
     # Add what the conclusion leaves out, which depends on the kind of question.
+    sentences = [conclusion(result)]
     if result.asks_about_correctness:
-        sentences = [conclusion(result), _note_about_figures(result)]
+        sentences += [_note_about_figures(result), _note_about_noise(result)]
     else:
-        sentences = [conclusion(result), _note_about_counts(result)]
+        sentences += [_note_about_noise(result), _note_about_counts(result)]
     return " ".join(text for text in sentences if text)
 
 
@@ -42,6 +43,16 @@ def _note_about_figures(result: ExperimentResult) -> str:
     if result.measures_counts:  # their trend means nothing, because some arms undercount on purpose
         return ""
     return capitalize(_describe_figures(result))
+
+
+def _note_about_noise(result: ExperimentResult) -> str:
+    """Point out the worst of the impossible figures. The table has all of them."""
+    impossible = impossible_figures(result)
+    if not impossible:
+        return ""
+
+    worst = max(impossible, key=lambda figure: figure.excess)
+    return capitalize(_describe_impossible(result, worst))
 
 
 def _note_about_counts(result: ExperimentResult) -> str:
@@ -94,16 +105,10 @@ def _short_answer(findings: Sequence[Finding]) -> str:
 
 
 def _describe_figures(result: ExperimentResult) -> str:
-    """Describe the trends and any impossible figure, starting in lowercase."""
+    """Describe the trends, starting in lowercase, or return "" if there are none."""
     text = describe_trends(result, find_trends(result))
-    if not text:
-        return ""
-
-    if impossible := impossible_figures(result):
-        worst = max(impossible, key=lambda figure: figure.excess)
-        text += f" {capitalize(_describe_impossible(result, worst))}"
-    if result.runs == 1:
-        text += " Each figure is from a single run."
+    if text and result.runs == 1:
+        text += " Each case was measured only once."
     return text
 
 

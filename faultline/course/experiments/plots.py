@@ -41,6 +41,8 @@ FOOTNOTE_INCHES = 0.25
 #: An axis is logarithmic if its largest value is at least this many times its smallest.
 LOG_QUANTITY_SPREAD = 20
 LOG_FIGURE_SPREAD = 200
+#: The least distance between two ticks, as a fraction of the axis.
+MIN_TICK_DISTANCE = 0.04
 #: The height of a linear axis, relative to the largest figure.
 HEADROOM = 1.15
 #: Where to draw in a panel of divergence, as fractions of its height.
@@ -262,8 +264,7 @@ def _draw_curves(figure: SubFigure, result: ExperimentResult) -> None:
             axes.axhline(result.median(key), color=next(styles).color, ls=":", label=name)
 
     _scale_quantity(axes, result)
-    _scale_figures(axes, [value for values in result.figures.values() for value in values])
-    axes.set_ylabel(result.metric.heading)
+    _scale_figures(axes, result)
 
     _, legend_entries = axes.get_legend_handles_labels()
     if legend_entries:
@@ -321,18 +322,38 @@ def _scale_quantity(axes: Axes, result: ExperimentResult) -> None:
         axes.set_xscale("log")
         axes.xaxis.set_minor_locator(NullLocator())
         title += ", log scale"
+    else:
+        values = _spaced_out(values)
 
     axes.set_xticks(values, [_format_tick(value) for value in values])
     axes.set_xlabel(title)
 
 
-def _scale_figures(axes: Axes, figures: Sequence[float]) -> None:
-    """Scale the vertical axis. A linear one includes zero, so that noise does not look large."""
-    if _spans(figures, LOG_FIGURE_SPREAD):
+def _spaced_out(values: Sequence[float]) -> list[float]:
+    """Drop the values whose ticks would run into the previous one on a linear axis."""
+    min_distance = MIN_TICK_DISTANCE * (values[-1] - values[0])
+
+    ticks = [values[0]]
+    for value in values[1:]:
+        if value - ticks[-1] >= min_distance:
+            ticks.append(value)
+    return ticks
+
+
+def _scale_figures(axes: Axes, result: ExperimentResult) -> None:
+    """Title the vertical axis. A linear one includes zero, so that noise does not look large."""
+    figures = [figure for runs in result.figures.values() for figure in runs]
+    title = result.metric.heading
+
+    # Over a linear quantity, a log scale would bend a straight line.
+    if axes.get_xscale() == "log" and _spans(figures, LOG_FIGURE_SPREAD):
         axes.set_yscale("log")
+        title += ", log scale"
     elif min(figures) >= 0 and max(figures) > 0:
         axes.set_ylim(0, HEADROOM * max(figures))
+
     axes.yaxis.set_major_formatter(_format_tick)
+    axes.set_ylabel(title)
 
 
 def _draw_speed_up(figure: SubFigure, result: ExperimentResult) -> None:

@@ -184,7 +184,7 @@ def _describe_disagreement(result: ExperimentResult) -> str:
         f"but should be {describe_prediction(result, key)}."
     )
     if other_keys:
-        text += f" The table shows {plural(len(other_keys), 'other prediction')} that failed."
+        text += f" The runs also contradict {plural(len(other_keys), 'other prediction')}."
     if result.runs == 1:
         text += " With only one run, this may be due to chance."
     return text

@@ -53,7 +53,7 @@ def test_the_answer_compares_each_arm_with_the_baseline() -> None:
 
 def test_a_single_run_has_no_confidence_interval() -> None:
     single_run = result(none=[2.0], slow=[3.0])
-    assert re.match("Yes: .*from a single run", answer(single_run))
+    assert re.match("Yes: .*measured only once", answer(single_run))
     assert "1.50" in report_pages.table(single_run)[2]
     assert "confidence" not in report_pages.method(single_run)
 

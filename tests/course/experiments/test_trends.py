@@ -7,7 +7,7 @@ import pytest
 from faultline.course.experiments import lab as lab_module
 from faultline.course.experiments import report_pages
 from faultline.course.experiments.arm import Arm
-from faultline.course.experiments.conclusions import conclusion
+from faultline.course.experiments.conclusions import answer, conclusion
 from faultline.course.experiments.experiment_runner import Plan, load_result, run
 from faultline.course.experiments.lab import LabCluster
 from faultline.course.experiments.model import arms_of, experiment
@@ -60,7 +60,7 @@ def test_the_answer_names_the_trend_between_the_ends_of_a_curve(result_of):
 
     assert conclusion(result) == (
         "Yes: efficiency fell from 0.96 with 1 worker to 0.17 with 8 workers. "
-        "Each figure is from a single run."
+        "Each case was measured only once."
     )
     assert agrees(result)
 
@@ -143,10 +143,18 @@ def test_an_impossible_figure_is_noise_and_confirms_nothing(
     result = result_of(declared, *figures)
 
     assert conclusion(result).startswith(f"{verdict}: ")
-    assert f"the {noise} is noise." in conclusion(result)
+    assert f"the {noise} is noise." in answer(result)
     assert "is impossible" in str(report_pages.table(result))
     assert agrees(result) is None
     assert "too noisy to confirm" in explanation(result)
+
+
+def test_an_impossible_figure_is_noise_on_a_busy_machine_too(result_of):
+    result = result_of(lab0.workers, 1.25, 0.9, 0.4, 0.2)
+    result.others["1 worker"] = [0.5]
+
+    assert answer(result).startswith("No answer")
+    assert "the figure of 1.25 is noise" in answer(result)
 
 
 def test_a_custom_experiment_about_speed_up_needs_only_plain_labels(tmp_path):
@@ -158,7 +166,7 @@ def test_a_custom_experiment_about_speed_up_needs_only_plain_labels(tmp_path):
     result = measure(tmp_path, mine)
     report_pages.write(tmp_path, [result])
 
-    assert "the figure of 1.2 is noise" in conclusion(result)
+    assert "the figure of 1.2 is noise" in answer(result)
     assert "number of workers" in (tmp_path / "mine.svg").read_text()
 
 
