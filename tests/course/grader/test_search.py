@@ -90,7 +90,7 @@ MISTAKES = {
     "always-acknowledges": (
         [("return accepted", "return True")],
         "^h1, h2 and h3 end with ant=0 and the=0, but the files contain ant=1 and the=2: /in/a",
-        r"-> h3: the request is lost\n.*no more faults.*\n.* XACK",
+        r"-> h3: the request is lost\n.*no more faults.*\n.* XACK.*\n.*The counts go wrong here",
     ),
     "replicates-only-the-paths": (
         [("json.dumps(counts)", "path"),

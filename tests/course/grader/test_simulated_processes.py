@@ -47,7 +47,9 @@ def test_each_host_has_its_own_name_and_addresses(search):  # noqa: F811
 def test_the_workers_in_lab_5_have_different_hash_seeds(search):  # noqa: F811
     graded = search([(ID, "hash((self.ips[0], path))")], replay=TAKEOVER)
     assert graded.verdict.result == "wrong", details(graded)
-    assert len(set(re.findall(r"HSET slots (-?\d+)", story(graded)))) == 2
+    file_ids = set(re.findall(r"HSET slots (-?\d+)", story(graded)))
+    assert len(file_ids) == 2
+    assert file_ids == set(re.findall(r"gets (-?\d+) from hash\(", story(graded)))
 
 
 def test_the_workers_in_lab_2_share_the_hash_seed_of_their_client(search, tmp_path):  # noqa: F811

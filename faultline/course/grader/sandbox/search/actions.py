@@ -10,6 +10,7 @@ An action is a subject and an optional verb and argument, joined by colons:
     h1:add:a      The driver on h1 adds a file.
     h1:save       The server saves a checkpoint, to which h1:restore returns it.
     h1:last       The final repair will run on this host.
+    h1:wait:5     All processes stall for 5 s.
     h1:wait       So much time passes that all leases expire.
 
 An action that is impossible is skipped, so any action can be removed from a schedule.
@@ -37,6 +38,7 @@ class Verb(StrEnum):
     WAIT = "wait"
 
 
+MAX_WAIT_SECONDS = 3600
 #: The verbs that make a process send its next command.
 SENDING_VERBS = (Verb.SEND, Verb.LOSE_REQUEST, Verb.LOSE_REPLY)
 PROCESS_VERBS = (*SENDING_VERBS, Verb.KILL)
@@ -58,13 +60,14 @@ class Action:
     """Something that happens to ``subject``, which is the name of a host or of a process.
 
     ``thread`` selects one of the commands that a process is waiting to send, and ``file`` is the
-    key in `FILES` of the file to add.
+    key in `FILES` of the file to add. ``seconds`` is the length of a wait, or 0 for a full one.
     """
 
     subject: str
     verb: Verb = Verb.SEND
     thread: int = 0
     file: str = ""
+    seconds: int = 0
 
     @classmethod
     def parse(cls, text: str) -> Action:
@@ -85,10 +88,12 @@ class Action:
             return cls(subject, verb)
         if verb in SENDING_VERBS and argument.isdigit():
             return cls(subject, verb, thread=int(argument))
+        if verb is Verb.WAIT and argument.isdigit() and int(argument) <= MAX_WAIT_SECONDS:
+            return cls(subject, verb, seconds=int(argument))
         raise InvalidAction(text)
 
     def __str__(self) -> str:
-        if argument := self.file or self.thread:
+        if argument := self.file or self.thread or self.seconds:
             return f"{self.subject}:{self.verb}:{argument}"
         if self.verb is Verb.SEND:
             return self.subject

@@ -5,8 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import chain, groupby
 
-from faultline.course.grader.sandbox.search.actions import PROCESS_VERBS, Action
+from faultline.course.grader.sandbox.search.actions import (
+    PROCESS_VERBS,
+    SENDING_VERBS,
+    Action,
+    Verb,
+    parse_schedule,
+)
 
+#: The waits to try, longest first. A failure may need one key to expire before another does.
+WAITS = parse_schedule("h1:wait,h1:wait:10,h1:wait:5,h1:wait:2,h1:wait:1")
 #: A function that returns the actions that were possible if a schedule fails, and otherwise None.
 Fails = Callable[[list[Action]], list[Action] | None]
 
@@ -27,7 +35,10 @@ def shrink(actions: list[Action], fails: Fails) -> list[Action]:
 
 
 def _simplifications(actions: list[Action]) -> Iterator[list[Action]]:
-    """Remove runs of one subject's actions, then ever smaller parts of them, and then faults."""
+    """Remove runs of one subject's actions, then ever smaller parts of them, and then faults.
+
+    Only if none of that works, let time pass in a simpler way.
+    """
     runs = [list(run) for _, run in groupby(actions, lambda action: action.subject)]
     for size in (4, 2, 1):
         for start in reversed(range(len(runs))):
@@ -41,3 +52,25 @@ def _simplifications(actions: list[Action]) -> Iterator[list[Action]]:
     for index, action in enumerate(actions):
         if action.verb in PROCESS_VERBS:
             yield [*actions[:index], Action(action.subject), *actions[index + 1 :]]
+
+    for wait in WAITS:
+        yield from _with_wait(runs, wait)
+
+
+def _with_wait(runs: list[list[Action]], wait: Action) -> Iterator[list[Action]]:
+    """Put a wait in place of commands that may only matter because they take time.
+
+    A repair that runs into timeouts, for example, can be what lets a key expire.
+    """
+    for position, run in enumerate(runs):
+        if not all(action.verb in SENDING_VERBS for action in run):
+            continue
+
+        before = list(chain(*runs[:position]))
+        after = list(chain(*runs[position + 1 :]))
+        yield [*before, wait, *after]
+
+        # The commands may be needed, and only their losses may be irrelevant.
+        if any(action.verb is not Verb.SEND for action in run):
+            without_losses = [Action(action.subject) for action in run]
+            yield [*before, *without_losses, wait, *after]

@@ -35,6 +35,8 @@ MAX_SYSTEMATIC_PLANS = 100_000
 QUICKLY = (False,)
 PATIENTLY = (True,)
 QUICKLY_THEN_PATIENTLY = (False, True)
+#: The most actions to name when --replay skips some.
+MAX_SKIPPED_NAMES = 10
 #: --replay cannot be empty, so a schedule without actions is printed as one that has no effect.
 EMPTY_SCHEDULE = [Action("h1", Verb.REPAIR_LAST)]
 
@@ -98,13 +100,32 @@ class Searcher:
 
         The first plan that fails is reported, so that the result does not depend on timing.
         """
+        skipped: dict[int, Action] = {}
         try:
+            skipped = self._skipped_actions()
             result = self._first_failure()
         except Unsearchable as reason:
             result = _unknown(f"The submission cannot be searched, because it {reason}.")
 
         result["covered"] = _coverage(self._tried)
+        if skipped:
+            result["covered"] += f" {_describe_skipped(skipped)}"
         return result
+
+    def _skipped_actions(self) -> dict[int, Action]:
+        """Return the actions in --replay that are impossible, by their positions from 1."""
+        skipped = {}
+
+        def replay_and_watch(world: World) -> None:
+            for position, action in enumerate(parse_schedule(self._task.replay), 1):
+                skipped_before = len(world.skipped)
+                world.act(action)
+                if len(world.skipped) > skipped_before:
+                    skipped[position] = action
+
+        if self._task.replay:
+            self._rehearse(replay_and_watch)
+        return skipped
 
     def _first_failure(self) -> Search:
         for trial in self._trials():
@@ -203,6 +224,15 @@ class Searcher:
 
 def _unknown(cause: str) -> Search:
     return Search(result="unknown", cause=cause, covered="")
+
+
+def _describe_skipped(skipped: dict[int, Action]) -> str:
+    names = [f"{action} (number {position})" for position, action in skipped.items()]
+    if len(names) > MAX_SKIPPED_NAMES:
+        names[MAX_SKIPPED_NAMES:] = [f"{len(names) - MAX_SKIPPED_NAMES:,} more"]
+
+    actions = plural(len(skipped), "action that was", "actions that were")
+    return f"Skipped {actions} not possible at that point: {format_list(names)}."
 
 
 def _coverage(tried: Counter[str]) -> str:

@@ -220,8 +220,9 @@ class World(ABC):
         if action.verb is Verb.KILL:
             return self._kill(action.subject)
         if action.verb is Verb.WAIT and action.subject in self.servers:
-            self._report(events.ProcessesStalled(self.patience))
-            self.clock.advance(self.patience)
+            seconds = action.seconds or self.patience
+            self._report(events.ProcessesStalled(seconds))
+            self.clock.advance(seconds)
             return True
         return False
 
