@@ -28,7 +28,8 @@ FILES = 18
 MAX_REPEATS = 3
 #: While the grader looks for the word that causes a failure, it does not wait for a submission to
 #: stall. A run may take this many times as long as on ordinary words, plus this many seconds.
-SLOWDOWN, EXTRA_SECONDS = 2, 3.0
+SLOWDOWN = 2
+EXTRA_SECONDS = 8.0
 ADVICE = (
     "A word can be any text without spaces. It must not be converted, split, or confused with the "
     "keys, fields and markers that the submission uses in Redis."
@@ -48,7 +49,8 @@ class Trial:
     outcome: Outcome
     verdict: RunVerdict
 
-    def explained(self, cause: str) -> Trial:
+    def blamed_on(self, culprit: str) -> Trial:
+        cause = f"The submission fails if its input has {culprit}. {self.verdict.cause} {ADVICE}"
         return replace(self, verdict=replace(self.verdict, cause=cause))
 
     def inconclusive(self, reason: str) -> Trial:
@@ -93,23 +95,26 @@ class UnusualWordsCheck:
 
         words = choose_words(control.outcome.names)
         trial = self._count(fault, words, self.seconds)
-        if trial.verdict.result != "wrong":
+        if trial.verdict.correct:
             return trial
+        if trial.verdict.result == "unknown":
+            return trial.inconclusive("The run on files with unusual words was inconclusive.")
+        return self._explain(trial, fault, words, control)
 
-        wrong = trial.miscounted_words()
+    def _explain(self, failure: Trial, fault: str, words: Sequence[str], control: Trial) -> Trial:
+        """Find out which of the words made a run fail, with more runs if necessary."""
+        wrong = failure.miscounted_words()
         if miscounted := [word for word in words if word in wrong]:
-            return replace(trial, verdict=_miscount_verdict(miscounted, wrong))
+            return replace(failure, verdict=_miscount_verdict(miscounted, wrong))
 
         seconds = min(self.seconds, SLOWDOWN * control.outcome.seconds + EXTRA_SECONDS)
         if word := self._bisect(fault, words, seconds):
-            return trial.explained(
-                f"The submission fails if its input contains the word {word!r}. "
-                f"{trial.verdict.cause} {ADVICE}"
-            )
-        return trial.inconclusive(
-            "The submission failed on files with unusual words, but no single word made it fail "
-            "again."
-        )
+            return failure.blamed_on(f"the word {word!r}")
+
+        # Either it takes a combination of words, or the failure had nothing to do with them.
+        if self._count(fault, words, self.seconds).verdict.result == "wrong":
+            return failure.blamed_on("a combination of unusual words")
+        return failure.inconclusive("The submission failed on unusual words, but only once.")
 
     def _bisect(self, fault: str, words: Sequence[str], seconds: float) -> str:
         """Return the first word that makes the submission fail, or "" if there is no such word."""

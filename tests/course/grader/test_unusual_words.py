@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import itertools
 import shutil
 from pathlib import Path
 
@@ -35,6 +36,7 @@ DESIGNS = Path(__file__).with_name("designs")
         (rb'"GET" "198.18.0.2:/data/07.csv"', ["198.18.0.2:/data/1.csv"]),
         # These differ from run to run.
         (rb'"XACK" "worker-231" "1799999999999-3" "lock:9f86d081"', ["worker-1", "1-1", "lock:1"]),
+        (rb'"SET" "lock" "0b1e4c7a-beef-4c1d-abc3-5f0d2e9a7b11"', ["lock", "1"]),
     ],
 )
 def test_names_are_found_in_keys_fields_and_encoded_values(command, names):
@@ -86,13 +88,20 @@ def check_simulated(data, crashes, *, is_replicated=False):
 def test_the_word_that_crashes_a_submission_is_named(book, word):
     verdict = check_simulated(book, lambda _, words: word in words)
     assert verdict.result == "wrong"
-    assert f"contains the word {word!r}. All workers exited." in verdict.cause
+    assert f"has the word {word!r}. All workers exited." in verdict.cause
 
 
-def test_a_failure_that_no_single_word_causes_is_unknown(book):
+def test_a_crash_that_takes_two_words_is_wrong_too(book):
     verdict = check_simulated(book, lambda _, words: "done" in words and "~" in words)
+    assert verdict.result == "wrong"
+    assert "a combination of unusual words" in verdict.cause
+
+
+def test_a_crash_that_cannot_be_repeated_is_not_blamed_on_the_words(book):
+    run_numbers = itertools.count(1)
+    verdict = check_simulated(book, lambda _, words: next(run_numbers) == 2)
     assert verdict.result == "unknown"
-    assert "no single word" in verdict.cause
+    assert "only once" in verdict.cause
 
 
 def test_a_submission_that_also_fails_on_ordinary_words_is_unknown(book):

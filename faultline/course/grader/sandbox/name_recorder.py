@@ -18,22 +18,26 @@ from typing import BinaryIO
 from faultline.course.lab_contract import REDIS_PORT
 
 #: The most names to report, and the most to keep track of in the meantime.
-MAX_NAMES, MAX_CANDIDATES = 200, 20_000
-#: How many characters to keep of a name, and how many bytes to examine of an argument.
-MAX_NAME_LENGTH, MAX_ARGUMENT_LENGTH = 60, 4000
+MAX_NAMES = 200
+MAX_CANDIDATES = 20_000
+#: How many characters to keep of a name.
+MAX_NAME_LENGTH = 60
+#: How many bytes of an argument to examine.
+MAX_ARGUMENT_LENGTH = 4000
 #: In binary data, printable text that is shorter than this is probably a coincidence.
 MIN_LENGTH_IN_BINARY = 3
 #: How long to wait for a server, and how long to pause before reconnecting to it.
-TIMEOUT_SECONDS, RECONNECT_SECONDS = 10.0, 0.01
+TIMEOUT_SECONDS = 10.0
+RECONNECT_SECONDS = 0.01
 
 #: A command or one of its arguments, in a line that MONITOR prints.
 QUOTED = re.compile(rb'"((?:[^"\\]|\\.)*+)"')
-#: The commands whose first argument is Lua source code, or a subcommand that is followed by it.
+#: The commands that carry Lua source code, and how many arguments to skip in order to ignore it.
 WITH_SOURCE_CODE = {b"eval": 1, b"eval_ro": 1, b"script": 2, b"function": 3}
 #: What surrounds the strings in JSON and in Python's literals, and what replaces undecodable bytes.
 DELIMITERS = "\"'\\\N{REPLACEMENT CHARACTER}"
-#: An IPv4 address, or else a run of letters and digits.
-TOKEN = re.compile(r"(?:\d{1,3}\.){3}\d{1,3}|[A-Za-z0-9]+")
+#: An IPv4 address, a UUID, or else a run of letters and digits.
+TOKEN = re.compile(r"(?:\d{1,3}\.){3}\d{1,3}|[0-9a-f]{8}-[0-9a-f-]{27}|[A-Za-z0-9]+")
 #: The tokens that are the same in every run: an address, or a word such as "done" or "v2".
 CONSTANT_TOKEN = re.compile(r"\d+\.[\d.]+|[A-Za-z]+\d?")
 #: Replaces every other token, because it may be a timestamp, a process ID or a random ID.
@@ -41,7 +45,7 @@ PLACEHOLDER = "1"
 
 
 class NameRecorder:
-    """Collects the names that any number of Redis servers receive."""
+    """Collects the names that one or more Redis servers receive."""
 
     def __init__(self) -> None:
         self._uses: Counter[str] = Counter()
