@@ -23,12 +23,12 @@ TWICE_B = {"x": 6, "y": 6, "z": 4}
 NO_CHECKPOINT = {"unmet": ["The submission never saved a checkpoint."], "lacks_checkpoint": True}
 
 
-def verdict(counts: dict[str, int], ended: str = "", **found: Any) -> RunVerdict:
-    return judge(FILES, Outcome(ended, 9.0, counts=counts, **{"complete": True, **found}))
+def verdict(counts: dict[str, int], ended: str = "", **observed: Any) -> RunVerdict:
+    return judge(FILES, Outcome(ended, 9.0, counts=counts, **{"complete": True, **observed}))
 
 
-def cause(counts: dict[str, int], ended: str = "", **found: Any) -> str:
-    judged = verdict(counts, ended, **found)
+def cause(counts: dict[str, int], ended: str = "", **observed: Any) -> str:
+    judged = verdict(counts, ended, **observed)
     assert judged.result == "wrong"
     return judged.cause
 
@@ -38,7 +38,7 @@ def test_a_run_with_exact_counts_is_judged_correct() -> None:
 
 
 @pytest.mark.parametrize(
-    ("counts", "found", "result"),
+    ("counts", "observed", "result"),
     [
         ({"x": 1}, {"ended": "The workers made no progress."}, "unknown"),
         ({"x": 1}, {"ended": "Exited.", "traceback": "TimeoutError"}, "unknown"),
@@ -48,9 +48,9 @@ def test_a_run_with_exact_counts_is_judged_correct() -> None:
         ({"x": 1}, {}, "wrong"),
     ],
 )
-def test_a_failure_that_a_busy_machine_could_cause_is_unknown(counts, found, result) -> None:
-    assert verdict(counts, **found).result == "wrong"
-    busy = verdict(counts, **found, busy=1.0)
+def test_a_failure_that_a_busy_machine_could_cause_is_unknown(counts, observed, result) -> None:
+    assert verdict(counts, **observed).result == "wrong"
+    busy = verdict(counts, **observed, busy=1.0)
     assert (busy.result, "machine was so busy" in busy.cause) == (result, result == "unknown")
 
 
@@ -91,12 +91,12 @@ def test_fault_tolerance_and_word_counts_get_separate_verdicts(
         return Outcome("", 1.0, counts=counts, complete=bool(counts))
 
     runs = {False: first, True: doubled}
-    own = BaselineChecker()
+    checker = BaselineChecker()
     for _ in range(2):  # the second verdict must reuse the cached baseline
-        judged = own.judge(
+        judged = checker.judge(
             FILES, "crash", outcome(under_fault), lambda doubled: outcome(runs.pop(doubled))
         )
-        assert tuple(one.result for one in judged) == results
+        assert tuple(verdict.result for verdict in judged) == results
 
 
 def test_the_verdict_is_unknown_if_the_baseline_run_times_out() -> None:
@@ -123,8 +123,12 @@ def test_the_explanation_starts_with_library_errors_and_exceptions() -> None:
         'Traceback (most recent call last):\n  File "/home/student/worker.py", line 7, in run\n'
         "    fields[name]\n    ~~~~~~^^^^^^\nKeyError: 'fname'"
     )
-    given = cause({}, "all workers exited", traceback=traceback, library_error="mylib.lua: line 1")
-    assert given.startswith("mylib.lua: line 1. worker.py, line 7: KeyError: 'fname'. all work")
+    explanation = cause(
+        {}, "all workers exited", traceback=traceback, library_error="mylib.lua: line 1"
+    )
+    assert explanation.startswith(
+        "mylib.lua: line 1. worker.py, line 7: KeyError: 'fname'. all work"
+    )
 
 
 def test_a_timeout_gives_an_unknown_verdict_only_if_more_time_could_help() -> None:
@@ -185,13 +189,13 @@ def test_the_explanation_says_how_text_should_be_split_into_words(
 
 
 @pytest.mark.parametrize(
-    ("duty", "found"), [("takeovers", {"pending": 1}), ("checkpoints", NO_CHECKPOINT)]
+    ("duty", "observed"), [("takeovers", {"pending": 1}), ("checkpoints", NO_CHECKPOINT)]
 )
 def test_the_keep_client_option_is_suggested_only_if_it_may_help(
-    duty: str, found: dict[str, Any]
+    duty: str, observed: dict[str, Any]
 ) -> None:
-    assert "--keep-client" in cause({"x": 4}, client_duties=["setup", duty], **found)
-    assert "--keep-client" not in cause({"x": 4}, client_duties=["setup"], **found)
+    assert "--keep-client" in cause({"x": 4}, client_duties=["setup", duty], **observed)
+    assert "--keep-client" not in cause({"x": 4}, client_duties=["setup"], **observed)
 
 
 @pytest.mark.parametrize(
@@ -213,8 +217,8 @@ def test_the_grader_describes_how_a_tokenizer_differs_from_the_expected_one(
 ) -> None:
     texts = ("One, two\nthree  four ", "nan", "Don't stop.")
     expected = Counter(word for text in texts for word in text.split(" "))
-    found = Counter(word for text in texts for word in split(text))
-    assert describe_tokenizer(expected, found) == description
+    actual = Counter(word for text in texts for word in split(text))
+    assert describe_tokenizer(expected, actual) == description
 
 
 def test_a_submission_is_not_blamed_if_the_grader_itself_fails() -> None:

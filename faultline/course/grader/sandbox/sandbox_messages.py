@@ -10,49 +10,49 @@ from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, LabTest
 
 #: How many random schedules the search tries by default.
 SCHEDULES = 400
-#: Reported in place of the list of faults if there was no opportunity to inject one.
-MISSED = "no fault was injected, because the grader never saw a worker processing a file"
-#: Added to the list of faults if the "crash" test ended before it could interrupt a commit.
-MISSED_COMMIT = "the job finished before the grader could interrupt a commit"
-#: Added to the list of faults if a lab 5 test had no effect.
-NO_DIVERGENCE = "the replicas never diverged, so the fault had no effect"
-#: The prefix of `Outcome.ended` when the client did not finish in time.
-TIMED_OUT = "The run timed out"
 #: The number of input files that the longest test in lab 5 needs.
 MIN_FILES = 36
+#: How every message about a run that took too long begins.
+TIMED_OUT = "The run timed out"
+
+# The values of `Outcome.missed`. Each completes the sentence "The counts are correct, but ...".
+MISSED = "no fault was injected, because the grader never saw a worker processing a file"
+MISSED_COMMIT = "the job finished before the grader could interrupt a commit"
+NO_DIVERGENCE = "the replicas never diverged, so the fault had no effect"
 
 
 @dataclass(frozen=True)
 class Task:
-    """The parameters for one run of a submission.
+    """The parameters for one run of a submission."""
 
-    - ``data``: a glob for the input files inside the sandbox.
-    - ``seconds``: the timeout.
-    - ``user``: the submission's user ID. Redis runs as ``user + 1``.
-    - ``memory``: the combined memory limit for the submission and Redis, in bytes.
-    - ``disk``: the size limit for each writable directory, in bytes.
-    - ``keep_client``: whether to run the submission's own client.py.
-    - ``doubled``: whether to provide each input file twice, under another file's name.
-    - ``records_names``: whether to record the names that the submission sends to Redis.
-    - ``markers``: for each input file in lab 5, a word that occurs in no other file, and its count.
-    - ``lab``, ``schedules``, ``replay``: the lab whose solution to search, the number of random
-      schedules, and a schedule to run instead of searching.
-    """
-
+    #: The name of the test to run.
     fault: str
+    #: A glob for the input files inside the sandbox.
     data: str
+    #: The timeout.
     seconds: float
+    #: The submission's user ID. Redis runs as ``user + 1``.
     user: int
+    #: The combined memory limit for the submission and Redis, in bytes.
     memory: int = 2 << 30
+    #: The most processes and threads that the submission may have.
     processes: int = 100
+    #: The size limit for each writable directory, in bytes.
     disk: int = 256 << 20
     seed: int = 1
+    #: Whether to run the submission's own client.py.
     keep_client: bool = False
+    #: Whether to provide each input file twice, under another file's name.
     doubled: bool = False
+    #: Whether to record the names that the submission sends to Redis.
     records_names: bool = False
+    #: For each input file in lab 5, a word that occurs in no other file, and its count.
     markers: Mapping[str, tuple[str, int]] = field(default_factory=dict)
+    #: The lab whose solution to search.
     lab: int = 5
+    #: The number of random schedules to search.
     schedules: int = SCHEDULES
+    #: A schedule to run instead of searching.
     replay: str = ""
 
     @property
@@ -101,90 +101,110 @@ class Search(TypedDict, total=False):
 class Outcome:
     """Everything that the sandbox observed during a run.
 
-    - ``ended``: why the client did not finish, or "" if it did.
-    - ``memory``: the combined peak memory of the submission and Redis, in bytes.
-    - ``counts``: all counts if ``complete`` is true, otherwise only those that were printed.
-    - ``pending``: the number of stream entries that were read but not acknowledged.
-    - ``unread``: the number of stream entries that were never read.
-    - ``group``: whether the stream has a consumer group.
-    - ``claims``: the number of XAUTOCLAIM and XCLAIM calls.
-    - ``workers``: the number of workers still running at the end.
-    - ``broken``: the injected faults, with their times.
-    - ``refused``: the actions that the sandbox blocked.
-    - ``output``: the start and end of the output.
-    - ``at_work``: whether the workers were still making progress when the run timed out.
-    - ``traceback``: the first traceback in the output or, failing that, in the log.
-    - ``library_error``: why Redis rejected mylib.lua, including the line number.
-    - ``grader_failed``: whether a grader error, described in ``ended``, made the run inconclusive.
-    - ``deliveries``: the highest delivery count of any pending entry.
-    - ``unmet``: the test's additional requirements that the submission did not meet.
-    - ``errors``: the number of failed calls to each Redis command.
-    - ``single_write``: a command that changed counts outside a function or transaction.
-    - ``client_failed``: whether the run ended because a call from the grader's client failed.
-    - ``readers``: the number of workers blocked in XREADGROUP at the end.
-    - ``abandoned``: the number of workers that the grader killed while they held an entry.
-    - ``top_error``: what is wrong with `MyRedis.top()`, which affects only the "words" test.
-    - ``client_duties``: what the submission's client.py may be needed for, if it was not run.
-    - ``may_stall``: whether the server may have left the submission's pipelines unanswered.
-    - ``rootless``: whether the submission had to share a user ID with the grader.
-    - ``busy``: the fraction of the run that the submission lost to other programs on the machine.
-    - ``stacks``: where the submission's processes were, if the grader gave up on them.
-    - ``replies``: the errors that Redis sent to the submission, with their files and lines.
-    - ``missed``: why the test's fault had no effect, which makes correct counts inconclusive.
-    - ``timed_out``: whether the grader gave up on a client that took too long, in labs 1 to 4.
-    - ``lacks_checkpoint``: whether one of the ``unmet`` requirements is to save a checkpoint.
-    - ``names``: the names that the submission sent to Redis, if the task asked for them.
-    - ``search``: the result of a search, which leaves most other fields empty.
-
-    The remaining fields are only used in lab 5. In that lab, ``complete`` means that the test ran
-    to its end, and ``counts`` come from the first server.
-
-    - ``stage``: what had happened when the test ended, such as "After read repair on h2".
-    - ``added``: the input files that had been added to a stream by then.
-    - ``replicas``: each host's counts at that point, unless the test ended for another reason.
-    - ``measurements``: the durations in seconds, and the traffic in bytes.
+    Outcomes are stored with the grades, so a field must keep its name, and a new field needs a
+    default.
     """
 
+    # How the run ended.
+
+    #: Why the client did not finish, or "" if it did.
     ended: str
     seconds: float
+    #: The combined peak memory of the submission and Redis, in bytes.
     memory: int = 0
-    counts: dict[str, int] = field(default_factory=dict)
-    complete: bool = False
-    pending: int = 0
-    unread: int = 0
-    group: bool = True
-    claims: int = 0
-    workers: int = 0
-    broken: list[str] = field(default_factory=list)
-    refused: list[str] = field(default_factory=list)
-    output: str = ""
-    at_work: bool = False
-    traceback: str = ""
-    library_error: str = ""
+    #: Whether a grader error, which ``ended`` describes, made the run inconclusive.
     grader_failed: bool = False
-    deliveries: int = 0
-    unmet: list[str] = field(default_factory=list)
-    errors: dict[str, int] = field(default_factory=dict)
-    single_write: str = ""
+    #: Whether the run ended because a call from the grader's client failed.
     client_failed: bool = False
-    readers: int = 0
-    abandoned: int = 0
-    top_error: str = ""
-    client_duties: list[str] = field(default_factory=list)
-    may_stall: bool = False
-    rootless: bool = False
-    stage: str = ""
-    added: list[str] = field(default_factory=list)
-    replicas: dict[str, dict[str, int]] = field(default_factory=dict)
-    measurements: dict[str, float] = field(default_factory=dict)
-    busy: float = 0.0
-    stacks: str = ""
-    replies: list[str] = field(default_factory=list)
-    search: Search | None = None
-    missed: str = ""
+    #: Whether the grader gave up on a client that took too long, in labs 1 to 4.
     timed_out: bool = False
+    #: Whether the workers were still making progress when the run timed out.
+    at_work: bool = False
+
+    # The results.
+
+    #: All counts if ``complete`` is true, and otherwise only those that were printed. In lab 5,
+    #: they come from the first server.
+    counts: dict[str, int] = field(default_factory=dict)
+    #: Whether the grader found all counts or, in lab 5, whether the test ran to its end.
+    complete: bool = False
+    #: What is wrong with the list of top words, which affects only the "words" test.
+    top_error: str = ""
+    #: The test's additional requirements that the submission did not meet.
+    unmet: list[str] = field(default_factory=list)
+    #: Whether one of those requirements is to save a checkpoint.
     lacks_checkpoint: bool = False
+    #: The names that the submission sent to Redis, if the task asked for them.
     names: list[str] = field(default_factory=list)
+    #: The result of a search, which leaves most other fields empty.
+    search: Search | None = None
+
+    # The stream and the workers at the end of the run.
+
+    #: Whether the stream has a consumer group.
+    group: bool = True
+    #: The number of entries that were read but not acknowledged.
+    pending: int = 0
+    #: The number of entries that were never read.
+    unread: int = 0
+    #: The highest delivery count of any pending entry.
+    deliveries: int = 0
+    #: The number of XAUTOCLAIM and XCLAIM calls.
+    claims: int = 0
+    #: The number of workers that were still running.
+    workers: int = 0
+    #: The number of workers that were blocked in XREADGROUP.
+    readers: int = 0
+
+    # The faults.
+
+    #: The injected faults with their times, followed by ``missed`` if there is such a note.
+    broken: list[str] = field(default_factory=list)
+    #: Why the test's fault had no effect, which makes correct counts inconclusive.
+    missed: str = ""
+    #: The number of workers that the grader killed while they held an entry.
+    abandoned: int = 0
+
+    # Clues to the cause of a failure.
+
+    #: The start and end of the output.
+    output: str = ""
+    #: The first traceback in the output or, failing that, in the log.
+    traceback: str = ""
+    #: Where the submission's processes were, if the grader gave up on them.
+    stacks: str = ""
+    #: Why Redis rejected mylib.lua, including the line number.
+    library_error: str = ""
+    #: The number of failed calls to each Redis command.
+    errors: dict[str, int] = field(default_factory=dict)
+    #: The errors that Redis sent to the submission, with their files and lines.
+    replies: list[str] = field(default_factory=list)
+    #: A command that changed counts outside a function or transaction.
+    single_write: str = ""
+    #: The actions that the sandbox blocked.
+    refused: list[str] = field(default_factory=list)
+    #: What the submission's client.py may be needed for, if it was not run.
+    client_duties: list[str] = field(default_factory=list)
+
+    # Reasons to distrust the result.
+
+    #: The fraction of the run that the submission lost to other programs on the machine.
+    busy: float = 0.0
+    #: Whether the server may have left the submission's pipelines unanswered.
+    may_stall: bool = False
+    #: Whether the submission had to share a user ID with the grader.
+    rootless: bool = False
+
+    # Only on the hosts of lab 5.
+
+    #: What had happened when the test ended, such as "After read repair on h2".
+    stage: str = ""
+    #: The input files that had been added to a stream by then.
+    added: list[str] = field(default_factory=list)
+    #: Each host's counts at that point, unless the test ended for another reason.
+    replicas: dict[str, dict[str, int]] = field(default_factory=dict)
+    #: The durations in seconds, and the traffic in bytes.
+    measurements: dict[str, float] = field(default_factory=dict)
 
     @property
     def ran_on_hosts(self) -> bool:
