@@ -59,9 +59,10 @@ def test_a_later_test_keeps_the_stored_runs_and_the_order_of_columns(
     (tmp_path / RUNS).write_text(RELEASED)
     store = Store(tmp_path, replace(SETTINGS, faults=("none", test), runs=1))
 
-    record = store.record(Submission("ada", digest="1"))
+    (record,) = store.shown()
 
     assert record.results == {"words": "correct", "none": "correct", test: "unfinished"}
+    assert store.record(Submission("ada", digest="1")).missing("none") == []
     (row,) = gradebook.grade_rows([record], {})
     assert list(row)[-3:] == ["feedback", "words", test]
 
@@ -258,7 +259,7 @@ def test_the_table_for_lab_5_fits_in_80_columns(tmp_path: Path) -> None:
     tests = names_for_lab(5)
     store = Store(tmp_path, replace(SETTINGS, faults=tests, runs=1))
     record = store.record(Submission("submission_123456789"))
-    for test in tests:
+    for test in (*tests, "words"):
         store.add(run(record.submission, test, 1, "wrong" if test == "killed" else "correct"))
 
     progress = Progress(Listener(), {"healthy": 5}, as_csv=False)

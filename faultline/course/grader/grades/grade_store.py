@@ -258,8 +258,8 @@ class GradeRecord:
 
     def _words_result(self) -> Result:
         # A grade that predates one of the later tests keeps its result for "words".
-        faults = [fault for fault in self.settings.faults if fault not in LATER_TESTS]
-        if self.words and not any(map(self.missing, faults)):
+        tests = [test for test in self.settings.tests if test not in LATER_TESTS]
+        if self.words and not any(map(self.missing, tests)):
             return self.words.result
         return "unknown" if self.complete else "unfinished"
 
