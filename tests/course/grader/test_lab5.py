@@ -30,6 +30,12 @@ IMPATIENT_WHEN_CUT_OFF = (
     ("lab5/cluster.py", WAIT_FOR_FILES, "files_left, 3 if self.network.cuts else 30"),
 )
 IMPATIENT_WITH_WORKERS = (("lab5/cluster.py", WAIT_FOR_FILES, "files_left, 3"),)
+#: Sandbox edits that make the "backlog" test quick. The large files still overflow Lua's unpack().
+SHORT_BACKLOG = (
+    ("lab5/backlog_files.py", "MAX_FILES - FEW_FILES", "130"),
+    ("lab5/backlog_files.py", "MAX_DISTINCT_WORDS - len(PADDING)", "9000"),
+)
+IMPATIENT_WITH_BACKLOG = (("lab5/backlog.py", "EXTRA_TIME_FACTOR * SETTLE_SECONDS", "0"),)
 
 # These lines are replaced in several variants.
 APPLY = "    server.eval(APPLY, 0, path, value)\n"
@@ -216,7 +222,7 @@ def details(graded):
     "design", all_but([None, "totals", "pairs"], None), ids=["reference", "totals", "pairs"]
 )
 def test_each_correct_design_passes(run, design, fault):
-    graded = run(fault, design)
+    graded = run(fault, design, sandbox_edits=SHORT_BACKLOG)
     assert (graded.verdict.result, graded.words.result) == ("correct", "correct"), details(graded)
     measured = " ".join(describe_measurements([graded]))
     if fault == "healthy":
@@ -291,6 +297,90 @@ def test_each_mistake_is_found_and_explained(run, name):
     graded = run(fault, design, edits, IMPATIENT + IMPATIENT_WHEN_CUT_OFF * ("requires" in name))
     assert graded.verdict.result == "wrong", details(graded)
     assert re.search(cause, graded.verdict.cause), details(graded)
+
+
+STORE = "server.hset(SLOTS, file, value)"
+UNPACK_WORDS = (
+    'server.eval("return #{unpack(ARGV)}", 0, *counts) and server.hset(SLOTS, file, value)'
+)
+#: Mistakes that only a large input exposes, as (edits to the reference, the expected explanation).
+SIZE_MISTAKES = {
+    "repairs-only-the-first-page": (
+        [("sorted(files[source] - files[target])", "sorted(files[source] - files[target])[:50]")],
+        r"one read repair on h2, h2 was missing \d+ of the 150 files.* only the first page",
+    ),
+    "trims-the-stream": (
+        [("stream.py", "{FNAME: path})", "{FNAME: path}, maxlen=100, approximate=False)")],
+        "^The stream 'files' on h1 kept only 100 of the 130 files",
+    ),
+    "repairs-only-some-words": (
+        [(COPY, "target.hset(SLOTS, file, json.dumps(dict([*json.loads(value).items()][:8000])))")],
+        r"one read repair on h2, h2 was missing 1,002 of .* words in h1-large.csv",
+    ),
+    "reads-only-some-files": (
+        [(".hvals(SLOTS)", ".hvals(SLOTS)[:100]")],
+        r"before any repair, no server had the counts of \d+ of the 150 files",
+    ),
+    "ignores-an-overflow-of-unpack": (
+        [(STORE, UNPACK_WORDS), ("return accepted", "return True")],
+        "words in h1-large.csv were not on any server.* too many results to unpack",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", all_but(SIZE_MISTAKES, "repairs-only-the-first-page"))
+def test_the_backlog_exposes_a_limit_on_size(run, name):
+    edits, cause = SIZE_MISTAKES[name]
+    graded = run("backlog", edits=edits, sandbox_edits=SHORT_BACKLOG + IMPATIENT_WITH_BACKLOG)
+    assert (graded.verdict.result, graded.words.result) == ("wrong", "correct"), details(graded)
+    assert re.search(cause, graded.verdict.cause), details(graded)
+
+
+@large
+def test_the_reference_passes_the_backlog_at_its_full_size(run):
+    graded = run("backlog")
+    assert graded.verdict.result == "correct", details(graded)
+
+
+@pytest.mark.parametrize(
+    ("more_edits", "result"),
+    [
+        ([], "correct"),
+        pytest.param(SIZE_MISTAKES["repairs-only-the-first-page"][0], "wrong", marks=large),
+    ],
+    ids=["correct", "wrong"],
+)
+def test_the_backlog_grades_a_solution_that_is_slow_during_a_partition(run, more_edits, result):
+    pauses = (
+        "        accepted = False\n",
+        "        try:\n"
+        "            [server.ping() for server in self.servers.values()]\n"
+        "        except RedisError:\n"
+        "            __import__('time').sleep(1)\n"
+        "        accepted = False\n",
+    )
+    short_partition = ("lab5/backlog.py", "_is_counting, PATIENCE_SECONDS", "_is_counting, 0.3")
+    sandbox_edits = (*SHORT_BACKLOG, *IMPATIENT_WITH_BACKLOG, short_partition)
+    graded = run("backlog", edits=[pauses, *more_edits], sandbox_edits=sandbox_edits)
+    assert graded.verdict.result == result, details(graded)
+    assert "server on h3 killed" in " ".join(graded.outcome.broken)
+
+
+TWEETS = '(row["text"] or "nan" for row in csv.DictReader(open(path, newline="")))'
+
+
+@pytest.mark.parametrize(
+    ("edit", "result"),
+    [
+        pytest.param(("worker.py", TWEETS, "open(path)"), "correct", id="reads-tweets-as-text"),
+        pytest.param(
+            ("worker.py", "str(text)", "text.upper()"), "unknown", id="uppercase", marks=large
+        ),
+    ],
+)
+def test_the_backlog_does_not_penalize_a_tokenizing_mistake(run, edit, result):
+    graded = run("backlog", edits=[edit], sandbox_edits=SHORT_BACKLOG + IMPATIENT_WITH_BACKLOG)
+    assert graded.verdict.result == result, details(graded)
 
 
 @large

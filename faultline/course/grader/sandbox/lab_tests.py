@@ -153,6 +153,13 @@ _IN_ORDER = (
         runtime=Runtime.HOSTS,
     ),
     LabTest(
+        "backlog",
+        "thousands of files, and two very large ones, are counted in a partition and then repaired",
+        labs=(5,),
+        runtime=Runtime.HOSTS,
+        has_own_files=True,
+    ),
+    LabTest(
         SEARCH,
         "many orders of commands and faults, on a few tiny files",
         labs=(2, 5),

@@ -278,8 +278,11 @@ class RedisService:
             for connection in self.connections()
         )
 
-    def entries(self) -> Entries:
-        """Return a summary of the stream's entries, and bring ``errors`` up to date."""
+    def entries(self, max_unread: int = MAX_UNREAD) -> Entries:
+        """Return a summary of the stream's entries, and bring ``errors`` up to date.
+
+        Unread entries have to be fetched to be counted, so a low ``max_unread`` is faster.
+        """
         self._update_command_counters()
         try:
             groups = self.client.xinfo_groups(STREAM)
@@ -290,7 +293,7 @@ class RedisService:
 
         group = groups[0]
         last_delivered = group["last-delivered-id"].decode()
-        unread = self.client.xrange(STREAM, min=f"({last_delivered}", count=MAX_UNREAD)
+        unread = self.client.xrange(STREAM, min=f"({last_delivered}", count=max_unread)
         return Entries(group["pending"], len(unread), group=True, claims=self._claims)
 
     def _update_command_counters(self) -> None:

@@ -277,13 +277,14 @@ class Cluster:
             nonlocal workers_checked_at
             if load.now() > workers_checked_at + CHECK_SECONDS:
                 workers_checked_at = load.now()
-                self._check_workers(busy_hosts)
+                self.check_workers(busy_hosts)
             return self.hosts[busy_hosts[0]].redis.entries().left
 
         while busy_hosts and self.wait(files_left, self.patience_seconds):
             busy_hosts.popleft()
 
-    def _check_workers(self, hosts: Iterable[str]) -> None:
+    def check_workers(self, hosts: Iterable[str]) -> None:
+        """Raise Failed if a host has files left to count, but no workers."""
         for name in hosts:
             host = self.hosts[name]
             if not host.workers() and host.redis.entries().left:

@@ -91,6 +91,15 @@ class Network:
             self._plan_rule(receiver, "INPUT", f"-s {ADDRESSES[sender]} -j DROP")
         self._apply_rules()
 
+    def refuse(self, cuts: Cuts) -> None:
+        """Like `cut`, but reset each sender's connections, so that it need not wait to find out."""
+        self.cuts = cuts
+        for sender, receiver in sorted(cuts):
+            match = f"-d {ADDRESSES[receiver]}"
+            self._plan_rule(sender, "OUTPUT", f"{match} -p tcp -j REJECT --reject-with tcp-reset")
+            self._plan_rule(sender, "OUTPUT", f"{match} -j DROP")
+        self._apply_rules()
+
     def _plan_rule(self, host: str, hook: str, text: str) -> None:
         rule = iptables.Rule(table="filter", hook=hook, text=text)
         self._rules.setdefault(host, []).append(rule)

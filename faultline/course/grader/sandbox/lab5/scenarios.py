@@ -18,6 +18,7 @@ from redis.exceptions import RedisError
 from faultline.cluster.faults.network.topology import Cuts, at_random, isolate
 from faultline.course.grader.sandbox import load
 from faultline.course.grader.sandbox.captured_output import explain_missing, stacks
+from faultline.course.grader.sandbox.lab5.backlog import BacklogMiscounted, Unrecognizable, backlog
 from faultline.course.grader.sandbox.lab5.cluster import (
     FILES_PER_ROUND,
     HOSTS,
@@ -178,7 +179,9 @@ def _describe(cuts: Cuts) -> str:
     return f"packets dropped {format_list(links)}"
 
 
-SCENARIOS = {scenario.__name__: scenario for scenario in (healthy, partition, repeated, rollback)}
+SCENARIOS = {
+    scenario.__name__: scenario for scenario in (healthy, partition, repeated, rollback, backlog)
+}
 
 
 def run(task: Task, python: str, server: str) -> Outcome:
@@ -249,6 +252,10 @@ def _with_failure(
 ) -> Outcome:
     if isinstance(failure, WrongCounts):
         return replace(outcome, replicas=replicas.counts, unmet=[str(failure)])
+    if isinstance(failure, BacklogMiscounted):
+        return replace(outcome, ended=str(failure))
+    if isinstance(failure, Unrecognizable):
+        return replace(outcome, ended=str(failure), grader_failed=True)
 
     traceback = cluster.output.traceback
     needs_library = "Function not found" in outcome.output
