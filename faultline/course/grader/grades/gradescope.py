@@ -115,7 +115,8 @@ def _test_output(record: GradeRecord, test: str, score: Score) -> Iterator[str]:
     if test not in score.possible:
         yield "This test carries no points."
 
-    if test == WORDS:
+    if test == WORDS and not record.failures(WORDS):
+        # A mistake with ordinary words shows in the runs of the other tests.
         if record.words and not record.words.correct:
             yield from feedback.explain_verdict(record.words)
         return

@@ -244,7 +244,7 @@ def _tally(record: GradeRecord, fault: str) -> str:
     correct = results.count("correct")
     unknown = results.count("unknown")
 
-    if record.result(fault) == "unknown":
+    if unknown and "wrong" not in results:
         parts = [f"unknown in {name_runs(record, fault, 'unknown')}"]
         if correct:
             parts.append(f"{correct} correct")
