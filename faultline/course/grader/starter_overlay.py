@@ -103,10 +103,15 @@ class _SubmittedCode:
             if _is_source_file(path)
         }
 
-        entry_modules = ENTRY_MODULES | {"client"} if keep_client else ENTRY_MODULES
-        imported = _imported_modules(entry_modules, sources)
-        # The grader imports only from the top level, but the code may extend sys.path.
-        missing = (imported - set(_module_names(folder))) | (entry_modules - sources.keys())
+        if not keep_client:
+            entry_modules = ENTRY_MODULES
+        elif "client" in sources:
+            entry_modules = frozenset({"client"})
+        else:
+            entry_modules = ENTRY_MODULES | {"client"}
+
+        # A module in a subdirectory counts as present, because the code may extend sys.path.
+        missing = _imported_modules(entry_modules, sources) - set(_module_names(folder))
         return cls(file_names, sources, frozenset(missing))
 
     @property

@@ -12,7 +12,7 @@ from faultline.course.grader.submissions import Submission, digest_of, find
 from tests.course.grader.planted import REFERENCE
 
 LAB_5_REFERENCE = REFERENCE.parent / "lab5/reference"
-#: What the starter supplies for labs 1 to 4 if a student submits neither of these files.
+#: What the starter supplies for labs 1 to 4 besides the files that a student may edit.
 UNEDITED = {"base.py", "checkpoint.py", "config.json", "config.py"}
 
 
@@ -77,6 +77,7 @@ def test_the_edited_files_are_laid_over_their_labs_starter(
         pytest.param({"worker.py": "", "mrds.py": "", "old.py": "import config"}, id="unused-file"),
         pytest.param({"worker.py": "import base", "myrds.py": "", "constants.py": ""}, id="older"),
         pytest.param({"worker.py": "import base, constants"}, id="older-and-partial"),
+        pytest.param({"worker.py": "", "mrds/__init__.py": ""}, id="package"),
         pytest.param({"worker.py": "def", "mrds.py": "\0"}, id="syntax-errors"),
     ],
 )
@@ -86,6 +87,12 @@ def test_nothing_is_added_to_a_complete_or_older_solution(
     write(folder, files)
 
     assert complete(folder) == Submission("ada", folder, digest_of(folder, folder / "grades"))
+
+
+def test_a_students_own_client_decides_which_modules_are_needed(folder: Path) -> None:
+    write(folder, {"client.py": "import worker", "worker.py": ""})
+
+    assert not complete(folder, keep_client=True).starter_files
 
 
 def test_an_older_solution_without_a_worker_is_not_graded(folder: Path) -> None:

@@ -1,6 +1,7 @@
 """Write a submission's grade as the results.json of a Gradescope autograder.
 
-The format is specified in docs/specs.md of https://github.com/gradescope/autograder_samples.
+The format is defined by "Autograder Specifications", which is part of the documentation in
+https://github.com/gradescope/autograder_samples.
 
 Gradescope needs a numeric total, and a test can only be marked as passed or failed. A test that
 the grader could not decide is therefore marked as failed but given no score, and both its name and
