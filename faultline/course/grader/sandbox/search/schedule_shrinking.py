@@ -63,14 +63,12 @@ def _with_wait(runs: list[list[Action]], wait: Action) -> Iterator[list[Action]]
     A repair that runs into timeouts, for example, can be what lets a key expire.
     """
     for position, run in enumerate(runs):
-        if not all(action.verb in SENDING_VERBS for action in run):
-            continue
+        if all(action.verb in SENDING_VERBS for action in run):
+            yield list(chain(*runs[:position], [wait], *runs[position + 1 :]))
 
-        before = list(chain(*runs[:position]))
-        after = list(chain(*runs[position + 1 :]))
-        yield [*before, wait, *after]
-
-        # The commands may be needed, and only their losses may be irrelevant.
-        if any(action.verb is not Verb.SEND for action in run):
-            without_losses = [Action(action.subject) for action in run]
-            yield [*before, *without_losses, wait, *after]
+    # A lost command may be needed, although only its timeout matters and not its loss.
+    actions = list(chain(*runs))
+    for index, action in enumerate(actions):
+        if action.verb in (Verb.LOSE_REQUEST, Verb.LOSE_REPLY):
+            delivered = Action(action.subject, thread=action.thread)
+            yield [*actions[:index], delivered, wait, *actions[index + 1 :]]
