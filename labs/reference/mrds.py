@@ -32,6 +32,11 @@ LIBRARY = Path(__file__).with_name("mylib.lua")
 LEASE_MS = 2000
 
 
+def retry_until_up(send):
+    """Call a function until Redis responds to it."""
+    return Retry(ConstantBackoff(0.1), 600).call_with_retry(send, lambda _: None)
+
+
 class PatientRedis(Redis):
     """A Redis client that retries until the server responds. All our commands are safe to repeat.
 
@@ -39,8 +44,7 @@ class PatientRedis(Redis):
     """
 
     def execute_command(self, *words, **options):
-        send = partial(super().execute_command, *words, **options)
-        return Retry(ConstantBackoff(0.1), 600).call_with_retry(send, lambda _: None)
+        return retry_until_up(partial(super().execute_command, *words, **options))
 
 
 class MyRedis:
@@ -79,13 +83,26 @@ class MyRedis:
         running until the client kills it.
         """
         if self.files and self.rds.scard(DONE) == len(self.files):
-            changed = self.rds.info("persistence")["rdb_changes_since_last_save"]
-            if changed:
+            is_saved = self._is_result_saved()
+            if not is_saved:
                 self.checkpoint()
-            return bool(changed)
+            return not is_saved
         if (added := self.rds.xlen(IN)) < len(self.files):
             self._add(added + 1)
         return True
+
+    def _is_result_saved(self):
+        """Return whether every file is counted, and a restart could not undo that.
+
+        Both questions go in one transaction. If Redis restarted between them, it would have lost
+        the counts, and yet report that it has nothing to save.
+        """
+
+        def ask():
+            return self.rds.pipeline().scard(DONE).info("persistence").execute()
+
+        done, persistence = retry_until_up(ask)
+        return done == len(self.files) and not persistence["rdb_changes_since_last_save"]
 
     def read(self, worker):
         """Claim a stream entry and return its ID and fields, or None if nothing is available.
