@@ -38,12 +38,13 @@ class MyRedis:
         self.rds.xgroup_create(IN, Worker.GROUP, id="0", mkstream=True)
 
     def add_file(self, name):
+        # TODO (lab 4): A restart can lose this entry, and a retry can add it twice.
         self.rds.xadd(IN, {FNAME: name})
 
     def is_pending(self):
         """Return True until every file has been acknowledged. Workers exit once this is False."""
         # TODO (lab 3): Keep the workers running if they start before the files are added.
-        # TODO (lab 4): A restart can undo work, so decide when the job is really done.
+        # TODO (lab 4): A restart can undo work, so the job is only done once its result is saved.
         (group,) = self.rds.xinfo_groups(IN)
         return bool(group["pending"] or group["lag"])
 

@@ -7,6 +7,8 @@ from enum import Enum, auto
 
 #: The general search, which is the only test that accepts the solutions of both kinds of lab.
 SEARCH = "search"
+#: The search of lab 4.
+RECOVERY = "recovery"
 #: The test of tokenizing and of unusual words. It is reported alongside the tests in `LAB_TESTS`,
 #: but cannot be chosen with --faults.
 WORDS = "words"
@@ -110,6 +112,14 @@ _IN_ORDER = (
         "Redis is restarted repeatedly, and killed after the submission saves a checkpoint",
         labs=(4,),
         runtime=Runtime.ONE_SERVER,
+    ),
+    LabTest(
+        RECOVERY,
+        "Redis crashes at each step of a job, and keeps only what was saved",
+        labs=(4,),
+        runtime=Runtime.SEARCH,
+        workers=WorkerMix(normal=2),
+        has_own_files=True,
     ),
     LabTest(
         "healthy",

@@ -20,5 +20,6 @@ launcher.py runs in the sandbox's own process. The rest runs in the submission's
 - world.py carries out the actions in actions.py, with a subclass for each lab. It reports the
   events in world_events.py, which step_recorder.py turns into steps.
 - story.py chooses the steps to show, and wrong_counts.py finds the one to blame.
+- crashing_server.py and crashing_network.py let Redis crash in lab 4.
 - search_strategies.py says which schedules each test tries, and searcher.py tries them.
 """

@@ -22,7 +22,6 @@ from faultline.course.grader.sandbox.search.private_state import HOME
 from faultline.course.grader.sandbox.search.search_settings import SearchSettings, real_address
 from faultline.course.grader.sandbox.search.search_strategies import strategy_for
 from faultline.course.grader.sandbox.search.searcher import Scoreboard, Searcher
-from faultline.course.grader.sandbox.search.servers import Server
 from faultline.course.grader.sandbox.search.world import Setup
 
 MAIN_LANE = 0
@@ -57,8 +56,9 @@ def main() -> None:
 
 def _set_up(settings: SearchSettings, lane: int, job: Job) -> Setup:
     """Connect to a lane's servers and start simulating. Exit if the simulation does not work."""
+    world_type = strategy_for(settings.task).world_type
     servers = {
-        host: Server(Path(settings.folder), host, address, real_address(lane, host))
+        host: world_type.server_type(Path(settings.folder), host, address, real_address(lane, host))
         for host, address in settings.addresses.items()
     }
     clock = Clock(settings.clock_file(lane))
@@ -74,11 +74,11 @@ def _set_up(settings: SearchSettings, lane: int, job: Job) -> Setup:
     gc.freeze()
     gc.disable()  # finalizers must run at the same point every time
 
-    world_type = strategy_for(settings.task).world_type
     setup = Setup(world_type, servers, clock, settings.paths, settings.count_key, job)
     with setup.new_world() as world:
         if not world.supports_redis_py():
             sys.exit("The search does not support this version of redis-py.")
+    world_type.prepare(setup)
     return setup
 
 

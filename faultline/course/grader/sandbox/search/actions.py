@@ -12,6 +12,15 @@ An action is a subject and an optional verb and argument, joined by colons:
     h1:last       The final repair will run on this host.
     h1:wait:5     All processes stall for 5 s.
     h1:wait       So much time passes that all leases expire.
+    h1w2x500      The same action 500 times.
+
+In labs 2 and 4, h1r is the client, and h1:add can only come first. It replaces the text of the
+client's first file. In lab 4, the server can also crash:
+
+    h1:crash      It restarts at once from its last checkpoint.
+    h1:outage     The same, but it is down for a second and then needs time to load.
+    h1w2:request  An outage begins while the command is on its way.
+    h1w2:reply    The command runs, but the server saves and restarts instead of replying.
 
 An action that is impossible is skipped, so any action can be removed from a schedule.
 """
@@ -22,6 +31,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import groupby
 
 from faultline.course.grader.sandbox.search.search_files import FILES
 
@@ -36,6 +46,8 @@ class Verb(StrEnum):
     RESTORE = "restore"
     REPAIR_LAST = "last"
     WAIT = "wait"
+    CRASH = "crash"
+    OUTAGE = "outage"
 
 
 MAX_WAIT_SECONDS = 3600
@@ -45,6 +57,9 @@ PROCESS_VERBS = (*SENDING_VERBS, Verb.KILL)
 _NOTATION = re.compile(
     r"(?P<subject>h[123](?P<process>r|w\d+)?)(:(?P<verb>[a-z]+)(:(?P<argument>\w+))?)?", re.ASCII
 )
+_REPETITION = re.compile(r"(?P<action>.+)x(?P<times>[1-9]\d{0,5})", re.ASCII)
+#: Shorter runs of the same action are written out.
+MIN_REPETITIONS = 5
 
 
 class InvalidAction(ValueError):
@@ -102,11 +117,24 @@ class Action:
 
 def parse_schedule(text: str) -> list[Action]:
     """Return the actions in a comma-separated list. Raises InvalidAction."""
-    return [Action.parse(part) for part in text.split(",")]
+    actions = []
+    for part in text.split(","):
+        if repetition := _REPETITION.fullmatch(part):
+            actions += [Action.parse(repetition["action"])] * int(repetition["times"])
+        else:
+            actions.append(Action.parse(part))
+    return actions
 
 
 def format_schedule(actions: Iterable[Action]) -> str:
-    return ",".join(str(action) for action in actions)
+    parts = []
+    for action, run in groupby(actions):
+        times = len(list(run))
+        if times >= MIN_REPETITIONS:
+            parts.append(f"{action}x{times}")
+        else:
+            parts += [str(action)] * times
+    return ",".join(parts)
 
 
 def driver_name(host: str) -> str:

@@ -15,6 +15,7 @@ import msgspec
 from faultline.course.grader.sandbox import installation
 from faultline.course.grader.sandbox.captured_output import Output
 from faultline.course.grader.sandbox.lab5.network import ADDRESSES
+from faultline.course.grader.sandbox.lab_tests import RECOVERY
 from faultline.course.grader.sandbox.limits import Limits
 from faultline.course.grader.sandbox.redis_service import FOLDER, RedisService
 from faultline.course.grader.sandbox.sandbox_messages import Outcome, Search, Task
@@ -22,6 +23,8 @@ from faultline.course.grader.sandbox.search.clock import Clock, build_redis_cloc
 from faultline.course.grader.sandbox.search.search_files import CLIENT_FILES, FILES
 from faultline.course.grader.sandbox.search.search_settings import (
     LANES,
+    SEED_BYTES,
+    SEED_FILE,
     SearchSettings,
     real_address,
 )
@@ -29,9 +32,13 @@ from faultline.course.grader.sandbox.user_processes import give_access, kill_all
 
 REDIS_OPTIONS = (
     *("--enable-debug-command", "yes"),  # DEBUG loads checkpoints
-    *("--activerehashing", "no", "--hz", "1"),  # rehashing would reorder keys at random times
+    *("--activerehashing", "no"),  # rehashing would reorder keys at random times
     *("--loglevel", "warning"),  # or the log would fill the disk
 )
+#: How often Redis runs its periodic tasks. They would make a schedule depend on real time, except
+#: in lab 4, where they are paused until the search waits for them.
+RARELY_HZ = 1
+PROMPTLY_HZ = 500
 INPUT = "/in"
 CLOCK_LIBRARY = Path("/run/redis_clock.so")
 GREENLET = "/greenlet"
@@ -98,6 +105,8 @@ def _install(task: Task) -> SearchSettings:
         path.parent.mkdir(exist_ok=True)
         path.write_text(FILES[key].contents(suffix))
         paths[key] = str(path)
+    if not is_replicated:
+        give_access(Path(INPUT), task.user)  # the search rewrites a file to make it large
 
     task = replace(task, data=f"{INPUT}/*{suffix}")
     count_key = installation.install(task)
@@ -107,27 +116,34 @@ def _install(task: Task) -> SearchSettings:
 
 def _start_servers(settings: SearchSettings, server: str) -> str:
     """Start every lane's servers. Return the error, if any, from loading the Lua library."""
-    user = settings.task.user
     build_redis_clock(CLOCK_LIBRARY)
 
     library_error = ""
     for lane in range(LANES):
-        clock_file = settings.clock_file(lane)
-        Clock(clock_file)  # this creates the file
-        give_access(FOLDER, user)
-        variables = {
-            "LD_PRELOAD": CLOCK_LIBRARY,
-            "STEPPED_CLOCK": clock_file,
-            "STEPPED_SEED": "/dev/zero",
-        }
-
+        Clock(settings.clock_file(lane))  # this creates the file
         for host in settings.addresses:
-            address = real_address(lane, host)
-            options = ["--bind", address, "--unixsocket", FOLDER / address / "socket"]
-            redis = RedisService(server, user, address, [*options, *REDIS_OPTIONS], variables)
-            redis.start()
+            redis = _start_server(settings, server, lane, host)
             library_error = installation.load_library(redis.client)
     return library_error
+
+
+def _start_server(settings: SearchSettings, server: str, lane: int, host: str) -> RedisService:
+    task = settings.task
+    address = real_address(lane, host)
+    folder = FOLDER / address
+    hz = PROMPTLY_HZ if task.fault == RECOVERY else RARELY_HZ
+    options = ["--bind", address, "--unixsocket", folder / "socket", "--hz", hz, *REDIS_OPTIONS]
+    variables = {
+        "LD_PRELOAD": CLOCK_LIBRARY,
+        "STEPPED_CLOCK": settings.clock_file(lane),
+        "STEPPED_SEED": folder / SEED_FILE,
+    }
+    redis = RedisService(server, task.user, address, options, variables)
+
+    (folder / SEED_FILE).write_bytes(bytes(SEED_BYTES))
+    give_access(FOLDER, task.user)
+    redis.start()
+    return redis
 
 
 def _search(settings: SearchSettings, python: str, limits: Limits, deadline: float) -> Search:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from itertools import chain
 
 from faultline.course.grader.sandbox.search.clock import Clock
+from faultline.course.grader.sandbox.search.search_files import FILLER_PREFIX
 from faultline.course.grader.sandbox.search.simulated_network import Network
 from faultline.course.grader.sandbox.search.simulated_processes import Failure, Process
 from faultline.course.grader.sandbox.search.simulated_sockets import Request
@@ -17,6 +19,7 @@ from faultline.course.grader.sandbox.search.world_events import (
     ProcessStuck,
     TurnEnded,
 )
+from faultline.course.lab_contract import MAX_DISTINCT_WORDS
 
 #: The commands that set up a connection. They are not steps.
 HANDSHAKE = {b"AUTH", b"HELLO", b"CLIENT", b"SELECT"}
@@ -32,6 +35,9 @@ PATIENT_PAUSE_SECONDS = 0.25
 IMPATIENT_PAUSES = 10
 #: How long a call from the grader runs alone, before the other processes may help it.
 ALONE_SECONDS = 1.0
+#: Moving the words of a large file counts as progress, but only up to this many in one wait. Beyond
+#: that, the submission must be going in circles.
+MAX_FILLER_PER_WAIT = 20 * MAX_DISTINCT_WORDS
 
 
 class ProcessRunner:
@@ -46,6 +52,8 @@ class ProcessRunner:
         self._report = observer
         self._is_patient = is_patient
         self._reports_commands = True
+        #: How many filler words have been sent or received.
+        self._filler_moved = 0
 
     @contextmanager
     def unreported(self) -> Iterator[None]:
@@ -73,7 +81,9 @@ class ProcessRunner:
 
     def send(self, process: Process, thread: int = 0, loss: Loss | None = None) -> bytes:
         """Send one of a process's commands. Return a summary for telling repetitions apart."""
-        self._clock.advance(ROUND_TRIP_SECONDS)
+        # Otherwise, a command for each word of a large file would outlast any lease.
+        if not count_filler(process.requests[thread]):
+            self._clock.advance(ROUND_TRIP_SECONDS)
         return self._send_instantly(process, thread, loss)
 
     def _send_instantly(self, process: Process, thread: int, loss: Loss | None) -> bytes:
@@ -85,7 +95,11 @@ class ProcessRunner:
         process.is_polling = command[0] == b"XAUTOCLAIM" and _claimed_nothing(delivery.reply)
         if self._reports_commands and process is not self._network.isolated:
             self._report(CommandSent(process, request, delivery.reply, delivery.loss))
-        return b" ".join([request.link.server.host.encode(), *command, delivery.raw_reply])
+
+        host = request.link.server.host.encode()
+        summary = b" ".join([host, *chain(*request.commands), delivery.raw_reply])
+        self._filler_moved += summary.count(FILLER_PREFIX.encode())
+        return summary
 
     def take_turn(self, process: Process) -> None:
         """Run a process without faults, until it sleeps or is only polling."""
@@ -103,20 +117,22 @@ class ProcessRunner:
     ) -> bool:
         """Give turns to all processes, or to ``only`` one, until ``work_left()`` is false.
 
-        Return False if its value stays the same for ``seconds``.
+        Return False if its value stays the same for ``seconds``, and no large file is on its way.
         """
         longest_pause = PATIENT_PAUSE_SECONDS if self._is_patient else seconds / IMPATIENT_PAUSES
         pause = FIRST_PAUSE_SECONDS
         remaining = work_left()
         changed_at = self._clock.monotonic()
+        filler_limit = self._filler_moved + MAX_FILLER_PER_WAIT
 
         while remaining:
+            filler_before = self._filler_moved
             for process in [only] if only else list(self.processes.values()):
                 self.take_turn(process)
 
             previous = remaining
             remaining = work_left()
-            if remaining != previous:
+            if remaining != previous or filler_before < self._filler_moved <= filler_limit:
                 changed_at = self._clock.monotonic()
                 pause = FIRST_PAUSE_SECONDS
             elif self._clock.monotonic() > changed_at + seconds:
@@ -157,6 +173,11 @@ class ProcessRunner:
         if process.error or not is_done():
             reason = process.error or "The process exited."
             raise Failure(f"{call_name} failed on {process.host}: {reason}")
+
+
+def count_filler(request: Request) -> int:
+    """Return how many of a large file's words a request contains."""
+    return b" ".join(chain(*request.commands)).count(FILLER_PREFIX.encode())
 
 
 def _first_handshake(process: Process) -> Request | None:

@@ -17,10 +17,15 @@ from faultline.course.grader.sandbox.search.actions import (
 WAITS = parse_schedule("h1:wait,h1:wait:10,h1:wait:5,h1:wait:2,h1:wait:1")
 #: A function that returns the actions that were possible if a schedule fails, and otherwise None.
 Fails = Callable[[list[Action]], list[Action] | None]
+#: A longer schedule has a step for each word of a large file, and takes too long to run repeatedly.
+MAX_ACTIONS = 5000
 
 
 def shrink(actions: list[Action], fails: Fails) -> list[Action]:
     """Simplify a failing schedule until no action can be removed."""
+    if len(actions) > MAX_ACTIONS:
+        return actions
+
     tried = {tuple(actions)}
     while True:
         for candidate in _simplifications(actions):

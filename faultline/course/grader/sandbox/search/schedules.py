@@ -6,7 +6,7 @@ is idle, and `h1w1!23` also loses its requests to h2 and h3.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -40,8 +40,8 @@ ONE_FILE = "h1:add:a"
 #: In the last of these scripts, the files differ only in their host or their directory.
 FAULT_FREE = (ONE_FILE, "h1:add:a,h1:add:b,h2:add:c", "h1:add:a,h2:add:a,h1:add:twin")
 
-_KILL = "P:kill"
-_LOSSES_AND_KILL = ("P:request", "P:reply", _KILL)
+KILL = "P:kill"
+_LOSSES_AND_KILL = ("P:request", "P:reply", KILL)
 #: A rival that starts after a wait takes over the work.
 _TAKEOVER = "h1:wait,h1w2!"
 _REMOTE_ROLLBACK = "h2:save,P!,h2:restore"
@@ -79,7 +79,7 @@ LAB_5_SEARCH = [
     Situation(ONE_FILE, "h1w1", _DURING_WRITE),
     *_repairs((*_DURING_REPAIR, _REMOTE_ROLLBACK)),
 ]
-LAB_5_KILLED = [Situation(ONE_FILE, "h1w1", (_KILL,)), Situation("h1:add:big", "h1w1", (_KILL,))]
+LAB_5_KILLED = [Situation(ONE_FILE, "h1w1", (KILL,)), Situation("h1:add:big", "h1w1", (KILL,))]
 LAB_5_REPAIRS = _repairs(_DURING_REPAIR)
 
 
@@ -96,6 +96,10 @@ def play(script: str, world: World) -> None:
             burst(world, name, partial(_lose_requests_to, unreachable))
         else:
             world.act(Action.parse(part))
+
+
+def without_loss(_host: str) -> Verb:
+    return Verb.SEND
 
 
 def _lose_requests_to(unreachable: Sequence[str], host: str) -> Verb:
@@ -138,6 +142,17 @@ def _early_iterations(world: World, first_step: int) -> Iterator[int]:
         visits[call_site] += 1
         if visits[call_site] <= ITERATIONS:
             yield step
+
+
+def first_and_last_iterations(world: World, first_step: int) -> list[int]:
+    """Return the steps that sent a command, but only the first two and the last of each loop."""
+    loops: defaultdict[CallSite, list[int]] = defaultdict(list)
+    for step, call_site in world.call_sites.items():
+        if step >= first_step:
+            loops[call_site].append(step)
+
+    steps = {step for loop in loops.values() for step in (*loop[:2], loop[-1])}
+    return sorted(steps)
 
 
 def two_partitions() -> Iterator[Plan]:

@@ -7,33 +7,39 @@ was lost or counted twice.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from itertools import product
+from functools import cached_property
+from itertools import islice, product
+from string import ascii_lowercase
+
+from faultline.course.lab_contract import MAX_DISTINCT_WORDS
 
 #: The word that occurs twice in every file.
 SHARED_WORD = "the"
+#: The start of every word that only serves to make a file large, so that it can be recognized.
+FILLER_PREFIX = "zzfill"
+#: The filler in "big", which is small enough for a kill at every step of any design.
+BIG_FILLER_WORDS = 1331
 
 
 @dataclass(frozen=True)
 class InputFile:
-    """A file's path without the suffix, the word that identifies it, and how to make it large."""
+    """A file's path without the suffix, the word that identifies it, and its filler's size."""
 
     stem: str
     marker: str
-    filler: str = ""
+    filler_words: int = 0
 
-    @property
+    @cached_property
     def text(self) -> str:
-        return f"{SHARED_WORD} {self.marker} {SHARED_WORD} {self.filler}".strip()
+        endings = islice(product(ascii_lowercase, repeat=4), self.filler_words)
+        filler = [FILLER_PREFIX + "".join(ending) for ending in endings]
+        return " ".join([SHARED_WORD, self.marker, SHARED_WORD, *filler])
 
     def contents(self, suffix: str) -> str:
         """Return the text as a table of one tweet if ``suffix`` is ".csv", or else as it is."""
         if suffix != ".csv":
             return self.text
         return f"tweet_id,author_id,inbound,created_at,text\n1,1,True,,{self.text}\n"
-
-
-def _all_words(letters: str, length: int) -> list[str]:
-    return ["".join(word) for word in product(letters, repeat=length)]
 
 
 #: The files, by their names in a schedule. "twin" has the same base name and text as "a".
@@ -43,7 +49,8 @@ FILES = {
     "c": InputFile("c", "cat"),
     "d": InputFile("d", "dog"),
     "twin": InputFile("old/a", "ant"),
-    "big": InputFile("big", "elk", " ".join(_all_words("klmnopqrstu", 3))),
+    "big": InputFile("big", "elk", BIG_FILLER_WORDS),
+    "huge": InputFile("huge", "fox", MAX_DISTINCT_WORDS - len((SHARED_WORD, "fox"))),
 }
 #: The files that the client adds in the labs that have a single server.
 CLIENT_FILES = ("a", "b")

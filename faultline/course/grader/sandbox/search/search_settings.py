@@ -10,6 +10,9 @@ from faultline.course.grader.sandbox.sandbox_messages import Task
 
 #: The search runs in this many processes. Each is a *lane*, with its own servers and clock.
 LANES = 2
+#: The file in each server's directory that takes the place of /dev/urandom, and its size.
+SEED_FILE = "seed"
+SEED_BYTES = 64
 
 
 @dataclass(frozen=True)

@@ -6,27 +6,34 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
-from faultline.course.grader.sandbox.lab_tests import SEARCH
+from faultline.course.grader.sandbox.lab_tests import RECOVERY, SEARCH
 from faultline.course.grader.sandbox.sandbox_messages import Task
-from faultline.course.grader.sandbox.search import schedules
+from faultline.course.grader.sandbox.search import crash_schedules, schedules
+from faultline.course.grader.sandbox.search.large_file_schedules import faults_in_largest_file
 from faultline.course.grader.sandbox.search.random_schedules import (
     LAB_2_MOVES,
     LAB_5_MOVES,
     Move,
     at_random,
 )
+from faultline.course.grader.sandbox.search.recovery_world import RecoveryWorld
 from faultline.course.grader.sandbox.search.replicated_world import ReplicatedWorld
 from faultline.course.grader.sandbox.search.schedules import Rehearse, Situation, play
 from faultline.course.grader.sandbox.search.single_server_world import SingleServerWorld
 from faultline.course.grader.sandbox.search.world import Plan, World
+from faultline.course.lab_contract import MAX_DISTINCT_WORDS
 
 
 @dataclass(frozen=True)
 class Stage:
-    """Plans of one kind. The ``description`` completes "Tried 20 schedules ..."."""
+    """Plans of one kind. The ``description`` completes "Tried 20 schedules ...".
+
+    The lanes share their input files, so a stage that rewrites one ``runs_alone``, at the end.
+    """
 
     description: str
     plans: Iterable[Plan]
+    runs_alone: bool = False
 
 
 @dataclass(frozen=True)
@@ -51,10 +58,27 @@ def _at_random(task: Task, moves: tuple[Move, ...]) -> Stage:
     return Stage(f"at random (seed {task.seed})", plans)
 
 
+def _largest_file(plans: Iterable[Plan]) -> Stage:
+    return Stage(f"on a file of {MAX_DISTINCT_WORDS:,} distinct words", plans, runs_alone=True)
+
+
 def _lab_2_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _without_faults("")
     yield _single_faults(schedules.LAB_2_SEARCH, rehearse)
     yield _at_random(task, LAB_2_MOVES)
+    yield _largest_file(faults_in_largest_file([schedules.KILL], rehearse))
+
+
+def _recovery(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
+    yield _without_faults("")
+    yield Stage("with a crash at each step", crash_schedules.single_crashes(rehearse))
+
+    seeds = (f"{task.seed} {number}" for number in range(crash_schedules.RANDOM_SCHEDULES))
+    plans = (partial(crash_schedules.several_crashes, seed) for seed in seeds)
+    yield Stage(f"with several crashes (seed {task.seed})", plans)
+
+    crashes = [crash_schedules.LOSE_ONE_COMMAND, crash_schedules.LOSE_REPLY]
+    yield _largest_file(faults_in_largest_file(crashes, rehearse, crash_schedules.start_one_worker))
 
 
 def _lab_5_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
@@ -67,6 +91,7 @@ def _lab_5_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
 def _killed(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _without_faults(schedules.ONE_FILE)
     yield _single_faults(schedules.LAB_5_KILLED, rehearse)
+    yield _largest_file(faults_in_largest_file([schedules.KILL], rehearse))
 
 
 def _repairs(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
@@ -74,9 +99,11 @@ def _repairs(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _single_faults(schedules.LAB_5_REPAIRS, rehearse)
 
 
-#: The strategy for each test, by the test's name and the lab of the solution.
+#: The strategy for each test, by the test's name and the lab of the solution. Solutions to labs 1
+#: to 4 all count as lab 2.
 _STRATEGIES = {
     (SEARCH, 2): Strategy(SingleServerWorld, _lab_2_search),
+    (RECOVERY, 2): Strategy(RecoveryWorld, _recovery),
     (SEARCH, 5): Strategy(ReplicatedWorld, _lab_5_search),
     ("killed", 5): Strategy(ReplicatedWorld, _killed),
     ("repairs", 5): Strategy(ReplicatedWorld, _repairs),

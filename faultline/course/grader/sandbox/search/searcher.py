@@ -6,10 +6,10 @@ import gc
 import mmap
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import count, islice
+from itertools import count, islice, takewhile
 
 from faultline.course.grader.sandbox.sandbox_messages import Search, Task
 from faultline.course.grader.sandbox.search.actions import (
@@ -85,8 +85,9 @@ class Searcher:
 
     def run_share(self, lane: int) -> None:
         """Run this lane's share of the plans, until any lane finds one that does not pass."""
+        shared_stages = takewhile(lambda stage: not stage.runs_alone, self._stages())
         try:
-            for trial in islice(self._trials(), lane, None, LANES):
+            for trial in islice(_trials(shared_stages), lane, None, LANES):
                 should_stop = self._scoreboard.is_closed or self._is_out_of_time()
                 if should_stop or self._failing_actions(trial.plan) is not None:
                     self._scoreboard.close()
@@ -128,7 +129,7 @@ class Searcher:
         return skipped
 
     def _first_failure(self) -> Search:
-        for trial in self._trials():
+        for trial in _trials(self._stages()):
             has_passed = self._scoreboard.has_passed(trial.number)
             if not has_passed and self._is_out_of_time():
                 return _unknown("The search ran out of time. Try a longer --timeout.")
@@ -143,12 +144,6 @@ class Searcher:
         if self._task.replay:
             return _unknown("This schedule passes. Leave out --replay to try the others.")
         return Search(result="correct", cause="", covered="")
-
-    def _trials(self) -> Iterator[Trial]:
-        numbers = count()
-        for stage in self._stages():
-            for plan in stage.plans:
-                yield Trial(next(numbers), stage, plan)
 
     def _stages(self) -> Iterator[Stage]:
         if self._task.replay:
@@ -190,7 +185,7 @@ class Searcher:
         def shrink_in(worlds: Sequence[bool]) -> list[Action]:
             return shrink(actions, lambda candidate: fails(worlds, partial(replay, candidate)))
 
-        simplest = next(self._trials())  # it has passed before
+        simplest = next(_trials(self._stages()))  # it has passed before
         if fails(PATIENTLY, simplest.plan) is not None:
             raise Unsearchable("keeps state outside of Redis from one schedule to the next")
 
@@ -220,6 +215,13 @@ class Searcher:
                 schedule=format_schedule(actions or EMPTY_SCHEDULE),
                 steps=story.steps,
             )
+
+
+def _trials(stages: Iterable[Stage]) -> Iterator[Trial]:
+    numbers = count()
+    for stage in stages:
+        for plan in stage.plans:
+            yield Trial(next(numbers), stage, plan)
 
 
 def _unknown(cause: str) -> Search:

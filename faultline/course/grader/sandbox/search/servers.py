@@ -20,6 +20,9 @@ class ConsumerGroup(NamedTuple):
 class Server:
     """One host's Redis, which the submission knows by ``address`` instead of ``real_address``."""
 
+    #: Whether BGSAVE is left as it is. Unless a subclass controls it, it would end at any time.
+    saves_in_background = False
+
     def __init__(self, folders: Path, host: str, address: str, real_address: str) -> None:
         self.host = host
         self.address = address

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from dataclasses import dataclass, replace
+from functools import partial
 
 from redis import Connection
 
@@ -46,16 +47,21 @@ class Network:
 
     def _connect(self, task: Task, _original: object, connection: Connection) -> Link:
         process = process_of(task)
+        accept = partial(self._accepting_server, process, connection)
+        link = Link(process.observe(task, "connect", accept), connection.socket_timeout)
+        process.resources.callback(link.close)
+        return link
+
+    def _accepting_server(self, process: Process, connection: Connection) -> Server:
+        """Return the server that a connection leads to. Raises ConnectionRefusedError."""
         if connection.host in LOCAL_ADDRESSES:
             server: Server | None = self._servers[process.host]
         else:
             server = self._server_at(connection.host)
+
         if not server or connection.port != REDIS_PORT:
             raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
-
-        link = Link(server, connection.socket_timeout)
-        process.resources.callback(link.close)
-        return link
+        return server
 
     def _server_at(self, address: str) -> Server | None:
         for server in self._servers.values():

@@ -84,6 +84,12 @@ class _Observation(NamedTuple):
 
     kind: object
     value: object
+    error: Exception | None = None
+
+    def repeat(self) -> object:
+        if self.error:
+            raise self.error
+        return self.value
 
 
 class Process(scheduler.Process):
@@ -122,6 +128,8 @@ class Process(scheduler.Process):
 
         self.forks = 0
         self.may_fork = True
+        #: Whether `os.wait` has to keep waiting. Only a world that follows the children can tell.
+        self.has_running_children: Callable[[], bool] = lambda: True
         #: The fork up to which this process repeats what its parent did, or 0 once it is past it.
         self._replay_until = fork
         #: What each thread observed while it could fork, and how much of that has been replayed.
@@ -185,6 +193,10 @@ class Process(scheduler.Process):
         if self.main.gr_frame:
             return _places(traceback.walk_stack(self.main.gr_frame))
         return []
+
+    def is_catching_up_alone(self) -> bool:
+        """Return whether the process is repeating what its parent did, and has only one thread."""
+        return bool(self._replay_until) and len(self.tasks) == 1
 
     def is_quiet(self) -> bool:
         """Return whether the process is dead, or is only repeating what its parent did."""
@@ -250,15 +262,22 @@ class Process(scheduler.Process):
         if self._replay_until:
             observation = self._next_observation(thread_number)
             if observation and observation.kind == kind:
-                return cast("T", observation.value)
+                return cast("T", observation.repeat())
             if task is self.main:
                 refuse("does not start in the same way every time")
             # This thread has got further than it did in the parent.
             task.wait(None, lambda: not self._replay_until)
 
-        value = read()
-        if self.may_fork:
-            self._observations[thread_number].append(_Observation(kind, value))
+        if not self.may_fork:
+            return read()
+
+        observations = self._observations[thread_number]
+        try:
+            value = read()
+        except Exception as error:
+            observations.append(_Observation(kind, None, error))
+            raise
+        observations.append(_Observation(kind, value))
         return value
 
     def _next_observation(self, thread_number: int) -> _Observation | None:

@@ -70,7 +70,8 @@ class Request:
 def can_read(connection: Connection, *_: float, **__: float) -> bool:
     """Replace the check that redis-py makes before it reuses a connection."""
     link = cast("Link | None", connection._sock)
-    if link and link.is_broken():
+    task, process = running()
+    if link and process.observe(task, "is broken", link.is_broken):
         raise ConnectionError("Connection closed by server.")
     return False
 
@@ -103,8 +104,9 @@ class Link:
                 self.server.changes += 1
             return reply
 
-        # A save in the background would finish at an unpredictable time.
-        commands = [[b"SAVE"] if words[0] == b"BGSAVE" else words for words in request.commands]
+        commands = request.commands
+        if not self.server.saves_in_background:
+            commands = [[b"SAVE"] if words[0] == b"BGSAVE" else words for words in commands]
         replies = self._exchange(commands)
         self.server.changes += 1
         return Reply(b"".join(reply.raw for reply in replies), replies[-1].value)

@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import signal
+from pathlib import Path
 
 from faultline.course.grader.sandbox.clients.client import Client
-from faultline.course.grader.sandbox.search.actions import worker_name
-from faultline.course.grader.sandbox.search.search_files import CLIENT_FILES, FILES, AddedFile
+from faultline.course.grader.sandbox.search.actions import Action, Verb, worker_name
+from faultline.course.grader.sandbox.search.search_files import (
+    CLIENT_FILES,
+    FILES,
+    AddedFile,
+    InputFile,
+)
 from faultline.course.grader.sandbox.search.simulated_processes import Failure, Process
 from faultline.course.grader.sandbox.search.world import Counts, World
 from faultline.course.lab_contract import (
@@ -33,12 +39,50 @@ class SingleServerWorld(World):
 
     def _start(self) -> None:
         self.files = [AddedFile(HOST, self.setup.paths[key], FILES[key]) for key in CLIENT_FILES]
+        self._start_client()
+
+    def _start_client(self) -> None:
         client = self._start_driver(HOST, is_ready=lambda client: client.forks == WORKERS)
         self._register_workers(client)
 
+    def __exit__(self, *exception: object) -> None:
+        super().__exit__(*exception)
+        usual_source = FILES[CLIENT_FILES[0]]
+        if self.files and self.files[0].source != usual_source:
+            _write(self.files[0].path, usual_source)
+
+    def _has_ended(self, name: str) -> bool:
+        return name in self.processes and not self.processes[name].tasks
+
     def _can_step(self, name: str) -> bool:
-        has_ended = name in self.processes and not self.processes[name].tasks
-        return name in self.workers and not has_ended
+        return name in self.workers and not self._has_ended(name)
+
+    def _apply(self, action: Action) -> bool:
+        if action.verb is not Verb.ADD:
+            return super()._apply(action)
+
+        source = FILES[action.file]
+        is_first_action = len(self.actions) == 1
+        if action.subject != HOST or not is_first_action or not source.filler_words:
+            return False
+        self._start_again_with(source)
+        return True
+
+    def _start_again_with(self, source: InputFile) -> None:
+        """Give the first file another text, and start the job again.
+
+        A third file would not do, because a submission may list or count the input files itself.
+        """
+        self.kill_processes()
+        self.drivers.clear()
+        self.workers.clear()
+        self.servers[HOST].restart(self.servers[HOST].empty)
+
+        path = self.files[0].path
+        self.files[0] = AddedFile(HOST, path, source)
+        _write(path, source)
+        with self._runner.unreported():
+            self._start_client()
 
     def _finish(self) -> bool:
         earlier_processes = set(self.processes.values())
@@ -61,6 +105,11 @@ class SingleServerWorld(World):
         if stored.mistake:
             raise Failure(stored.mistake)
         return stored.counts
+
+
+def _write(path: str, source: InputFile) -> None:
+    file = Path(path)
+    file.write_text(source.contents(file.suffix))
 
 
 def _has_died(worker: Process) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import _threading_local
 import concurrent.futures.thread
 import datetime
+import errno
 import multiprocessing.process
 import os
 import queue
@@ -233,6 +234,18 @@ def _start_process(task: Task, _: Function, child: BaseProcess) -> None:
     raise SystemExit
 
 
+def _wait_for_children(task: Task, _: Function) -> NoReturn:
+    """Behave like the last call in a loop around `os.wait`."""
+    process = process_of(task)
+    task.wait(None, lambda: not process.has_running_children())
+    raise ChildProcessError(errno.ECHILD, "No child processes")
+
+
+def _sleep(task: Task, sleep: Function, seconds: float) -> None:
+    if not process_of(task).is_catching_up_alone():  # the parent has already slept
+        sleep(seconds)
+
+
 def _kill(task: Task, _: Function, pid: int, signal_number: int) -> NoReturn:
     """Let a process kill itself, and refuse any other signal."""
     process = process_of(task)
@@ -273,7 +286,8 @@ _REDIRECTS = (
     Redirect(os, "fork", lambda task, _: process_of(task).fork()),
     Redirect(os, "_exit", lambda task, *_: process_of(task).exit()),
     Redirect(os, "kill", _kill),
-    Redirect(os, "wait", lambda task, _: task.wait(None)),
+    Redirect(os, "wait", _wait_for_children),
+    Redirect(time, "sleep", _sleep),
     Redirect(os, "pipe", _refusal("calls pipe()")),
     Redirect(os, "waitpid", _refusal("calls waitpid()")),
     Redirect(os, "killpg", _refusal("calls killpg()")),

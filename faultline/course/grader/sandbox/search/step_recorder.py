@@ -226,6 +226,25 @@ def _describe_expiry(keys: Sequence[StoredKey]) -> str:
     return f"the keys {format_list(names)} expire"
 
 
+def _describe_server(event: events.ServerEvent) -> RecordedStep:
+    who = f"server on {event.host}"
+    match event:
+        case events.ServerCrashed():
+            return RecordedStep(who, _describe_crash(event), fault="crash")
+        case events.ServerRolledBack():
+            return RecordedStep(who, "restarts from its checkpoint", fault="restore")
+        case events.BackgroundSaveEnded():
+            return RecordedStep(who, "finishes its background save")
+        case _:
+            return RecordedStep(who, "saves a checkpoint")
+
+
+def _describe_crash(crash: events.ServerCrashed) -> str:
+    what = "crashes during a background save" if crash.was_saving else "crashes"
+    when = f"after {crash.downtime_seconds:g} s" if crash.downtime_seconds else "at once"
+    return f"{what}, and restarts from its last checkpoint {when}"
+
+
 def _describe(event: events.Event) -> RecordedStep | None:  # noqa: C901, PLR0911, PLR0912
     """Return the step for each kind of event, or None if it is not part of the story."""
     match event:
@@ -251,11 +270,8 @@ def _describe(event: events.Event) -> RecordedStep | None:  # noqa: C901, PLR091
         case events.RepairStarted(process, is_final):
             what = "starts the final read repair" if is_final else "starts read repair"
             return RecordedStep(f"repair on {process.host}", what)
-        case events.CheckpointSaved(host):
-            return RecordedStep(f"server on {host}", "saves a checkpoint")
-        case events.ServerRolledBack(host):
-            what = "restarts from its checkpoint"
-            return RecordedStep(f"server on {host}", what, fault="restore")
+        case events.ServerEvent():
+            return _describe_server(event)
         case events.ProcessesStalled():
             return RecordedStep("", "all processes stall", fault="wait")
         case events.FaultsEnded():

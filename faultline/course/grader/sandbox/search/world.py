@@ -25,7 +25,7 @@ from faultline.course.grader.sandbox.search.actions import (
     worker_name,
 )
 from faultline.course.grader.sandbox.search.clock import Clock
-from faultline.course.grader.sandbox.search.process_runner import ProcessRunner
+from faultline.course.grader.sandbox.search.process_runner import ProcessRunner, count_filler
 from faultline.course.grader.sandbox.search.search_files import AddedFile
 from faultline.course.grader.sandbox.search.servers import Server
 from faultline.course.grader.sandbox.search.simulated_network import Network
@@ -84,11 +84,16 @@ class Worker:
 
 @dataclass(frozen=True)
 class CallSite:
-    """The code that sent a command, and its server. The iterations of a loop share a call site."""
+    """The process and code that sent a command, and its server. A loop's iterations share one.
 
+    ``has_filler`` is true if the command carried words of a large file.
+    """
+
+    process: str
     host: str
     command: bytes
     where: tuple[str, ...]
+    has_filler: bool
 
 
 class World(ABC):
@@ -100,6 +105,7 @@ class World(ABC):
 
     #: How long the submission may go without progress, as in the lab's other tests, in seconds.
     patience: ClassVar[float]
+    server_type: ClassVar[type[Server]] = Server
 
     def __init__(self, setup: Setup, observer: Observer, *, is_patient: bool) -> None:
         self.setup = setup
@@ -108,7 +114,7 @@ class World(ABC):
         self.system = System(setup.clock, self._report_note)
         self._report = observer
         self._is_patient = is_patient
-        self._network = Network(setup.servers)
+        self._network = self._create_network()
         self._runner = ProcessRunner(setup.clock, self._network, observer, is_patient=is_patient)
 
         #: The processes that have started, and all workers, by their names in a schedule.
@@ -125,6 +131,13 @@ class World(ABC):
         self.files: list[AddedFile] = []
         #: Each server's counts at the end.
         self.replicas: dict[str, Counts] = {}
+
+    def _create_network(self) -> Network:
+        return Network(self.servers)
+
+    @classmethod  # noqa: B027
+    def prepare(cls, setup: Setup) -> None:
+        """Do whatever a lab needs to do once, before its first schedule."""
 
     def __enter__(self) -> Self:
         self._network.install()
@@ -263,7 +276,9 @@ class World(ABC):
 
         index = len(self.actions) - 1
         self.actions[index] = Action(name, verb, thread)
-        self.call_sites[index] = CallSite(host, request.commands[0][0], tuple(request.where))
+        self.call_sites[index] = CallSite(
+            name, host, request.commands[0][0], tuple(request.where), count_filler(request) > 0
+        )
         self._runner.send(process, thread, LOSSES.get(verb))
 
     def is_busy(self, name: str) -> bool:

@@ -91,13 +91,30 @@ class RepairStarted:
 
 
 @dataclass(frozen=True)
-class CheckpointSaved:
+class ServerEvent:
+    """Something happened to the server on ``host``."""
+
     host: str
+
+
+class CheckpointSaved(ServerEvent):
+    """The schedule had the server save, rather than the submission."""
+
+
+class BackgroundSaveEnded(ServerEvent):
+    """The checkpoint that BGSAVE began would survive a crash from here on."""
+
+
+class ServerRolledBack(ServerEvent):
+    """The server restarted from the checkpoint that the schedule had saved."""
 
 
 @dataclass(frozen=True)
-class ServerRolledBack:
-    host: str
+class ServerCrashed(ServerEvent):
+    """The server has only its last checkpoint. ``was_saving`` is true if it lost a newer one."""
+
+    downtime_seconds: float
+    was_saving: bool
 
 
 @dataclass(frozen=True)
@@ -122,8 +139,7 @@ Event = (
     | WorkerReplaced
     | FileAdded
     | RepairStarted
-    | CheckpointSaved
-    | ServerRolledBack
+    | ServerEvent
     | ProcessesStalled
     | FaultsEnded
 )

@@ -197,7 +197,8 @@ def _describe_loss(word: str, state: State) -> str:
     finished = [file for file in state.files if file not in state.queued]
     files = [file for file in finished if word in _words_in(file.source)]
     if len(files) == 1:
-        return f"{files[0].path} is no longer waiting in the stream, and no server has its counts."
+        counts = "all of its counts" if files[0].source.filler_words else "its counts"
+        return f"{files[0].path} is no longer waiting in the stream, and no server has {counts}."
 
     highest = max((_count(word, state, host) for host in state.replicas), default=0)
     return (

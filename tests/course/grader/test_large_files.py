@@ -1,0 +1,74 @@
+"""The searches interrupt a worker in a file with as many distinct words as the labs allow."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.course.grader.planted import COMMIT, NO_PANDAS, REFERENCE, copy_with_edits, grade
+from tests.course.grader.test_search import LAB, WRITE, details, story
+from tests.large import large
+
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
+
+#: Commits 3,000 words together with the acknowledgement, and the rest afterwards.
+COMMITS_THE_REST_LATER = (
+    "mrds.py",
+    COMMIT,
+    "is_new = not self.rds.sismember(DONE, entry)\n"
+    "        pairs, rest = pairs[:6000], list(counts.items())[3000:]\n"
+    "        if not rest or is_new:\n"
+    f"            {COMMIT}\n"
+    "        if rest and is_new:\n"
+    "            self.rds.zadd(COUNT, dict(rest))",
+)
+#: Lua's unpack() fails on more than about 8,000 values.
+UNPACKS_EVERY_WORD = (
+    "mrds.py",
+    WRITE,
+    "is_new = server.hsetnx(SLOTS, file, '{}' if len(counts) > 2000 else value)\n"
+    "                script = 'unpack(ARGV) redis.call(\"HSET\", KEYS[1], KEYS[2], ARGV[1])'\n"
+    "                if is_new: server.eval(script, 2, SLOTS, file, value, *counts)\n"
+    "                accepted",
+)
+#: A correct solution that first copies the words to Redis one by one.
+STAGES_EACH_WORD = (
+    "mrds.py",
+    COMMIT,
+    "for word, count in counts.items():\n"
+    "            self.rds.hset(entry, word, count)\n"
+    f"        {COMMIT}",
+)
+
+
+@pytest.fixture
+def run(environment, ten_files, tmp_path):
+    """A function that runs a test on a reference solution with one edit."""
+
+    def run(reference, edit, test):
+        folder = copy_with_edits(reference, tmp_path / "submission", [*NO_PANDAS, edit])
+        return grade(folder, ten_files, test, 1, 600, environment=environment, schedules=0)
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("reference", "edit", "test"),
+    [
+        (REFERENCE, COMMITS_THE_REST_LATER, "search"),
+        pytest.param(LAB / "reference", UNPACKS_EVERY_WORD, "killed", marks=large),
+    ],
+    ids=["commits-the-rest-later", "unpacks-every-word"],
+)
+def test_a_mistake_that_needs_many_words_is_found(run, reference, edit, test):
+    graded = run(reference, edit, test)
+    assert graded.verdict.result == "wrong", details(graded)
+    assert graded.outcome.search["schedule"].startswith("h1:add:huge")
+    assert len(story(graded).splitlines()) < 40
+
+
+@large
+@pytest.mark.parametrize("test", ["search", "recovery"])
+def test_a_command_for_each_word_is_allowed(run, test):
+    graded = run(REFERENCE, STAGES_EACH_WORD, test)
+    assert graded.verdict.result == "correct", details(graded)
+    assert "30,000 distinct words" in graded.outcome.search["covered"]

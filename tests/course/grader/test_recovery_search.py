@@ -1,0 +1,138 @@
+"""Lab 4's search finds what a crash of Redis can lose, and passes solutions that lose nothing."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.course.grader.planted import ADD_ONCE, OLDER_LAYOUT, Planted, grade, plant
+from tests.course.grader.test_search import details, story
+from tests.large import all_but, large
+
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
+
+# These lines of the reference solution are replaced in several variants.
+IS_SAVED = "is_saved = self._is_result_saved()"
+REQUEUE = "if (added := self.rds.xlen(IN)) < len(self.files):"
+NO_FIRST_SAVE = ("mrds.py", "self.rds.save()", "pass")
+CRASH = r"server on h1 +crashes"
+
+
+def instead_of_checking_the_save(*lines):
+    return ("mrds.py", IS_SAVED, "\n            ".join([*lines, "is_saved = True"]))
+
+
+#: Each mistake, as (edits, the expected conclusion, a line that the story must have).
+MISTAKES = {
+    "files-are-not-saved": (
+        [("mrds.py", REQUEUE, "if False:")],
+        "did not finish within 90 s",
+        CRASH,
+    ),
+    "group-is-not-created-again": (
+        [
+            NO_FIRST_SAVE,
+            (
+                "mrds.py",
+                "raise\n                self._prepare()",
+                "raise\n                self.rds.function_load(LIBRARY.read_text(), replace=True)"
+                "; assert 'NOGROUP' not in str(error), error",
+            ),
+        ],
+        "one died with .*NOGROUP",
+        r"worker \d on h1 .* raises .*NOGROUP",
+    ),
+    "library-is-not-loaded-again": (
+        [
+            ("mrds.py", ' and "Function not found" not in str(error)', ""),
+            NO_FIRST_SAVE,
+        ],
+        "Function not found",
+        CRASH,
+    ),
+    "counts-are-not-saved": (
+        [instead_of_checking_the_save()],
+        "workers have exited",
+        CRASH,
+    ),
+    "waits-for-a-save-that-began-too-early": (
+        [
+            instead_of_checking_the_save(
+                "self.checkpoint()",
+                "while self.rds.info()['rdb_bgsave_in_progress']: time.sleep(0.1)",
+                "if self.rds.scard(DONE) < len(self.files): return True",
+            )
+        ],
+        "workers have exited|ends with",
+        CRASH,
+    ),
+    "checks-the-counts-and-the-save-separately": (
+        [("mrds.py", IS_SAVED, "is_saved = not self.rds.info()['rdb_changes_since_last_save']")],
+        "workers have exited",
+        CRASH,
+    ),
+    "dies-while-redis-is-loading": (
+        [
+            (
+                "mrds.py",
+                "call_with_retry(send, lambda _: None)",
+                "call_with_retry(send, lambda error: 1 / ('is loading' not in str(error)))",
+            )
+        ],
+        "ZeroDivisionError",
+        "error: LOADING",
+    ),
+    "repeats-a-commit": (
+        [("mylib.lua", ADD_ONCE, "redis.call('SADD', done, entry) do")],
+        "was counted twice",
+        "its reply is lost",
+    ),
+    "top-hides-an-outage": (
+        [
+            (
+                "mrds.py",
+                "rows = self.rds.zrevrange(COUNT, 0, n - 1, withscores=True)",
+                "try: rows = Redis().zrevrange(COUNT, 0, n - 1, withscores=True)\n"
+                "        except Exception: rows = []",
+            )
+        ],
+        r"top\(\) returned the counts \[\], but",
+        CRASH,
+    ),
+}
+
+
+@pytest.fixture
+def recovery(environment, ten_files, tmp_path):
+    """A function that searches a variant of the reference solution."""
+
+    def recovery(edits=(), deleted=(), **options):
+        planted = Planted("recovery", "", edits=tuple(edits), deleted=deleted)
+        folder = plant(planted, tmp_path / "submission")
+        return grade(folder, ten_files, "recovery", 1, 300, environment=environment, **options)
+
+    return recovery
+
+
+@large
+@pytest.mark.parametrize("deleted", [(), OLDER_LAYOUT], ids=["current", "older-layout"])
+def test_the_reference_survives_a_crash_at_every_step(recovery, deleted):
+    graded = recovery(deleted=deleted)
+    assert graded.verdict.result == "correct", details(graded)
+
+
+@pytest.mark.parametrize("name", all_but(MISTAKES, "library-is-not-loaded-again"))
+def test_each_way_to_lose_data_in_a_crash_is_found(recovery, name):
+    edits, conclusion, line = MISTAKES[name]
+    graded = recovery(edits)
+    assert graded.verdict.result == "wrong", details(graded)
+    assert re.search(conclusion, graded.verdict.cause), details(graded)
+    assert re.search(line, story(graded)), details(graded)
+
+
+@large
+def test_a_solution_that_relies_on_automatic_saves_is_not_failed(recovery):
+    graded = recovery([("mrds.py", "self.rds.save()", "self.rds.config_set('save', '1 1')")])
+    assert graded.verdict.result == "unknown", details(graded)
+    assert "save automatically" in graded.verdict.cause
