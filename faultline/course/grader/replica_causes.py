@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
 
 from faultline.course.grader.causes import (
     blocked_attempts,
@@ -18,6 +17,7 @@ from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.solution import miscounts
 from faultline.course.solution.miscounts import (
     Expected,
+    Miscount,
     Wrong,
     list_files,
     markers,
@@ -48,13 +48,6 @@ MAXIMUM = (
     "side of a partition added."
 )
 HALF_WRITTEN = "Check that a file's counts are stored completely, and in one atomic step."
-
-
-class Miscount(NamedTuple):
-    """Some hosts counted a file this many times instead of once."""
-
-    times: int
-    hosts: tuple[str, ...]
 
 
 def replica_cause(
@@ -112,17 +105,8 @@ def _wrong_replicas(
 def _miscounted_files(expected: Expected, outcome: Outcome) -> dict[Miscount, list[str]]:
     """Group the files that some replica did not count exactly once."""
     marker_by_file = markers(expected)
-    files_by_miscount: defaultdict[Miscount, list[str]] = defaultdict(list)
-    for name in outcome.added:
-        marker, occurrences = marker_by_file[name]
-        hosts_by_times: defaultdict[int, list[str]] = defaultdict(list)
-        for host, counts in outcome.replicas.items():
-            hosts_by_times[counts.get(marker, 0) // occurrences].append(host)
-
-        for times, hosts in hosts_by_times.items():
-            if times != 1:
-                files_by_miscount[Miscount(times, tuple(hosts))].append(name)
-    return dict(files_by_miscount)
+    added_markers = {name: marker_by_file[name] for name in outcome.added}
+    return miscounts.group_by_miscount(added_markers, outcome.replicas)
 
 
 def _counted_repeatedly(

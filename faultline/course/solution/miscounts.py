@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from heapq import nsmallest
 from typing import NamedTuple
@@ -23,6 +23,13 @@ class Marker(NamedTuple):
 
     word: str
     times: int
+
+
+class Miscount(NamedTuple):
+    """Some hosts counted a file this many times instead of once."""
+
+    times: int
+    hosts: tuple[str, ...]
 
 
 #: The serial word counts of each input file.
@@ -77,6 +84,23 @@ def _safest_word(words: Sequence[str]) -> str:
 
 def _count_files_with_each_word(expected: Expected) -> Counter[str]:
     return Counter(word for counts in expected.values() for word in counts)
+
+
+def group_by_miscount(
+    marker_by_file: Mapping[str, Marker], replicas: Mapping[str, Mapping[str, int]]
+) -> dict[Miscount, list[str]]:
+    """Group the files that, going by their markers, some replica did not count exactly once."""
+    files_by_miscount: defaultdict[Miscount, list[str]] = defaultdict(list)
+    for name, marker in marker_by_file.items():
+        hosts_by_times: defaultdict[int, list[str]] = defaultdict(list)
+        for host, counts in replicas.items():
+            times_counted = counts.get(marker.word, 0) // marker.times
+            hosts_by_times[times_counted].append(host)
+
+        for times_counted, hosts in hosts_by_times.items():
+            if times_counted != 1:
+                files_by_miscount[Miscount(times_counted, tuple(hosts))].append(name)
+    return dict(files_by_miscount)
 
 
 def miscounted(expected: Expected, differences: Mapping[str, int]) -> list[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -15,6 +15,7 @@ from faultline.course.solution.driver_requests import ReadCounts, ReadJournal
 from faultline.course.solution.drivers import Drivers, SolutionError
 from faultline.course.solution.host.records import File, Plan, checksum
 from faultline.course.solution.job_waiting import Goal
+from faultline.course.solution.miscounts import Marker, Miscount
 from faultline.course.solution.solution_runs import record
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline_common.reporting.exit_codes import UsageError
@@ -45,13 +46,6 @@ class _Difference(NamedTuple):
     word: str
     expected: int
     actual: int
-
-
-class _Miscount(NamedTuple):
-    """How often some replicas have counted a file that they should have counted once."""
-
-    times: int
-    replicas: tuple[str, ...]
 
 
 def verify(drivers: Drivers, plan: Plan, limit: int) -> Result[Verification]:
@@ -177,7 +171,8 @@ def _likely_causes(
     if worst_counts and _lacks_markers(job.files, worst_counts):
         return ["The solution seems to drop or change some words.", word_rule]
 
-    if miscounted := _miscounted_files(job):
+    markers = {file.path: Marker(file.word, file.times) for file in job.files if file.times}
+    if miscounted := miscounts.group_by_miscount(markers, job.replicas):
         return _describe_miscounts(miscounted, replica_count=len(job.replicas))
 
     return [
@@ -192,38 +187,20 @@ def _lacks_markers(files: Sequence[File], counts: Mapping[str, int]) -> bool:
     return all(file.times and file.word not in counts for file in files)
 
 
-def _miscounted_files(job: _CountedJob) -> dict[_Miscount, list[str]]:
-    """Return the names of the files that were not counted exactly once, by what went wrong."""
-    names_by_miscount = defaultdict(list)
-    for file in job.files:
-        if not file.times:  # no word identifies this file
-            continue
-
-        hosts_by_times = defaultdict(list)
-        for host, counts in job.replicas.items():
-            times_counted = counts.get(file.word, 0) // file.times
-            hosts_by_times[times_counted].append(host)
-
-        for times_counted, hosts in hosts_by_times.items():
-            if times_counted != 1:
-                miscount = _Miscount(times_counted, tuple(hosts))
-                names_by_miscount[miscount].append(os.path.basename(file.path))
-    return names_by_miscount
-
-
-def _describe_miscounts(miscounted: Mapping[_Miscount, list[str]], replica_count: int) -> list[str]:
+def _describe_miscounts(miscounted: Mapping[Miscount, list[str]], replica_count: int) -> list[str]:
     """Say which replicas have counted which files more than once, and then which they skipped."""
     sentences = []
     for miscount in sorted(miscounted, reverse=True):
-        replicas = format_list(miscount.replicas)
-        files = miscounts.list_files(sorted(miscounted[miscount]))
+        replicas = format_list(miscount.hosts)
+        names = sorted(os.path.basename(path) for path in miscounted[miscount])
+        files = miscounts.list_files(names)
         if miscount.times:
             sentences.append(f"{replicas} counted {files} {format_times(miscount.times)}.")
         else:
             sentences.append(f"{replicas} did not count {files}.")
 
     skipped = [miscount for miscount in miscounted if miscount.times == 0]
-    repair_may_help = any(len(miscount.replicas) < replica_count for miscount in skipped)
+    repair_may_help = any(len(miscount.hosts) < replica_count for miscount in skipped)
     if repair_may_help:
         sentences.append(
             "After a partition, run `fab heal` and `fab read-repair` before you verify."
