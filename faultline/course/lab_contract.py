@@ -30,10 +30,13 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from redis import Redis
+
+    #: A function that sends a command to a server, and returns the reply without decoding it.
+    Send = Callable[..., Any]
 
 T = TypeVar("T")
 
@@ -289,11 +292,8 @@ def counts_key(folder: Path) -> str:
     return key.decode(errors="surrogateescape") if isinstance(key, bytes) else str(key)
 
 
-def find_counts(send: Callable[..., Any], expected_key: str) -> bytes | None:
-    """Return ``expected_key`` if it is a sorted set, or else the only sorted set's key, or None.
-
-    ``send`` must send a command to the server, and return the reply without decoding it.
-    """
+def find_counts(send: Send, expected_key: str) -> bytes | None:
+    """Return ``expected_key`` if it is a sorted set, or else the only sorted set's key, or None."""
     key = expected_key.encode(errors="surrogateescape")
     if send("TYPE", key) == b"zset":
         return key
@@ -308,7 +308,7 @@ def find_counts(send: Callable[..., Any], expected_key: str) -> bytes | None:
     return sorted_sets.pop() if len(sorted_sets) == 1 else None
 
 
-def read_counts(send: Callable[..., Any], key: bytes | None) -> StoredCounts:
+def read_counts(send: Send, key: bytes | None) -> StoredCounts:
     """Return the counts in the sorted set that `find_counts` returned, leaving out zeros."""
     counts = {}
     mistake = ""
@@ -320,7 +320,7 @@ def read_counts(send: Callable[..., Any], key: bytes | None) -> StoredCounts:
     return StoredCounts(counts, mistake)
 
 
-def _scores(send: Callable[..., Any], key: bytes) -> Iterator[tuple[str, float]]:
+def _scores(send: Send, key: bytes) -> Iterator[tuple[str, float]]:
     """Yield each member of a sorted set with its score."""
     for first in range(0, send("ZCARD", key), PAGE_SIZE):
         page = send("ZRANGE", key, first, first + PAGE_SIZE - 1, "WITHSCORES")
@@ -346,6 +346,16 @@ def describe_error(error: BaseException) -> str:
     return traceback.format_exception_only(type(error), error)[-1].strip()
 
 
+class WcWorker(Protocol):
+    """A solution's worker. Only labs 1 to 4 use ``cpulimit`` and `kill`."""
+
+    cpulimit: int
+
+    def create_and_run(self, *, rds: object) -> None: ...
+
+    def kill(self) -> None: ...
+
+
 class Solution:
     """The code of the solution in the working directory, which must be first on `sys.path`.
 
@@ -364,8 +374,8 @@ class Solution:
         self.doing = f"importing {name} from {module}.py"
         return getattr(import_module(module), name)
 
-    def start_worker(self, worker: Any) -> None:
-        """Fork a worker that `create_worker` returned."""
+    def start_worker(self, worker: WcWorker) -> None:
+        """Have a worker fork itself."""
         self.doing = "WcWorker.create_and_run()"
         worker.create_and_run(rds=self._rds)
 
@@ -376,7 +386,7 @@ class SingleServerSolution(Solution):
     def __init__(self) -> None:
         super().__init__()
         self.has_older_layout = has_older_layout(Path())
-        self._workers: list[Any] = []
+        self._workers: list[WcWorker] = []
 
     def load(self) -> None:
         """Import the solution."""
@@ -393,14 +403,14 @@ class SingleServerSolution(Solution):
         self.doing = "MyRedis.add_file()"
         self._rds.add_file(path)
 
-    def create_worker(self, **flags: bool) -> Any:
+    def create_worker(self, **flags: bool) -> WcWorker:
         """Return a new `WcWorker`. The flags `crash` and `slow` tell it to misbehave."""
         self.doing = "WcWorker()"
         arguments: dict[str, object] = dict(flags)
         if self.has_older_layout and _accepts_keyword(self.worker_class, "rds"):
             arguments["rds"] = self._rds
 
-        worker = self.worker_class(**arguments)
+        worker: WcWorker = self.worker_class(**arguments)
         worker.cpulimit = SLOW_WORKER_PERCENT
         return worker
 
@@ -496,14 +506,11 @@ class ReplicatedSolution(Solution):
         for path in paths:
             self._rds.add_file(path)
 
-    def create_worker(self) -> Any:
-        self.doing = "WcWorker()"
-        return self.worker_class()
-
     def create_and_run(self, workers: int) -> None:
         """Fork a number of workers."""
         for _ in range(workers):
-            self.start_worker(self.create_worker())
+            self.doing = "WcWorker()"
+            self.start_worker(self.worker_class())
 
     def get_top_words(self, limit: int, repair: bool) -> list[tuple[str, int]] | str:
         """Return the most frequent words with their counts, after a read repair if ``repair``.

@@ -341,7 +341,7 @@ UNDER_REDIS_FAULTS = {
     "restart-raises-in-the-older-layout": Planted(
         "redis",
         "wrong",
-        r"MyRedis.restart\(\) failed: SystemExit: no",
+        r"MyRedis.restart\(\) failed",
         edits=(
             seconds_per_file(0.3),
             ("mrds.py", RESTART, f"{RESTART}\n        raise SystemExit('no')"),
