@@ -35,6 +35,7 @@ class DriverJob(TypedDict):
     name: str
     created: float
     digest: str
+    published: bool
     origins: dict[str, DriverFiles]
     stream: StreamFacts | None
     solution: SolutionFacts
@@ -78,9 +79,8 @@ def _job_facts(job: DriverJob) -> JobFacts:
         origins={host: _origin_facts(files) for host, files in job["origins"].items()},
         stream=job["stream"],
         solution=job["solution"],
-        # A solution's counts can be read as soon as they are written, and it only repairs its
-        # replicas when it is asked to.
-        published=True,
+        published=job["published"],
+        # A solution only repairs its replicas when it is asked to.
         manual_repair=True,
         # Only faultline's own word count keeps track of the rest.
         stats={},

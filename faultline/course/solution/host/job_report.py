@@ -11,11 +11,12 @@ import time
 import zlib
 from collections import Counter
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from faultline.course.solution.host.records import File, Journal, Plan, checksum
 
 if TYPE_CHECKING:
+    from faultline.cluster.wc_client.solution_state import DriverJob
     from wc.protocol.replies import SolutionFacts, StreamFacts
 
 #: Replicas are not read at the same moment, so a file is only expected on all of them this long
@@ -48,18 +49,14 @@ class JobReport:
             self._added[host] = plan.files[host][: len(journal.entries)]
             self._recognizable[host] = [file for file in self._added[host] if file.times]
 
-        zeros = dict.fromkeys(("applied", "dead", "revision", "retracted", "retracted_total"), 0)
-        self.job: dict[str, Any] = {
+        self.job: DriverJob = {
             "name": plan.name,
             "created": plan.created,
             "digest": "",
-            "published": True,
-            "manual_repair": True,
-            "stats": {},
-            "dead": {},
-            "outcome": None,
+            "published": True,  # a solution's counts can be read as soon as they are written
             "origins": {
-                host: {**zeros, "total": len(files)} for host, files in self._recognizable.items()
+                host: {"total": len(files), "applied": 0}
+                for host, files in self._recognizable.items()
             },
             "stream": self._describe_stream(),
             "solution": self._describe_progress(),
