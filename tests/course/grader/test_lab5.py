@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 import shutil
+import subprocess
+import sys
 from collections import Counter
 from pathlib import Path
 
@@ -243,6 +245,21 @@ self.ips = ips
 def test_each_host_has_a_name_of_its_own_that_resolves_to_its_address(run):
     graded = run("partition", edits=[("        self.ips = ips\n", indented(CHECK_HOST_NAME, 2))])
     assert graded.verdict.result == "correct", details(graded)
+
+
+def test_the_hosts_get_their_names_without_root():
+    """As in a rootless sandbox, the initial host name belongs to an outer user namespace."""
+    program = """
+import subprocess
+from faultline.course.grader.sandbox.lab5.network import Network
+
+network = Network(max_partition_seconds=60)
+for host in ("h1", "h2", "h3"):
+    with network.inside(host):
+        subprocess.run(["uname", "-n"])
+"""
+    command = ["unshare", "--map-root-user", "--net", sys.executable, "-c", program]
+    assert subprocess.check_output(command, text=True).split() == ["h1", "h2", "h3"]
 
 
 COPY = "target.hset(SLOTS, file, value)"

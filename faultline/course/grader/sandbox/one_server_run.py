@@ -210,9 +210,10 @@ class OneServerRun:
         if not ending.workers and self._was_ended_by_restart(final.entries, traceback):
             unmet = [*unmet, "No worker survived the Redis restart."]
 
+        ended = _explain_failure(client_report or ending.reason, traceback, final.error)
         needs_library = not LIBRARY_COMMANDS.isdisjoint(self._redis.errors)
         return Outcome(
-            ended=_explain_failure(client_report or ending.reason, traceback, final.error),
+            ended=ended,
             seconds=round(ending.seconds, 1),
             memory=self._limits.memory,
             counts=final.counts or _printed_counts(self._output.text),

@@ -61,6 +61,7 @@ class _Backlog:
     def __init__(self, cluster: Cluster, hosts: Sequence[str]) -> None:
         self._cluster = cluster
         self._busy_host, self._quiet_host, self._idle_host = hosts
+        self._hosts_with_files = (self._busy_host, self._quiet_host)
 
         # A submission need only be able to read the kind of file that --data has.
         has_tweets = any(path.suffix == ".csv" for path in installation.input_files(cluster.task))
@@ -75,7 +76,7 @@ class _Backlog:
 
     def add_files(self) -> None:
         """Add every file before any worker runs, as if they arrived faster than they are read."""
-        for host in (self._busy_host, self._quiet_host):
+        for host in self._hosts_with_files:
             paths = [file.path for file in self._files if file.host == host]
             self._cluster.add_paths(host, paths)
             self._cluster.note(f"{len(paths):,} files added on {host}")
@@ -102,7 +103,7 @@ class _Backlog:
         cluster.start_workers()
 
         if cluster.wait(self._is_counting, PATIENCE_SECONDS):
-            cluster.finish()
+            cluster.finish(self._hosts_with_files)
             self._check_for_losses()
             cluster.heal()
         else:
@@ -118,7 +119,7 @@ class _Backlog:
         cluster.heal()
         cluster.note(f"partition healed after {PATIENCE_SECONDS:g} s, with files still to count")
         try:
-            cluster.finish()
+            cluster.finish(self._hosts_with_files)
         except TimedOut:
             raise
         except Stuck as stall:
@@ -129,7 +130,7 @@ class _Backlog:
             self._check_for_losses()
 
     def _is_counting(self) -> bool:
-        self._cluster.check_workers(HOSTS)
+        self._cluster.check_workers(self._hosts_with_files)
         hosts = self._cluster.hosts.values()
         return any(host.redis.entries(max_unread=1).left for host in hosts)
 

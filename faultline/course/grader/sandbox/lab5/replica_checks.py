@@ -6,14 +6,16 @@ controller checks every word afterwards, because it knows the expected counts.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
 
 from faultline.course.grader.sandbox.lab5.cluster import HOSTS, Cluster, Failed, ReplicaCounts
 from faultline.course.grader.sandbox.lab5.driver_process import Reply
 from faultline.course.lab_contract import SETTLE_SECONDS, TOP_WORDS
+
+#: What a driver's `get_top_words` returns: (word, count) pairs, or the `repr` of anything else.
+TopWords = Sequence[tuple[str, int]] | str
 
 
 class WrongCounts(Failed):
@@ -60,7 +62,7 @@ class Replicas:
         self.check_top(reply.result)
         return replace(reply, traffic=traffic)
 
-    def check_top(self, top: object) -> None:
+    def check_top(self, top: TopWords) -> None:
         """Record an error unless ``top`` lists the most frequent words of the replicas."""
         if not _lists_most_frequent_words(top, self.counts[HOSTS[0]]):
             self.top_error = (
@@ -128,8 +130,11 @@ def are_equal(replicas: ReplicaCounts) -> bool:
     return all(counts == first for counts in others)
 
 
-def _lists_most_frequent_words(top: Any, counts: Mapping[str, int]) -> bool:
+def _lists_most_frequent_words(top: TopWords, counts: Mapping[str, int]) -> bool:
     """Return whether the result of `get_top_words()` is right. It may break ties in any order."""
+    if isinstance(top, str):
+        return False
+
     highest_counts = sorted(counts.values(), reverse=True)[:TOP_WORDS]
     with suppress(TypeError, ValueError, KeyError):  # it is malformed, or has an unknown word
         reported_counts = list(dict(top).values())
