@@ -354,6 +354,18 @@ def test_the_backlog_exposes_a_limit_on_size(run, name):
 
 
 @large
+def test_the_backlog_explains_a_large_file_that_is_never_acknowledged(run):
+    impatient = (
+        ("lab5/backlog.py", "_is_counting, PATIENCE_SECONDS", "_is_counting, 3"),
+        ("lab5/cluster.py", WAIT_FOR_FILES, "files_left, 5"),
+    )
+    graded = run("backlog", edits=[(STORE, UNPACK_WORDS)], sandbox_edits=SHORT_BACKLOG + impatient)
+    cause = "never acknowledged.* 30,000 distinct words.* too many results to unpack"
+    assert graded.verdict.result == "wrong", details(graded)
+    assert re.search(cause, graded.verdict.cause), details(graded)
+
+
+@large
 def test_the_reference_passes_the_backlog_at_its_full_size(run):
     graded = run("backlog")
     assert graded.verdict.result == "correct", details(graded)
