@@ -78,7 +78,7 @@ MISTAKES = {
         "totals",
         [(ONCE, ALWAYS)],
         "killed",
-        "^h1 ends with ant=2 .* /in/a.csv was added twice",
+        "^h1 ends with ant=2 .* /in/a.csv was counted twice",
     ),
     "no-deduplication-after-a-rollback": (
         "totals",
@@ -122,7 +122,7 @@ MISTAKES = {
         "per_server",
         [("0, ip, path,", "0, (me := __import__('os').getpid()), f'{me}{path}',")],
         "killed",
-        "^h1, h2 and h3 end with .* was added twice",
+        "^h1, h2 and h3 end with .* was counted twice",
     ),
     "repairs-only-the-local-server": (
         "totals",
@@ -140,7 +140,7 @@ MISTAKES = {
         "totals",
         [(REPAIR, indented(ADD_WITHOUT_CHECKING, 4))],
         "repairs",
-        "was added twice",
+        "was counted twice",
     ),
     "repair-marks-a-file-in-a-separate-step": (
         "totals",
