@@ -282,7 +282,7 @@ def caveats(records: Sequence[GradeRecord], output: Path) -> Iterator[str]:
     if outdated := [record.submission for record in records if record.is_from_another_version]:
         yield (
             f"{output / GRADES} includes results from another version of faultline for "
-            f"{format_list(outdated)}. To regrade everything with this version, use a new --output."
+            f"{format_list(outdated)}. Grade those submissions again to use this version."
         )
 
 

@@ -53,7 +53,7 @@ def run(
 
 
 @pytest.mark.parametrize("test", [test for test in LAB_TESTS if test in LATER_TESTS])
-def test_a_later_test_keeps_the_stored_runs_and_the_order_of_columns(
+def test_a_later_test_keeps_the_stored_grades_and_the_order_of_columns(
     tmp_path: Path, test: str
 ) -> None:
     (tmp_path / RUNS).write_text(RELEASED)
@@ -62,7 +62,6 @@ def test_a_later_test_keeps_the_stored_runs_and_the_order_of_columns(
     (record,) = store.shown()
 
     assert record.results == {"words": "correct", "none": "correct", test: "unfinished"}
-    assert store.record(Submission("ada", digest="1")).missing("none") == []
     (row,) = gradebook.grade_rows([record], {})
     assert list(row)[-3:] == ["feedback", "words", test]
 
@@ -101,14 +100,27 @@ def test_runs_from_the_released_version_are_shown_but_not_reused(tmp_path: Path)
     assert not store.record(Submission("ada", digest="1")).runs
 
 
-def test_stored_runs_do_not_pass_the_words_test_until_unusual_words_are_checked(
+def test_runs_from_another_grader_are_not_reused_even_with_the_same_settings(
     tmp_path: Path,
 ) -> None:
+    """A test may keep its name, and yet check more than it did."""
     (tmp_path / RUNS).write_text(RELEASED)
     store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1))
-    assert store.shown()[0].results == {"words": "correct", "none": "correct"}
 
+    assert store.record(Submission("ada", digest="1")).overall == "unfinished"
+    assert store.record(Submission("ada", digest="1")).missing("none") == [1]
+
+    (shown,) = store.shown()
+    assert shown.overall == "correct"
+    assert "another version of faultline" in feedback(shown, {})
+    assert "unusual words" not in feedback(shown, {})
+
+
+def test_the_words_test_is_unfinished_until_unusual_words_are_checked(tmp_path: Path) -> None:
+    store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1))
     record = store.record(Submission("ada", digest="1"))
+
+    store.add(run("ada", "none", 1))
     assert record.results == {"words": "unfinished", "none": "correct"}
 
     store.add(run("ada", "words", 1, "wrong"))

@@ -51,15 +51,16 @@ def summary(record: GradeRecord) -> str:
     return f"{problem}\n\n{advice}"
 
 
-def describe_test(test: str, settings: Settings) -> str:
-    """Return a phrase that says what a test does."""
+def describe_test(test: str, record: GradeRecord) -> str:
+    """Return a phrase that says what a test checked."""
     if test != WORDS:
         return LAB_TESTS[test].description
 
-    method = "get_top_words()" if settings.is_replicated else "top()"
-    if settings.keep_client:
-        return f"ordinary and unusual words match the serial count; {method} was not checked"
-    return f"ordinary and unusual words match the serial count, and {method} works"
+    words = "ordinary and unusual words" if record.needs_unusual_words else "ordinary words"
+    method = "get_top_words()" if record.settings.is_replicated else "top()"
+    if record.settings.keep_client:
+        return f"{words} match the serial count; {method} was not checked"
+    return f"{words} match the serial count, and {method} works"
 
 
 def _result_list(record: GradeRecord, points: Points) -> Iterator[str]:
@@ -68,7 +69,7 @@ def _result_list(record: GradeRecord, points: Points) -> Iterator[str]:
 
     lines = []
     for test in record.results:
-        line = f"- {test} ({describe_test(test, record.settings)}): {_result_phrase(record, test)}"
+        line = f"- {test} ({describe_test(test, record)}): {_result_phrase(record, test)}"
         if test in points:
             line += f", {score.for_test(test)} of {points[test]:g} points"
         lines.append(line)
@@ -114,6 +115,9 @@ def notes(record: GradeRecord) -> Iterator[str]:
 
     if record.settings.versions:
         yield f"Your code ran with {record.settings.versions}."
+
+    if record.is_from_another_version:
+        yield "These results are from another version of faultline, whose tests may check less."
 
     if record.starter_files:
         names = format_list(record.starter_files)

@@ -29,7 +29,7 @@ RUNS = "runs.jsonl"
 Result = Literal["correct", "wrong", "unknown", "unfinished", "not graded"]
 WORST_FIRST: tuple[Result, ...] = ("not graded", "unfinished", "wrong", "unknown", "correct")
 #: The tests that joined a lab after it was released, oldest first. They are left out of
-#: `Settings.key` and come last in grades.csv, so that stored runs and spreadsheets remain valid.
+#: `Settings.key` and come last in grades.csv, so that stored grades and spreadsheets stay valid.
 LATER_TESTS = (SEARCH, "backlog", "recovery")
 
 
@@ -90,7 +90,7 @@ class Settings:
         """A hash of the settings. The timeout is excluded because it rarely affects the result.
 
         So are the `LATER_TESTS` and the search's default options, so that adding those tests to a
-        lab keeps the other tests' runs.
+        lab keeps the stored grades in the table.
         """
         original_tests = tuple(fault for fault in self.faults if fault not in LATER_TESTS)
         text = repr(replace(self, seconds=0, faults=original_tests))
@@ -140,7 +140,7 @@ class GradeRecord:
 
     ``grader`` is the `grader_version` that began the record, or "" if that was not stored.
     ``starter_files`` names the files that the starter supplied. ``needs_unusual_words`` is false
-    for a record from a version that did not check such words, until that record is reused.
+    for a record from a version that did not check such words.
     """
 
     settings: Settings
@@ -378,9 +378,9 @@ class Store:
     def record(self, submission: Submission) -> GradeRecord:
         """Return a submission's stored record.
 
-        A new record is started if the submission's files or environment have changed. Inconclusive
-        runs are dropped so that they will be repeated. Changing the timeout also drops any runs
-        whose results might depend on it.
+        A new record is started if the submission's files, their environment or the grader have
+        changed. Inconclusive runs are dropped so that they will be repeated. Changing the timeout
+        also drops any runs whose results might depend on it.
         """
         history = self._histories.get(submission.name)
         if not history or not self._is_current(history[-1], submission):
@@ -388,7 +388,6 @@ class Store:
 
         record = history[-1]
         record.runs = [run for run in record.runs if self._is_reusable(run)]
-        record.needs_unusual_words = True
         return record
 
     def _is_current(self, record: GradeRecord, submission: Submission) -> bool:
@@ -396,6 +395,7 @@ class Store:
             record.digest == submission.digest
             and record.reason == submission.reason
             and record.settings == self._settings
+            and record.grader == grader_version()
         )
 
     def _is_reusable(self, run: GradedRun) -> bool:

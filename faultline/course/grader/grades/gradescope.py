@@ -109,7 +109,7 @@ def _test_entry(record: GradeRecord, test: str, score: Score) -> GradescopeTest:
 
 def _test_output(record: GradeRecord, test: str, score: Score) -> Iterator[str]:
     """Yield the paragraphs that Gradescope shows under a test's name."""
-    yield f"What this test covers: {feedback.describe_test(test, record.settings)}."
+    yield f"What this test covers: {feedback.describe_test(test, record)}."
 
     if record.result(test) not in DECIDED:
         yield "This test neither passed nor failed, so your instructor needs to review it."
