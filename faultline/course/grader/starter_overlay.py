@@ -16,6 +16,7 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 from faultline.course.grader.escaping import plain
+from faultline.course.grader.sandbox.generated_files import generated_names
 from faultline.course.grader.submissions import WORKER, Submission, digest_of, visible_entries
 from provision.software.cache import DATA
 
@@ -123,6 +124,8 @@ class _SubmittedCode:
     def has_older_layout(self) -> bool:
         if "config.json" in self.file_names or self.missing_modules & NEWER_MODULES:
             return False
+        if "mrds" in self.sources and self.sources.keys() & NEWER_MODULES:
+            return False
         return bool(OLDER_MODULES & (self.sources.keys() | self.missing_modules))
 
 
@@ -192,8 +195,9 @@ def _merge(submitted: Path, starter_files: list[Path], scratch: Path, output: Pa
     for path in starter_files:
         shutil.copy(path, merged)
 
-    def our_directories(parent: str, names: list[str]) -> list[str]:
-        return [name for name in names if Path(parent, name) in (scratch, output)]
+    def not_submitted(parent: str, names: list[str]) -> list[str]:
+        our_directories = [name for name in names if Path(parent, name) in (scratch, output)]
+        return our_directories + generated_names(parent, names)
 
-    shutil.copytree(submitted, merged, symlinks=True, ignore=our_directories, dirs_exist_ok=True)
+    shutil.copytree(submitted, merged, symlinks=True, ignore=not_submitted, dirs_exist_ok=True)
     return merged

@@ -14,6 +14,7 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 from faultline.course.grader.escaping import plain
+from faultline.course.grader.sandbox.generated_files import submitted_paths
 from faultline.course.grader.unpacking import ARCHIVES, CannotUnpack, is_archive, unpack
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.wording import plural, sentence
@@ -186,13 +187,20 @@ class _StudentSearch:
             self.other_files.append(label)
 
     def _visit_directory(self, folder: Path, label: str, depth: int) -> None:
+        enclosing_labels = (outer for outer in self.with_storage if label.startswith(f"{outer}/"))
+        enclosing = next(enclosing_labels, None)
+
         if _contains(folder, WORKER):
             self.with_worker[label] = folder
+            # This may be the untouched starter, and the enclosing mrds.py the student's work.
+            if enclosing and _storage_code(self.with_storage[enclosing]) != _storage_code(folder):
+                self.problems.append(
+                    f"Found different solutions in {enclosing} and {label}. Keep only one."
+                )
             return
 
         # An mrds.py further down, such as a backup, is part of the enclosing submission.
-        is_nested = any(label.startswith(f"{outer}/") for outer in self.with_storage)
-        if _contains(folder, STORAGE) and not is_nested:
+        if _contains(folder, STORAGE) and not enclosing:
             self.with_storage[label] = folder
 
         for entry in visible_entries(folder):
@@ -242,10 +250,10 @@ class _StudentSearch:
 
 
 def digest_of(folder: Path, output: Path) -> str:
-    """Hash the names and contents of a directory's files, excluding ``output``."""
+    """Hash the names and contents of a directory's files, except generated ones and ``output``."""
     digest = hashlib.sha256()
-    for path in sorted(folder.rglob("*")):
-        if "__pycache__" in path.parts or path.is_relative_to(output):
+    for path in sorted(submitted_paths(folder)):
+        if path.is_relative_to(output):
             continue
 
         digest.update(f"{path.relative_to(folder)}\0".encode(errors="surrogateescape"))
@@ -267,6 +275,14 @@ def visible_entries(folder: Path) -> list[Path]:
 def _contains(folder: Path, file_name: str) -> bool:
     """Return whether a directory has an entry with this name, ignoring case."""
     return any(path.name.lower() == file_name for path in folder.iterdir())
+
+
+def _storage_code(folder: Path) -> bytes:
+    """Return the contents of a directory's mrds.py, or b"" if it has none."""
+    for path in folder.iterdir():
+        if path.name.lower() == STORAGE and path.is_file():
+            return path.read_bytes()
+    return b""
 
 
 def _abbreviate(paths: Sequence[str]) -> str:

@@ -18,6 +18,7 @@ from pathlib import Path, PurePosixPath
 from typing import IO
 from zipfile import BadZipFile, ZipFile
 
+from faultline.course.grader.sandbox.generated_files import is_generated
 from faultline_common.reporting.formats import format_size
 
 TARS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz")
@@ -49,11 +50,15 @@ class _Member:
     size: int
     open: Callable[[], IO[bytes] | None]
 
-    def extract(self, folder: Path) -> None:
-        """Write the file below ``folder``, even if its name is absolute or contains `..`."""
+    @property
+    def path(self) -> PurePosixPath:
+        """Where to put the file. This is relative, even if its name is absolute or has `..`."""
         parts = PurePosixPath(self.name.replace("\\", "/")).parts
         safe_parts = [part for part in parts if part.strip("/") not in ("", "..")]
-        target = folder.joinpath(*safe_parts)
+        return PurePosixPath(*safe_parts)
+
+    def extract(self, folder: Path) -> None:
+        target = folder / self.path
         target.parent.mkdir(parents=True, exist_ok=True)
 
         if source := self.open():
@@ -67,7 +72,7 @@ def is_archive(path: Path) -> bool:
 
 
 def unpack(archive: Path, folder: Path, limit: int) -> int:
-    """Unpack an archive and return its unpacked size in bytes.
+    """Unpack an archive, except for generated files, and return the unpacked size in bytes.
 
     Raises CannotUnpack if the archive is unreadable or its contents exceed ``limit`` bytes.
     """
@@ -77,6 +82,9 @@ def unpack(archive: Path, folder: Path, limit: int) -> int:
     total_bytes = 0
     try:
         for member in members:
+            if any(map(is_generated, (member.path, *member.path.parents))):
+                continue
+
             total_bytes += max(member.size, MIN_FILE_BYTES)
             if total_bytes > limit:
                 raise CannotUnpack(f"The archive unpacks to more than {format_size(limit)}.")
@@ -100,5 +108,6 @@ def _zip_members(archive: Path) -> Iterator[_Member]:
     with ZipFile(archive) as zip_file:
         for entry in zip_file.infolist():
             unix_mode = entry.external_attr >> 16
-            if not entry.is_dir() and not stat.S_ISLNK(unix_mode):
+            is_directory = entry.filename.endswith(("/", "\\"))  # PowerShell writes backslashes
+            if not is_directory and not stat.S_ISLNK(unix_mode):
                 yield _Member(entry.filename, entry.file_size, partial(zip_file.open, entry))

@@ -165,3 +165,13 @@ def test_the_outcome_blames_the_grader_if_the_sandbox_crashes(run, monkeypatch):
     outcome = run()
     assert outcome.grader_failed
     assert outcome.ended == "The sandbox exited unexpectedly: out of memory"
+
+
+def test_a_virtual_environment_does_not_use_up_the_disk(run, submission):
+    copy_with_edits(REFERENCE, submission, NO_PANDAS)
+    packages = submission / "my-env/lib/python3.11/site-packages"
+    packages.mkdir(parents=True)
+    for number in range(5):
+        (packages / f"module_{number}.py").write_bytes(bytes(1 << 20))
+
+    assert run(disk_mb=4).counts == COUNTS

@@ -107,6 +107,12 @@ def test_a_students_constants_do_not_imply_the_older_layout(folder: Path) -> Non
     assert "config.json" in complete(folder).starter_files
 
 
+def test_an_edited_module_of_the_starter_rules_out_the_older_layout(folder: Path) -> None:
+    write(folder, {"mrds.py": "import stream, constants", "stream.py": "", "constants.py": ""})
+
+    assert complete(folder, lab=5).starter_files == ("base.py", "worker.py")
+
+
 def test_the_starter_does_not_supply_files_that_the_code_never_uses(folder: Path) -> None:
     write(folder, {"mrds.py": "import config", "commit.lua": ""})
 

@@ -157,3 +157,36 @@ def test_an_archive_cannot_escape_its_folder_or_exceed_the_size_limit(
     pack(tmp_path / "given/ada/y.zip", {"x.zip": (tmp_path / "x.zip").read_bytes(), "y": "0" * 10})
     monkeypatch.setattr(submissions, "STUDENT_BYTES", 150_000)
     assert "Cannot unpack" in find_by_name(tmp_path / "given", tmp_path / "scratch")["ada"].reason
+
+
+def test_a_windows_zip_may_list_its_directories(tmp_path: Path) -> None:
+    pack(tmp_path / "ada.zip", {"labs\\": "", "labs\\2\\mrds.py": "pass"})
+
+    (ada,) = find_by_name(tmp_path / "ada.zip", tmp_path / "scratch").values()
+
+    assert (ada.folder / "mrds.py").read_text() == "pass"
+
+
+def test_generated_files_neither_change_a_submission_nor_count_toward_its_size(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(submissions, "STUDENT_BYTES", 50_000)
+    generated = {".venv/lib/pandas.so": "0" * 100_000, "__MACOSX/._worker.py": "", "._a.lua": ""}
+    pack(tmp_path / "class/ada.zip", {**FILES, **generated})
+    write(tmp_path / "class/ben", {**FILES, ".git/index": "", ".faultline/state.json": ""})
+    write(tmp_path / "class/eve")
+
+    students = find_by_name(tmp_path / "class", tmp_path / "scratch")
+
+    assert students["ada"].digest == students["ben"].digest == students["eve"].digest
+
+
+def test_an_edited_file_is_not_passed_over_for_a_copy_of_the_starter(tmp_path: Path) -> None:
+    starter = {"starter/worker.py": "", "starter/mrds.py": "# TODO"}
+    write(tmp_path / "class/ada", {"mrds.py": "# solved", **starter})
+    write(tmp_path / "class/ben", {"MRDS.py": "# TODO", **starter})
+
+    students = find_by_name(tmp_path / "class", tmp_path / "scratch")
+
+    assert "different solutions in ada and ada/starter" in students["ada"].reason
+    assert students["ben"].folder.name == "starter"

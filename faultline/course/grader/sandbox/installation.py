@@ -12,6 +12,7 @@ from redis import Redis
 
 from faultline.course import lab_contract
 from faultline.course.grader.sandbox.clients.client import Job
+from faultline.course.grader.sandbox.generated_files import generated_names, submitted_paths
 from faultline.course.grader.sandbox.redis_service import CONTROL_SOCKET
 from faultline.course.grader.sandbox.sandbox_messages import Task
 from faultline.course.grader.sandbox.user_processes import give_access
@@ -62,7 +63,14 @@ def install(task: Task) -> str:
 
 def _copy_submission() -> None:
     try:
-        shutil.copytree(SOURCE, HOME, symlinks=True, copy_function=_copy_file, dirs_exist_ok=True)
+        shutil.copytree(
+            SOURCE,
+            HOME,
+            symlinks=True,
+            ignore=generated_names,
+            copy_function=_copy_file,
+            dirs_exist_ok=True,
+        )
     except shutil.Error as error:
         failures = error.args[0]
         path, _target, reason = failures[0]
@@ -163,7 +171,8 @@ def client_duties(task: Task) -> list[str]:
 
 def uses_pipelines() -> bool:
     """Return whether the submission's code may send several commands to Redis at once."""
-    files = (path for path in SOURCE.rglob("*.py") if _is_regular_file(path))
+    modules = (path for path in submitted_paths(SOURCE) if path.suffix.lower() == ".py")
+    files = filter(_is_regular_file, modules)
     return any(re.search(rb"\.(pipeline|transaction)\b", path.read_bytes()) for path in files)
 
 
