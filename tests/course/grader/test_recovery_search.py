@@ -27,7 +27,7 @@ def instead_of_checking_the_save(*lines):
 MISTAKES = {
     "files-are-not-saved": (
         [("mrds.py", REQUEUE, "if False:")],
-        "did not finish within 90 s",
+        "did not finish within 90 s .* no counts for /in/a.csv",
         CRASH,
     ),
     "group-is-not-created-again": (
@@ -86,7 +86,7 @@ MISTAKES = {
     "repeats-a-commit": (
         [("mylib.lua", ADD_ONCE, "redis.call('SADD', done, entry) do")],
         "was counted twice",
-        "its reply is lost",
+        CRASH,
     ),
     "top-hides-an-outage": (
         [

@@ -26,11 +26,14 @@ from faultline.course.lab_contract import (
     describe_error,
     retry_while_down,
 )
+from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 
 CLIENT = driver_name(HOST)
 #: How long an outage lasts, as in the "redis" test.
 DOWNTIME_SECONDS = 1
+#: The time that a step takes, so that polling without a pause soon sees a save or an outage end.
+STEP_SECONDS = 0.005
 #: The most characters to quote from what `top()` returned.
 MAX_ANSWER_LENGTH = 200
 
@@ -158,6 +161,9 @@ class RecoveryWorld(SingleServerWorld):
             return
 
         self._send(name, choose_verb, thread)
+        if not self.call_sites[len(self.actions) - 1].has_filler:
+            self.clock.advance(STEP_SECONDS)
+
         verb = self.actions[-1].verb
         if verb is Verb.LOSE_REPLY:
             self._save()  # otherwise, it would make no difference that the command ran
@@ -231,11 +237,13 @@ class RecoveryWorld(SingleServerWorld):
             self._report(events.ProcessStuck(process, process.where()))
 
         timeout = f"The job did not finish within {self.patience:g} s of the last fault."
-        return Failure(f"{timeout} {self._describe_workers()}".strip())
+        return Failure(f"{timeout} {self._describe_stalled_job()}".strip())
 
-    def _describe_workers(self) -> str:
+    def _describe_stalled_job(self) -> str:
         if not self.is_waiting_for_top():
-            return ""
+            counts = self.read(HOST)
+            missing = [file.path for file in self.files if file.source.marker not in counts]
+            return f"Redis has no counts for {format_list(missing)}." if missing else ""
 
         if errors := [process.error for process in self.processes.values() if process.error]:
             return f"Nothing replaces a worker, and one died with {errors[-1]}"
