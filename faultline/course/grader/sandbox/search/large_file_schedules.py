@@ -59,6 +59,8 @@ def _steps_to_interrupt(world: World) -> list[int]:
 
     halfway = batches[len(batches) // 2]
     after_last_batch = batches[-1] + 1
+    if len(world.actions) >= MAX_STEPS:  # the rehearsal itself stopped in the middle of the file
+        return [after_last_batch]
     if len(worker_steps) > MANY_STEPS:
         return [halfway, after_last_batch]
 
