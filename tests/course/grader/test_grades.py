@@ -130,6 +130,29 @@ def test_the_words_test_is_unfinished_until_unusual_words_are_checked(tmp_path: 
     assert "baseline" not in feedback(record, {})
 
 
+def test_a_replay_does_not_check_unusual_words(tmp_path: Path) -> None:
+    store = Store(tmp_path, replace(SETTINGS, faults=("killed",), replay="add a h1"))
+    record = store.record(Submission("ada"))
+
+    store.add(run("ada", "killed", 1))
+
+    assert record.complete
+    assert "unusual" not in feedback(record, {})
+
+
+def test_unusual_words_are_not_checked_if_top_is_broken(tmp_path: Path) -> None:
+    store = Store(tmp_path, replace(SETTINGS, faults=("redis", "recovery"), runs=1))
+    record = store.record(Submission("ada"))
+    outcome = Outcome("", 1, top_error="top() raised")
+    words = RunVerdict("wrong", 0, {}, outcome.top_error)
+
+    store.add(replace(run("ada", "redis", 1), outcome=outcome, words=words))
+    store.add(run("ada", "recovery", 1))
+
+    assert record.complete
+    assert record.result("words") == "wrong"
+
+
 def test_a_caveat_lists_the_submissions_graded_by_another_version_of_faultline(
     tmp_path: Path,
 ) -> None:

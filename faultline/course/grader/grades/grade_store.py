@@ -140,7 +140,7 @@ class GradeRecord:
 
     ``grader`` is the `grader_version` that began the record, or "" if that was not stored.
     ``starter_files`` names the files that the starter supplied. ``needs_unusual_words`` is false
-    for a record from a version that did not check such words.
+    for a replay, and for a record from a version that did not check such words.
     """
 
     settings: Settings
@@ -197,8 +197,8 @@ class GradeRecord:
     @property
     def _is_ready_for_unusual_words(self) -> bool:
         """Whether the submission counts ordinary words correctly, as that check assumes."""
-        verdicts = _ordinary_words_verdicts(self.runs)
-        return self.needs_unusual_words and any(verdict.correct for verdict in verdicts)
+        ordinary = self.ordinary_words
+        return self.needs_unusual_words and ordinary is not None and ordinary.correct
 
     @property
     def complete(self) -> bool:
@@ -413,7 +413,7 @@ class Store:
             reason=submission.reason,
             grader=grader_version(),
             starter_files=submission.starter_files,
-            needs_unusual_words=True,
+            needs_unusual_words=not self._settings.replay,
         )
         self._append(asdict(start))
         return self._histories[submission.name][-1]
