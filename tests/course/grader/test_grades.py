@@ -153,6 +153,23 @@ def test_unusual_words_are_not_checked_if_top_is_broken(tmp_path: Path) -> None:
     assert record.result("words") == "wrong"
 
 
+@pytest.mark.parametrize(
+    ("result", "faults"), [("correct", ["none"]), ("wrong", ["none", "words"])]
+)
+def test_the_check_of_unusual_words_has_a_row_only_if_it_did_not_pass(
+    tmp_path: Path, result: Result, faults: list[str]
+) -> None:
+    store = Store(tmp_path, replace(SETTINGS, faults=("none",), runs=1))
+    record = store.record(Submission("ada"))
+    store.add(run("ada", "none", 1))
+    store.add(run("ada", "words", 1, result))
+
+    progress = Progress(Listener(), {}, as_csv=False)
+    progress.begin([record])
+
+    assert [row["fault"] for row in progress.end([], []).answer["runs"]] == faults
+
+
 def test_a_caveat_lists_the_submissions_graded_by_another_version_of_faultline(
     tmp_path: Path,
 ) -> None:

@@ -17,6 +17,7 @@ from faultline.course.grader.grades.grade_store import GradedRun, GradeRecord, S
 from faultline.course.grader.grades.gradebook import GradeRow
 from faultline.course.grader.grades.points import Points, Score
 from faultline.course.grader.grades.replication_costs import describe_measurements
+from faultline.course.grader.sandbox.lab_tests import WORDS
 from faultline_common.reporting.formats import format_duration, format_list, format_size
 from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.wording import plural
@@ -38,7 +39,8 @@ class Grades(TypedDict):
     #: One entry for each run of a submission, with these keys:
     #:
     #: - `submission`, `fault`, `run`: the submission, the test, and the run's number, which is also
-    #:   its seed. The check of unusual words has `words` as its `fault`.
+    #:   its seed. The check of unusual words is listed, with `words` as its `fault`, only if it
+    #:   did not pass.
     #: - `result`: `correct`, `wrong` or `unknown`. `correct` has the same as a boolean, and `cause`
     #:   explains a result that is not correct.
     #: - `words`: the verdict so far on whether the submission's counts without faults match the
@@ -154,7 +156,8 @@ class Progress:
             self._listener.warn(warning)
 
         if self._as_csv:
-            self._write_csv([RunRow.of(run)._asdict()])
+            if _has_row(run):
+                self._write_csv([RunRow.of(run)._asdict()])
         elif self._listener.is_person and not record.missing(run.fault):
             self._say_test_result(run, record)
 
@@ -173,7 +176,7 @@ class Progress:
 
         records = self._records
         answer = Grades(
-            runs=[_json_row(run) for record in records for run in record.runs],
+            runs=[_json_row(run) for record in records for run in record.runs if _has_row(run)],
             submissions=rows,
             versions=records[0].settings.versions,
             common_failure=common_failure(records),
@@ -199,10 +202,19 @@ class Progress:
         self._out.flush()
 
 
+def _has_row(run: GradedRun) -> bool:
+    """Return whether --csv and --json list a run.
+
+    Programs expect one row for each run that they asked for, so the check of unusual words only
+    gets a row if there is a failure to explain.
+    """
+    return run.fault != WORDS or not run.verdict.correct
+
+
 def _csv_rows(record: GradeRecord) -> list[dict[str, object]]:
     """Return a row for each stored run, or a placeholder if the submission could not be graded."""
     if not record.reason:
-        return [RunRow.of(run)._asdict() for run in record.runs]
+        return [RunRow.of(run)._asdict() for run in record.runs if _has_row(run)]
 
     placeholder = {
         "submission": record.submission,
