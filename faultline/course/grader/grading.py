@@ -23,7 +23,7 @@ from faultline.course.grader.judge import RunVerdict
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS, fault_free_test
 from faultline.course.grader.sandbox.sandbox_messages import Outcome, Task
 from faultline.course.grader.submissions import Submission
-from faultline.course.grader.unusual_words import UnusualWordsCheck
+from faultline.course.grader.unusual_words import UnusualWordsCheck, suitable_tests
 from faultline.course.solution.miscounts import markers
 from faultline_common.reporting.exit_codes import CommandError
 from faultline_common.reporting.formats import format_duration
@@ -81,9 +81,9 @@ class Grader:
                     task = replace(task, markers=markers(data.expected))
                 return self._run_in_sandbox(submission, data, task)
 
-        trial = UnusualWordsCheck(
-            run_test, self.data, settings.seconds, settings.is_replicated
-        ).run()
+        tests = suitable_tests(settings.faults)
+        trial = UnusualWordsCheck(run_test, self.data, settings.seconds, tests).run()
+
         # Timings on such small files would only mislead.
         outcome = replace(trial.outcome, measurements={}, names=[])
         verdict = trial.verdict

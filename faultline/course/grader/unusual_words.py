@@ -15,6 +15,7 @@ from typing import Protocol
 
 from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import RunVerdict, judge_words, with_top_error
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.grader.word_choice import ORDINARY_WORDS, choose_words
 from faultline.course.solution.miscounts import SHOWN, Expected, Wrong, add_up, compare, markers
@@ -72,21 +73,25 @@ class Trial:
 
 @dataclass(frozen=True)
 class UnusualWordsCheck:
-    """Checks a submission that counts ``data`` correctly. Each run may take ``seconds``."""
+    """Checks a submission that counts ``data`` correctly. Each run may take ``seconds``.
+
+    The check uses the first of ``tests`` in which ordinary words are not miscounted.
+    """
 
     run_test: RunTest
     data: Data
     seconds: float
-    is_replicated: bool
+    tests: Sequence[str]
 
     def run(self) -> Trial:
         """Return the run that decides the check. If it failed, its verdict names the word."""
-        # Only a partition makes a repair copy counts, and so shows the names that it uses for that.
-        fault = "partition" if self.is_replicated else "none"
-        control = self._count(fault, ORDINARY_WORDS, self.seconds)
-        if self.is_replicated and control.verdict.result == "wrong":
-            fault = "healthy"  # the other tests penalize a submission that mishandles partitions
+        for fault in self.tests:
             control = self._count(fault, ORDINARY_WORDS, self.seconds)
+            if control.verdict.result != "wrong":
+                break
+
+        if control.outcome.top_error and control.outcome.complete:
+            return control
         if not control.verdict.correct:
             return control.inconclusive(
                 "Unusual words could not be tested, because the submission did not count "
@@ -143,6 +148,17 @@ class UnusualWordsCheck:
 
         verdict = with_top_error(judge_words(data.expected, outcome), outcome)
         return Trial(data.expected, outcome, verdict)
+
+
+def suitable_tests(faults: Sequence[str]) -> tuple[str, ...]:
+    """Return the `UnusualWordsCheck.tests` for a submission that is graded under ``faults``."""
+    if any(LAB_TESTS[fault].is_replicated for fault in faults):
+        # Only a partition makes a repair copy counts, and so shows the names that it uses for that.
+        # If the submission mishandles partitions, the other tests penalize it.
+        return ("partition", "healthy")
+
+    # A race between workers must not be blamed on the words, but only lab 1 has a single worker.
+    return ("one-worker",) if "one-worker" in faults else ("none",)
 
 
 def _words_of_file(number: int, words: Sequence[str]) -> list[str]:

@@ -12,10 +12,11 @@ import pytest
 from faultline.course.grader.grades.grade_store import Settings
 from faultline.course.grader.grading import Grader
 from faultline.course.grader.input_data import Data
+from faultline.course.grader.sandbox.lab_tests import names_for_lab
 from faultline.course.grader.sandbox.name_recorder import MAX_NAMES, names_in_command
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.grader.submissions import Submission
-from faultline.course.grader.unusual_words import UnusualWordsCheck
+from faultline.course.grader.unusual_words import UnusualWordsCheck, suitable_tests
 from faultline.course.grader.word_choice import MAX_WORDS, choose_words
 from faultline.course.solution.miscounts import add_up
 from faultline.course.solution.tweets import make_data
@@ -72,16 +73,18 @@ def book(tmp_path):
     return Data(f"{tmp_path}/book.txt")
 
 
-def check_simulated(data, crashes, *, is_replicated=False):
+def check_simulated(data, crashes, *, lab=2, top_error=""):
     """Check a made-up submission, which counts correctly unless ``crashes(fault, words)``."""
 
     def run_test(fault, data, seconds):
         counts = add_up(data.expected, data.expected)
         if crashes(fault, counts.keys()):
             return Outcome("All workers exited.", 1.0)
-        return Outcome("", 1.0, counts=counts, complete=True, names=["done", "files"])
+        names = ["done", "files"]
+        return Outcome("", 1.0, counts=counts, complete=True, top_error=top_error, names=names)
 
-    return UnusualWordsCheck(run_test, data, 60, is_replicated).run().verdict
+    tests = suitable_tests(names_for_lab(lab))
+    return UnusualWordsCheck(run_test, data, 60, tests).run().verdict
 
 
 @pytest.mark.parametrize("word", ["done", "x|y", "~"])
@@ -111,7 +114,17 @@ def test_a_submission_that_also_fails_on_ordinary_words_is_unknown(book):
 
 
 def test_a_mistake_in_handling_partitions_does_not_fail_the_words_test(book):
-    assert check_simulated(book, lambda fault, _: fault == "partition", is_replicated=True).correct
+    assert check_simulated(book, lambda fault, _: fault == "partition", lab=5).correct
+
+
+def test_a_race_between_workers_does_not_fail_the_words_test_in_lab_1(book):
+    assert check_simulated(book, lambda fault, _: fault == "none", lab=1).correct
+
+
+def test_a_mistake_in_top_is_wrong_even_if_no_earlier_run_showed_it(book):
+    verdict = check_simulated(book, lambda _, words: False, top_error="The top words are wrong")
+    assert verdict.result == "wrong"
+    assert verdict.cause == "The top words are wrong."
 
 
 def test_generated_tweets_are_read_alike_by_pandas_and_the_csv_module(tmp_path):
