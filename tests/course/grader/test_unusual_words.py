@@ -21,7 +21,7 @@ from faultline.course.grader.word_choice import MAX_WORDS, choose_words
 from faultline.course.solution.miscounts import add_up
 from faultline.course.solution.tweets import make_data
 from tests.course.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits
-from tests.large import all_but
+from tests.large import all_but, large
 
 DESIGNS = Path(__file__).with_name("designs")
 
@@ -249,3 +249,19 @@ def test_each_mistake_is_found_and_its_word_is_named(check, name):
 def test_each_correct_design_for_lab_5_passes(check, design):
     verdict = check(5, design=design)
     assert verdict.correct, verdict
+
+
+@large
+@pytest.mark.cluster
+@pytest.mark.needs("bubblewrap")
+def test_the_check_does_not_wait_for_the_workers_of_a_stream_to_exit(
+    environment, ten_files, tmp_path
+):
+    edits = [*NO_PANDAS, ("worker.py", "while rds.is_pending():", "while True:")]
+    folder = copy_with_edits(REFERENCE, tmp_path / "submission", edits)
+    settings = Settings(("stream",), 1, 1, 120, keep_client=False, all_runs=False)
+
+    run = Grader(settings, ten_files, environment).check_unusual_words(Submission("ada", folder))
+
+    assert run.verdict.correct
+    assert not run.outcome.ended

@@ -33,7 +33,7 @@ POLL_SECONDS = 0.2
 FAST_POLL_SECONDS = 0.05
 #: How many characters to keep from a report of the grader's client.
 REPORT_LENGTH = 400
-#: In the older layout, the client has to kill the workers. We do so after this many idle seconds.
+#: Workers that rely on the client to kill them are killed after this many idle seconds.
 IDLE_SECONDS = 5.0
 #: If one of these commands failed, a Lua library that Redis rejected may be the reason.
 LIBRARY_COMMANDS = {"fcall", "function|load"}
@@ -78,9 +78,9 @@ class OneServerRun:
         self._task = task
         self._counts_key = installation.install(task)
         self._client_duties = installation.client_duties(task)
-        self._must_kill_workers = (
-            installation.has_older_layout() and not task.keep_client and task.fault != "stream"
-        )
+        # The check of unusual words also runs solutions of lab 3, whose workers need not exit.
+        may_never_exit = installation.has_older_layout() or task.records_names
+        self._must_kill_workers = may_never_exit and not task.keep_client and task.fault != "stream"
 
         self._redis = RedisService(server, task.user + 1)
         self._redis.start()
