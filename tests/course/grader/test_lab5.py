@@ -395,6 +395,25 @@ def test_the_backlog_grades_a_solution_that_is_slow_during_a_partition(run, more
     assert "server on h3 killed" in " ".join(graded.outcome.broken)
 
 
+#: Makes h3 seem to gain a word of a large file with each read, and a small file only at the end.
+CATCH_UP_SLOWLY = """
+self.reads = getattr(self, "reads", 0) + 1
+if ip.endswith(".3") and self.reads < 10:
+    words = sorted(total)
+    for word in [words[100], *words[5000 + self.reads : 5010]]:
+        del total[word]
+return total
+"""
+
+
+@large
+def test_the_backlog_waits_for_a_background_repair_that_is_still_copying_words(run):
+    edit = ("        return total\n", indented(CATCH_UP_SLOWLY, 2))
+    impatient = ("lab5/backlog.py", "EXTRA_TIME_FACTOR * SETTLE_SECONDS", "1")
+    graded = run("backlog", edits=[edit], sandbox_edits=(*SHORT_BACKLOG, impatient))
+    assert graded.verdict.result == "correct", details(graded)
+
+
 TWEETS = '(row["text"] or "nan" for row in csv.DictReader(open(path, newline="")))'
 
 

@@ -102,7 +102,8 @@ class _Backlog:
         cluster.note(f"{self._busy_host} cut off, with its connections refused")
         cluster.start_workers()
 
-        if cluster.wait(self._is_counting, PATIENCE_SECONDS):
+        has_finished = cluster.wait(self._is_counting, PATIENCE_SECONDS)
+        if has_finished:
             cluster.finish(self._hosts_with_files)
             self._check_for_losses()
             cluster.heal()
@@ -169,11 +170,14 @@ class _Backlog:
         """Read the replicas until they are right or stop improving, and return the last mistake."""
         mistake = ""
 
-        def read() -> str:
+        def read_progress() -> tuple[str, int] | None:
             nonlocal mistake
             self._counts = self._cluster.read_counts()
             mistake = find_mistake(self._counts)
-            return mistake
 
-        self._cluster.wait(read, EXTRA_TIME_FACTOR * SETTLE_SECONDS)
+            # A repair in the background may be busy with a file that the mistake does not mention.
+            stored_words = sum(len(counts) for counts in self._counts.values())
+            return (mistake, stored_words) if mistake else None
+
+        self._cluster.wait(read_progress, EXTRA_TIME_FACTOR * SETTLE_SECONDS)
         return mistake
