@@ -438,9 +438,18 @@ def test_a_design_that_also_repairs_in_the_background_passes(run):
     assert graded.verdict.result == "correct", details(graded)
 
 
+#: While the server is busy, the rest of a request waits in its socket, in ours, or in sendall().
+KEEP_THE_SERVER_BUSY = """
+for size in (0, 1 << 20, 16 << 20):
+    pipeline = self.local.pipeline(transaction=False)
+    pipeline.eval("for i = 1, 5e7 do end", 0).exists(" " * size).execute()
+self.repair()
+"""
+
+
 def test_a_server_that_is_still_working_does_not_make_a_call_time_out(run):
     """On a busy machine, any command can take longer than the solution's timeout."""
-    slow = "self.local.eval('for i = 1, 5e7 do end', 0); self.repair()"
+    slow = indented(KEEP_THE_SERVER_BUSY, 3).strip()
     edits = [("self.repair()", slow), ("stream.py", 'timeout": 1,', 'timeout": 0.1,')]
     graded = run("partition", edits=edits)
     assert graded.verdict.result == "correct", details(graded)

@@ -6,25 +6,24 @@ redis-py, which may be older than faultline's.
 
 from __future__ import annotations
 
-import fcntl
 import importlib.util
 import multiprocessing.context
 import os
 import select
 import signal
 import socket
-import struct
 import sys
-import termios
 import threading
 import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from types import FrameType, TracebackType
-from typing import Any, TextIO
+from typing import Any, TextIO, TypeVar
 
 import redis
+
+T = TypeVar("T")
 
 CONTRACT = "faultline.course.lab_contract"
 HOME = "/home/student/"
@@ -89,35 +88,55 @@ def init_redis_4(client: redis.Redis, *arguments: Any, **options: Any) -> None:
     _original_init(client, *arguments, **options)
 
 
-def patient(receive: Callable[..., object]) -> Callable[..., object]:
-    """Wrap a socket's method, so that a busy machine cannot make it time out."""
+def patient(transfer: Callable[..., T], ready_event: int) -> Callable[..., T]:
+    """Wrap a socket's method, so that a busy machine cannot make it time out.
 
-    def receive_patiently(connection: socket.socket, *arguments: object) -> object:
+    ``ready_event`` is the event of poll(2) that the method waits for.
+    """
+
+    def transfer_patiently(connection: socket.socket, *arguments: object) -> T:
         while True:
             try:
-                return receive(connection, *arguments)
+                return transfer(connection, *arguments)
             except socket.timeout:  # a class of its own before Python 3.10
-                if not is_reply_coming(connection):
+                if not is_worth_waiting(connection, ready_event):
                     raise
 
-    return receive_patiently
+    return transfer_patiently
 
 
-def is_reply_coming(connection: socket.socket) -> bool:
-    """Return whether a server has received the request, and is running or waiting for a CPU."""
-    (unacknowledged_bytes,) = struct.unpack(
-        "i", fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4))
-    )
-    if unacknowledged_bytes:
+def is_worth_waiting(connection: socket.socket, ready_event: int) -> bool:
+    """Return whether packets get through, and a server is still at work or has just finished."""
+    try:
+        _state, _congestion_state, retransmissions = connection.getsockopt(
+            socket.IPPROTO_TCP, socket.TCP_INFO, 3
+        )
+    except OSError:  # it is not a TCP connection
+        return False
+
+    # Unacknowledged bytes would prove nothing, because a large request waits for a slow server.
+    if retransmissions:
         return False  # there is a partition
 
     for path in Path("/proc").glob("*/stat"):
         with suppress(OSError):
-            if b"-server) R " in path.read_bytes():
+            if b"-server) R " in path.read_bytes():  # it is running, or waiting for a CPU
                 return True
 
-    readable, _, _ = select.select([connection], [], [], 0)
-    return bool(readable)
+    poller = select.poll()
+    poller.register(connection, ready_event)
+    return bool(poller.poll(0))
+
+
+send_patiently = patient(socket.socket.send, select.POLLOUT)
+
+
+def sendall(connection: socket.socket, data: bytes, flags: int = 0) -> None:
+    """Like socket.sendall(), which cannot be resumed because it does not say how much it sent."""
+    unsent = memoryview(data).cast("B")
+    while unsent:
+        sent_bytes = send_patiently(connection, unsent, flags)
+        unsent = unsent[sent_bytes:]
 
 
 # Keeping the output of several processes apart.
@@ -228,8 +247,9 @@ def apply_patches() -> None:
         (traceback, "print_exc", print_exc),
         (redis.Connection, "send_command", send_command),
         (redis.ResponseError, "__init__", init_and_report_reply),
-        (socket.socket, "recv", patient(socket.socket.recv)),
-        (socket.socket, "recv_into", patient(socket.socket.recv_into)),
+        (socket.socket, "recv", patient(socket.socket.recv, select.POLLIN)),
+        (socket.socket, "recv_into", patient(socket.socket.recv_into, select.POLLIN)),
+        (socket.socket, "sendall", sendall),
     ]
     if redis.VERSION[0] == 4:
         patches.append((redis.Redis, "__init__", init_redis_4))
