@@ -9,6 +9,7 @@ import math
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 
 from faultline.course.grader.sandbox.search.redis_protocol import Value
 from faultline.course.grader.sandbox.search.servers import Server
@@ -94,12 +95,12 @@ class Snapshot:
                 return key.progress.unfinished
         return []
 
-    @property
+    @cached_property
     def size(self) -> int:
         """The number of strings in all of the keys together."""
         return sum(len(key.value) if isinstance(key.value, list) else 1 for key in self.keys)
 
-    @property
+    @cached_property
     def next_expiry(self) -> float:
         return min((key.expires_at for key in self.keys), default=math.inf)
 

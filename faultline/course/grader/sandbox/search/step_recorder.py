@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import assert_never
+from typing import NamedTuple, assert_never
 
 from faultline.course.grader.sandbox.search import world_events as events
 from faultline.course.grader.sandbox.search.redis_protocol import Error
@@ -38,8 +38,26 @@ MAX_QUOTE = 40
 MAX_EXPIRED_KEYS = 3
 #: A snapshot after each word of a large file would take far too long. Once a server holds this many
 #: strings, only the first writes from each line of a process's code are followed by one.
-LARGE_SNAPSHOT = 100
+LARGE_SNAPSHOT = 40
 FIRST_WRITES = 10
+
+ProcessEvent = (
+    events.ProcessNoted
+    | events.ProcessExited
+    | events.ProcessKilled
+    | events.ProcessStuck
+    | events.WorkerReplaced
+    | events.FileAdded
+    | events.RepairStarted
+)
+
+
+class WriteSite(NamedTuple):
+    """A process, the server that it writes to, and the lines of its code that do so."""
+
+    process: Process
+    host: str
+    where: tuple[str, ...]
 
 
 @dataclass(eq=False)
@@ -84,8 +102,7 @@ class StepRecorder:
         #: The latest snapshot and data version of each host's server.
         self._snapshots: dict[str, Snapshot] = {}
         self._versions: dict[str, object] = {}
-        #: How often each process has written to each server from each line.
-        self._writes: Counter[object] = Counter()
+        self._writes: Counter[WriteSite] = Counter()
         #: For each server whose snapshot is out of date, the step that last wrote to it.
         self._unrecorded_writes: dict[str, RecordedStep] = {}
 
@@ -99,8 +116,7 @@ class StepRecorder:
 
         self._record_expiries()
         if isinstance(event, events.TurnEnded):
-            for idle_step in self._maybe_idle.pop(event.process, []):
-                idle_step.is_idle = True
+            self._end_turn(event.process)
 
         step = _describe(event)
         if not step:
@@ -111,6 +127,14 @@ class StepRecorder:
             self._follow_command(event, step)
         else:
             self._follow_event(event, step)
+
+    def _end_turn(self, process: Process) -> None:
+        for step in self._maybe_idle.pop(process, []):
+            step.is_idle = True
+
+        # Otherwise the next process's first command would seem to have made a long loop's writes.
+        for host in self._unrecorded_writes:
+            self._versions[host] = data_version(self.world.servers[host])
 
     def _follow_event(self, event: events.Event, step: RecordedStep) -> None:
         """Record the effects of anything other than a command."""
@@ -130,12 +154,15 @@ class StepRecorder:
     def _follow_command(self, event: events.CommandSent, step: RecordedStep) -> None:
         """Record a command's effects, or that it may only be polling."""
         process = event.process
-        for host in self._changed_servers():
-            if self._is_long_loop(process, host, step):
-                step.is_repetition = True
-                self._unrecorded_writes[host] = step
-            else:
+        write_site = WriteSite(process, step.server, tuple(step.where))
+        if not step.fault and self._is_long_loop(write_site):
+            step.is_repetition = True
+            self._unrecorded_writes[step.server] = step
+        elif changed_hosts := self._changed_servers():
+            for host in changed_hosts:
                 self._take_snapshot(host, step)
+            if step.server in changed_hosts:
+                self._writes[write_site] += 1
 
         has_effect = step.snapshots or step.is_repetition or isinstance(event.reply, Error)
         if has_effect or process.call or not self._faults_have_ended:
@@ -158,13 +185,11 @@ class StepRecorder:
             host for host in self._versions if self._versions[host] != previous_versions.get(host)
         ]
 
-    def _is_long_loop(self, process: Process, host: str, step: RecordedStep) -> bool:
-        """Count a write, and return whether it should go without a snapshot."""
-        call_site = process, host, tuple(step.where)
-        self._writes[call_site] += 1
-        if step.fault or self._writes[call_site] <= FIRST_WRITES:
+    def _is_long_loop(self, write_site: WriteSite) -> bool:
+        """Return whether another command from this line should go without a snapshot."""
+        if self._writes[write_site] < FIRST_WRITES:
             return False
-        return self._snapshots[host].size >= LARGE_SNAPSHOT
+        return self._snapshots[write_site.host].size >= LARGE_SNAPSHOT
 
     def _take_snapshot(self, host: str, step: RecordedStep) -> None:
         """Look at a server, and attach its contents to a step if they have changed."""
@@ -245,7 +270,30 @@ def _describe_crash(crash: events.ServerCrashed) -> str:
     return f"{what}, and restarts from its last checkpoint {when}"
 
 
-def _describe(event: events.Event) -> RecordedStep | None:  # noqa: C901, PLR0911, PLR0912
+def _describe_process(event: ProcessEvent) -> RecordedStep:  # noqa: PLR0911
+    who = _title(event.process)
+    match event:
+        case events.ProcessNoted():
+            return RecordedStep(who, event.text, event.where)
+        case events.ProcessExited():
+            return RecordedStep(who, "exits")
+        case events.ProcessKilled():
+            return RecordedStep(who, "is killed", event.where, fault="kill")
+        case events.ProcessStuck():
+            return RecordedStep(who, "is here when the grader gives up", event.where)
+        case events.WorkerReplaced():
+            return RecordedStep(who, "is replaced by a new process")
+        case events.FileAdded():
+            quote = event.file.source.text[:MAX_QUOTE]
+            return RecordedStep(who, f"adds {event.file.path}, which contains {quote!r}")
+        case events.RepairStarted():
+            what = "starts the final read repair" if event.is_final else "starts read repair"
+            return RecordedStep(f"repair on {event.process.host}", what)
+        case _:
+            assert_never(event)
+
+
+def _describe(event: events.Event) -> RecordedStep | None:  # noqa: PLR0911
     """Return the step for each kind of event, or None if it is not part of the story."""
     match event:
         case events.CommandSent():
@@ -254,22 +302,6 @@ def _describe(event: events.Event) -> RecordedStep | None:  # noqa: C901, PLR091
             return None
         case events.ProcessNoted(process) if process.is_quiet():
             return None
-        case events.ProcessNoted(process, what, where):
-            return RecordedStep(_title(process), what, where)
-        case events.ProcessExited(process):
-            return RecordedStep(_title(process), "exits")
-        case events.ProcessKilled(process, where):
-            return RecordedStep(_title(process), "is killed", where, fault="kill")
-        case events.ProcessStuck(process, where):
-            return RecordedStep(_title(process), "is here when the grader gives up", where)
-        case events.WorkerReplaced(process):
-            return RecordedStep(process.name, "is replaced by a new process")
-        case events.FileAdded(process, file):
-            quote = file.source.text[:MAX_QUOTE]
-            return RecordedStep(_title(process), f"adds {file.path}, which contains {quote!r}")
-        case events.RepairStarted(process, is_final):
-            what = "starts the final read repair" if is_final else "starts read repair"
-            return RecordedStep(f"repair on {process.host}", what)
         case events.ServerEvent():
             return _describe_server(event)
         case events.ProcessesStalled():
@@ -278,4 +310,4 @@ def _describe(event: events.Event) -> RecordedStep | None:  # noqa: C901, PLR091
             what = "no more faults: all processes run, and idle polling is not shown"
             return RecordedStep("", what)
         case _:
-            assert_never(event)
+            return _describe_process(event)
