@@ -6,7 +6,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from faultline.cluster.commands.command import Commands, Options
-from faultline.cluster.commands.option_groups import EngineChoice, JobChoice, StreamOptions
+from faultline.cluster.commands.option_groups import (
+    EngineChoice,
+    JobChoice,
+    StreamOptions,
+    refuse_empty_input,
+)
 from faultline.cluster.commands.option_types import File, Globs, Hosts, Number, Text, path_of
 from faultline.cluster.commands.replica_options import replica_names, replicas_to_query
 from faultline.cluster.jobs import option_values
@@ -196,6 +201,8 @@ class BuiltInWordCount(Commands):
         patterns = listed(job.input, separator=None)
         self._warn_of_unused(inventory, top=top, no_wait=not wait, repair=options.get("repair"))
 
+        if not job.name:
+            refuse_empty_input(job.input)
         if _needs_default_input(job, patterns):
             if inventory.job.input:
                 patterns = _input_from_inventory(inventory, listener)
@@ -267,14 +274,7 @@ def _word_limit(inventory: Inventory, top: Number) -> int:
 
 
 def _needs_default_input(job: JobChoice, patterns: list[str]) -> bool:
-    """Return True if the user has specified neither files to count nor an existing job.
-
-    Raises UsageError for an empty list of files without a job name. A Python caller's glob may have
-    matched nothing, which must not start the sample job.
-    """
-    if job.input == [] and not job.name:
-        raise UsageError("`input` is an empty list. Specify the files to count.")
-
+    """Return True if the user has specified neither files to count nor an existing job."""
     refers_to_job = job.name is not None or job.replace or job.update
     return not patterns and not refers_to_job
 

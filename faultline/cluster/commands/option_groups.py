@@ -6,6 +6,7 @@ The options that the hosts need too are in wc/jobs/job_options.py.
 from typing import Annotated, NamedTuple
 
 from faultline.cluster.commands.option_types import Duration, File, Globs, Number, Seed, Text
+from faultline_common.reporting.exit_codes import UsageError
 from wc.jobs.job_options import CountingOptions
 
 
@@ -65,3 +66,12 @@ class StreamOptions(CountingOptions, total=False):
         Duration,
         "Also track the most frequent words in time windows of this length, such as 10s or 1m.",
     ]
+
+
+def refuse_empty_input(input: Globs) -> None:
+    """Raise UsageError for an empty list of files, which is not the same as omitting --input.
+
+    A Python caller's glob may have matched nothing, which must not start a job on generated files.
+    """
+    if input == []:
+        raise UsageError("`input` is an empty list. Specify the files to count.")

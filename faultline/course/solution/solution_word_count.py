@@ -7,7 +7,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from faultline.cluster.commands.option_groups import EngineChoice, JobChoice, StreamOptions
+from faultline.cluster.commands.option_groups import (
+    EngineChoice,
+    JobChoice,
+    StreamOptions,
+    refuse_empty_input,
+)
 from faultline.cluster.commands.option_types import (
     File,
     Globs,
@@ -116,6 +121,9 @@ class SolutionWordCount:
     ) -> Result[JobResult]:
         # --replace is accepted, because every new job replaces the previous one.
         self._refuse(update=job.update, force=job.force, **engine._asdict(), **options)
+        if not job.name:
+            refuse_empty_input(job.input)
+
         word_limit = WORDS.optional("--top", top, DEFAULT_ROWS)
         inputs = listed(job.input, separator=None)
 
@@ -131,6 +139,7 @@ class SolutionWordCount:
         rate = other_options.pop("rate", None)
         duration = other_options.pop("duration", None)
         self._refuse(**other_options)
+        refuse_empty_input(input)
         if rate is None:
             raise UsageError("--rate is missing. Give the files per second, as in --rate 20.")
 

@@ -79,3 +79,12 @@ def test_a_solution_refuses_every_option_that_it_does_not_support(
 
         assert reply.code == UNKNOWN
         assert reply.reason.startswith(f"{flag_for(option)} only works with faultline's own")
+
+
+@pytest.mark.parametrize(("name", "options"), [("start-job", {}), ("stream", {"rate": 5})])
+def test_an_empty_list_of_files_does_not_replace_a_solutions_job_with_generated_tweets(
+    inventory: Path, monkeypatch: pytest.MonkeyPatch, name: str, options: dict[str, int]
+) -> None:
+    monkeypatch.setattr("provision.own_namespaces.enter_unless_root", lambda _: None)
+    reply = COMMANDS[name].reply(str(inventory), {"input": [], **options})
+    assert "`input` is an empty list" in reply.reason
