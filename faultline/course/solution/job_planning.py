@@ -37,7 +37,7 @@ from provision import ownership
 TWEETS_PER_FILE = 20
 #: The most files that the commands accept for a job or a stream.
 MAX_JOB_FILES = 20_000
-#: Stands in for the marker of a file that has no word of its own.
+#: The placeholder for a file that has no unique word.
 NO_MARKER = Marker(word="", times=0)
 
 
@@ -52,7 +52,7 @@ class NewJob:
     inputs: Sequence[str] = ()
     #: The files to add per second, or 0 to add them all at once.
     rate: float = 0.0
-    #: For how long to add files, or 0 to go on until all have been added.
+    #: How long to keep adding files, or 0 to continue until all have been added.
     seconds: float = 0.0
 
     @property

@@ -31,7 +31,7 @@ LONG_POLL_SECONDS = 2.0
 
 @dataclass(frozen=True)
 class Ending:
-    """How a wait for a job's final counts has ended."""
+    """The outcome of waiting for a job's final counts."""
 
     #: Why the job has stopped making progress, or an empty string.
     stuck: str = ""
@@ -77,7 +77,7 @@ class _Progress:
 
 
 def _read_progress(drivers: Drivers, plan: Plan, wait_seconds: float = 0.0) -> _Progress:
-    """Ask the drivers about a job, which they give up to ``wait_seconds`` to finish."""
+    """Ask the drivers about a job. They first wait up to ``wait_seconds`` for it to finish."""
     states = drivers.ask_all(ReadProgress(wait_seconds))
     reports = [job["solution"] for job in facts_of(plan.name, states).values()]
 

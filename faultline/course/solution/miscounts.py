@@ -125,7 +125,7 @@ def miscounted(expected: Expected, differences: Mapping[str, int]) -> list[str]:
 
 
 def _estimate_extra_times(expected: Expected, differences: Mapping[str, int]) -> dict[str, int]:
-    """Estimate how many times too often each file was counted, which is -1 if it was skipped.
+    """Estimate how many extra times each file was counted. A skipped file gets -1.
 
     This is a least-squares fit with one equation for each word. It only uses the words that occur
     in the fewest files, because they tell the files apart best.
@@ -149,7 +149,7 @@ def _estimate_extra_times(expected: Expected, differences: Mapping[str, int]) ->
 def _explains_every_difference(
     extra_times: Mapping[str, int], expected: Expected, differences: Mapping[str, int]
 ) -> bool:
-    """Return True if counting the files that much too often gives exactly these differences."""
+    """Return True if the repeated and skipped files account for exactly these differences."""
     unexplained = Counter(differences)
     for name, times in extra_times.items():
         if times == 0:

@@ -86,7 +86,7 @@ def _verification(drivers: Drivers, plan: Plan, limit: int) -> Verification:
 
 
 def _unknown_verification(plan: Plan) -> Verification:
-    """Return the result for a job of which nothing has been compared."""
+    """Return a result with an unknown verdict, in which nothing has been compared yet."""
     return Verification(
         verdict=UNKNOWN,
         job=plan.name,
@@ -102,7 +102,7 @@ def _unknown_verification(plan: Plan) -> Verification:
 
 
 def _read_job(drivers: Drivers, plan: Plan) -> _CountedJob:
-    """Wait for the solution to catch up, and read the job. Raises SolutionError if it does not."""
+    """Read a job once the solution has caught up. Raises SolutionError if it is stuck or busy."""
     journals = drivers.ask_all(ReadJournal())
     has_all_files = all(journal.has_stopped_adding for journal in journals.values())
     if plan.kind == "stream" and not has_all_files:
