@@ -40,6 +40,8 @@ MAX_EXPIRED_KEYS = 3
 #: strings, only the first writes from each line of a process's code are followed by one.
 LARGE_SNAPSHOT = 40
 FIRST_WRITES = 10
+#: How often to show a command of the schedule that keeps getting the same reply.
+FIRST_POLLS = 2
 
 ProcessEvent = (
     events.ProcessNoted
@@ -98,6 +100,8 @@ class StepRecorder:
         self._faults_have_ended = False
         #: Each process's steps since it last changed anything or slept. They may just be polling.
         self._maybe_idle: defaultdict[Process, list[RecordedStep]] = defaultdict(list)
+        #: How often each command got each reply, since anything else happened.
+        self._polls: Counter[object] = Counter()
 
         #: The latest snapshot and data version of each host's server.
         self._snapshots: dict[str, Snapshot] = {}
@@ -138,6 +142,7 @@ class StepRecorder:
 
     def _follow_event(self, event: events.Event, step: RecordedStep) -> None:
         """Record the effects of anything other than a command."""
+        self._polls.clear()
         match event:
             case events.FaultsEnded():
                 self._faults_have_ended = True
@@ -164,11 +169,24 @@ class StepRecorder:
             if step.server in changed_hosts:
                 self._writes[write_site] += 1
 
+        if not self._faults_have_ended and self._is_repeated_poll(step):
+            step.is_repetition = True
+
         has_effect = step.snapshots or step.is_repetition or isinstance(event.reply, Error)
         if has_effect or process.call or not self._faults_have_ended:
             self._maybe_idle.pop(process, None)
         else:
             self._maybe_idle[process].append(step)
+
+    def _is_repeated_poll(self, step: RecordedStep) -> bool:
+        """Count a command, and return whether it only repeats what the story has already shown."""
+        if step.snapshots or step.is_repetition or step.fault:
+            self._polls.clear()
+            return False
+
+        poll = step.who, step.server, step.what, step.reply
+        self._polls[poll] += 1
+        return self._polls[poll] > FIRST_POLLS
 
     def _append(self, step: RecordedStep) -> None:
         step.time = step.time or self.world.clock.time()
