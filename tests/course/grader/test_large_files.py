@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import csv
+import io
+
 import pytest
 
+from faultline.course.grader.sandbox.search.search_files import FILES
 from tests.course.grader.planted import COMMIT, NO_PANDAS, REFERENCE, copy_with_edits, grade
 from tests.course.grader.test_search import LAB, WRITE, details, story
 from tests.large import large
@@ -44,11 +48,17 @@ STAGES_EACH_WORD = (
 def run(environment, ten_files, tmp_path):
     """A function that runs a test on a reference solution with one edit."""
 
-    def run(reference, edit, test):
+    def run(reference, edit, test, **options):
         folder = copy_with_edits(reference, tmp_path / "submission", [*NO_PANDAS, edit])
-        return grade(folder, ten_files, test, 1, 600, environment=environment, schedules=0)
+        options = {"schedules": 0, **options}
+        return grade(folder, ten_files, test, 1, 600, environment=environment, **options)
 
     return run
+
+
+def test_the_csv_module_can_read_the_largest_file():
+    rows = csv.DictReader(io.StringIO(FILES["huge"].contents(".csv")))
+    assert " ".join(row["text"] for row in rows) == FILES["huge"].text
 
 
 @pytest.mark.parametrize(
@@ -63,6 +73,7 @@ def test_a_mistake_that_needs_many_words_is_found(run, reference, edit, test):
     graded = run(reference, edit, test)
     assert graded.verdict.result == "wrong", details(graded)
     assert graded.outcome.search["schedule"].startswith("h1:add:huge")
+    assert "the files contain" in graded.verdict.cause, details(graded)
     assert len(story(graded).splitlines()) < 40
 
 

@@ -19,6 +19,9 @@ SHARED_WORD = "the"
 FILLER_PREFIX = "zzfill"
 #: The filler in "big", which is small enough for a kill at every step of any design.
 BIG_FILLER_WORDS = 1331
+#: The most words in one tweet. Python's csv module rejects a field of more than 131,072 characters.
+WORDS_PER_TWEET = 2000
+CSV_HEADER = "tweet_id,author_id,inbound,created_at,text"
 
 
 @dataclass(frozen=True)
@@ -36,10 +39,16 @@ class InputFile:
         return " ".join([SHARED_WORD, self.marker, SHARED_WORD, *filler])
 
     def contents(self, suffix: str) -> str:
-        """Return the text as a table of one tweet if ``suffix`` is ".csv", or else as it is."""
+        """Return the text as a table of tweets if ``suffix`` is ".csv", or else as it is."""
         if suffix != ".csv":
             return self.text
-        return f"tweet_id,author_id,inbound,created_at,text\n1,1,True,,{self.text}\n"
+
+        words = self.text.split()
+        rows = [CSV_HEADER]
+        for tweet_id, start in enumerate(range(0, len(words), WORDS_PER_TWEET), 1):
+            tweet = " ".join(words[start : start + WORDS_PER_TWEET])
+            rows.append(f"{tweet_id},1,True,,{tweet}")
+        return "\n".join(rows) + "\n"
 
 
 #: The files, by their names in a schedule. "twin" has the same base name and text as "a".
