@@ -7,6 +7,7 @@ import io
 
 import pytest
 
+from faultline.course.grader import bubblewrap
 from faultline.course.grader.sandbox.search.search_files import FILES
 from tests.course.grader.planted import COMMIT, NO_PANDAS, REFERENCE, copy_with_edits, grade
 from tests.course.grader.test_search import LAB, WRITE, details, story
@@ -83,3 +84,19 @@ def test_a_command_for_each_word_is_allowed(run, test):
     graded = run(REFERENCE, STAGES_EACH_WORD, test)
     assert graded.verdict.result == "correct", details(graded)
     assert "30,000 distinct words" in graded.outcome.search["covered"]
+
+
+@large
+def test_a_large_file_may_take_longer_to_count_than_a_small_one(run, monkeypatch, tmp_path):
+    short_limit = ("search/simulated_processes.py", "HANG_SECONDS = 10", "HANG_SECONDS = 1")
+    code = copy_with_edits(bubblewrap.CODE, tmp_path / "sandbox", [short_limit])
+    monkeypatch.setattr(bubblewrap, "CODE", code)
+
+    compute_for_a_while = (
+        "end = time.process_time() + len(counts) / 20_000\n"
+        "        while time.process_time() < end: pass\n"
+        f"        {COMMIT}"
+    )
+    edit = ("mrds.py", COMMIT, compute_for_a_while)
+    graded = run(REFERENCE, edit, "search", replay="h1:add:huge")
+    assert "This schedule passes" in graded.verdict.cause, details(graded)

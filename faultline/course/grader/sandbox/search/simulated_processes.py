@@ -27,7 +27,7 @@ from faultline.course.grader.sandbox.search.clock import Clock
 from faultline.course.grader.sandbox.search.private_state import HOME, PrivateState
 from faultline.course.grader.sandbox.search.scheduler import KILLED, Task, current
 
-#: How much CPU time a process may use between two Redis commands, in seconds.
+#: How much CPU time a process may use between two Redis commands on small files, in seconds.
 HANG_SECONDS = 10
 #: How often a killed thread may catch its exit, as a bare `except` does, before it is abandoned.
 MAX_EXITS = 20
@@ -68,6 +68,7 @@ class System:
     - ``output``: the last lines that the processes printed.
     - ``numbers``: the source of IDs for processes, threads and objects.
     - ``starts``: how many processes have been started under each name.
+    - ``hang_seconds``: how much CPU time a process may use between two Redis commands.
     """
 
     clock: Clock
@@ -77,6 +78,7 @@ class System:
     output: list[str] = field(default_factory=list)
     numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(FIRST_PID))
     starts: Counter[str] = field(default_factory=Counter)
+    hang_seconds: float = HANG_SECONDS
 
 
 class _Observation(NamedTuple):
@@ -157,7 +159,7 @@ class Process(scheduler.Process):
         """Run until every thread is waiting. Raises Failure or Unsearchable."""
         if self.is_runnable():
             self._private_state.activate()
-            signal.setitimer(signal.ITIMER_PROF, HANG_SECONDS)
+            signal.setitimer(signal.ITIMER_PROF, self.system.hang_seconds)
             while self._stop_reason is None and self.run_one():
                 pass
             signal.setitimer(signal.ITIMER_PROF, 0)
@@ -343,9 +345,10 @@ def refuse(what: str) -> NoReturn:
 
 
 def stop_hanging_process(*_: object) -> None:
-    """Handle the signal that arrives when a process has used up `HANG_SECONDS`."""
+    """Handle the signal that arrives when a process has used up its `System.hang_seconds`."""
     if task := current():
         process = process_of(task)
         process.system.note(process, "hangs here", process.where())
-        message = f"computed for {HANG_SECONDS} s without sleeping or sending a command"
+        seconds = process.system.hang_seconds
+        message = f"computed for {seconds:g} s without sleeping or sending a command"
         process.stop(Hang(f"The {process.name} {message}."))

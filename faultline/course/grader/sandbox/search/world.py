@@ -26,7 +26,7 @@ from faultline.course.grader.sandbox.search.actions import (
 )
 from faultline.course.grader.sandbox.search.clock import Clock
 from faultline.course.grader.sandbox.search.process_runner import ProcessRunner, count_filler
-from faultline.course.grader.sandbox.search.search_files import AddedFile
+from faultline.course.grader.sandbox.search.search_files import FILES, AddedFile
 from faultline.course.grader.sandbox.search.servers import Server
 from faultline.course.grader.sandbox.search.simulated_network import Network
 from faultline.course.grader.sandbox.search.simulated_processes import (
@@ -227,6 +227,8 @@ class World(ABC):
 
         if not is_possible:
             self.skipped.append(action)
+        elif action.verb is Verb.ADD and FILES[action.file].filler_words:
+            self.system.hang_seconds = self.patience  # counting a large file can be slow
 
     def _apply(self, action: Action) -> bool:
         """Carry out an action that does not send a command. Return whether it was possible."""
