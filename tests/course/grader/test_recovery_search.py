@@ -136,3 +136,15 @@ def test_a_solution_that_relies_on_automatic_saves_is_not_failed(recovery):
     graded = recovery([("mrds.py", "self.rds.save()", "self.rds.config_set('save', '1 1')")])
     assert graded.verdict.result == "unknown", details(graded)
     assert "save automatically" in graded.verdict.cause
+
+
+@large
+def test_a_crash_also_breaks_a_connection_that_only_asks_for_its_id(recovery):
+    is_done = "if self.files and self.rds.scard(DONE)"
+    ask_for_id = (
+        "if not hasattr(self, 'probe'): self.probe = PatientRedis(single_connection_client=True)\n"
+        "        self.probe.client_id()\n"
+        f"        {is_done}"
+    )
+    graded = recovery([("mrds.py", is_done, ask_for_id)], replay="h1rx4,h1:crash")
+    assert "This schedule passes" in graded.verdict.cause, details(graded)

@@ -77,7 +77,10 @@ class ProcessRunner:
             if not handshake:
                 return bool(process.requests)
             process.requests.remove(handshake)
-            handshake.reply, _ = handshake.link.send(handshake)
+            if handshake.link.is_broken():  # CLIENT can also be sent long after connecting
+                handshake.reply = b""
+            else:
+                handshake.reply = handshake.link.send(handshake).raw
 
     def send(self, process: Process, thread: int = 0, loss: Loss | None = None) -> bytes:
         """Send one of a process's commands. Return a summary for telling repetitions apart."""
