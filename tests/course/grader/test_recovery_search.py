@@ -49,7 +49,7 @@ MISTAKES = {
             NO_FIRST_SAVE,
         ],
         "Function not found",
-        CRASH,
+        rf"(?s){CRASH}.*client on h1 +mrds.py",
     ),
     "counts-are-not-saved": (
         [instead_of_checking_the_save()],

@@ -35,6 +35,7 @@ class ReplicatedWorld(World):
     """A world in which the schedule adds the files, and a process that dies is replaced."""
 
     patience = PATIENCE_SECONDS
+    driver_title = "driver"
 
     def __init__(self, setup: Setup, observer: events.Observer, *, is_patient: bool) -> None:
         super().__init__(setup, observer, is_patient=is_patient)

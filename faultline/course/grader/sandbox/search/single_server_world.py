@@ -30,6 +30,7 @@ class SingleServerWorld(World):
     """A world in which Redis never fails, there are no repairs, and nothing replaces a worker."""
 
     patience = QUIET_SECONDS
+    driver_title = "client"
 
     def _drive(self, _process: Process) -> None:
         solution = SingleServerSolution()

@@ -105,6 +105,8 @@ class World(ABC):
 
     #: How long the submission may go without progress, as in the lab's other tests, in seconds.
     patience: ClassVar[float]
+    #: The lab's word for the process that adds the files and forks the workers.
+    driver_title: ClassVar[str]
     server_type: ClassVar[type[Server]] = Server
 
     def __init__(self, setup: Setup, observer: Observer, *, is_patient: bool) -> None:
@@ -295,7 +297,7 @@ class World(ABC):
     # These methods start processes.
 
     def _start_driver(self, host: str, is_ready: Callable[[Process], bool]) -> Process:
-        driver = Process(self.system, host, f"driver on {host}", self._drive)
+        driver = Process(self.system, host, f"{self.driver_title} on {host}", self._drive)
         self.processes[driver_name(host)] = driver
         self.drivers.setdefault(host, driver)
         self._runner.complete(driver, lambda: is_ready(driver), "Starting", self.patience)
