@@ -417,7 +417,7 @@ def sides(lab: LabCluster) -> Arms:
     lab.explain(
         "A commit needs only one replica, so both sides keep working, and each adopts the "
         "other's splits if the partition lasts long enough. A split has the same ID and counts "
-        "wherever it is processed, so nothing is added twice when the partition heals."
+        "wherever it is processed, so nothing is counted twice when the partition heals."
     )
 
     def time_job(isolated_hosts: Sequence[str], duration: str) -> float:
