@@ -46,13 +46,13 @@ STAGES_EACH_WORD = (
 
 
 @pytest.fixture
-def run(environment, ten_files, tmp_path):
+def run(environment, all_files, tmp_path):
     """A function that runs a test on a reference solution with one edit."""
 
     def run(reference, edit, test, **options):
         folder = copy_with_edits(reference, tmp_path / "submission", [*NO_PANDAS, edit])
         options = {"schedules": 0, **options}
-        return grade(folder, ten_files, test, 1, 600, environment=environment, **options)
+        return grade(folder, all_files, test, 1, 600, environment=environment, **options)
 
     return run
 
