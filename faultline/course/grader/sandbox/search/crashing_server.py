@@ -70,7 +70,7 @@ class CrashingServer(Server):
         if self.background_save:
             self.finish_background_work()  # or its child process could overwrite the checkpoint
         self._dump.write_bytes(checkpoint)
-        self._seed_file.write_bytes(self._crashes.to_bytes(SEED_BYTES))  # for a new run ID
+        self._seed_file.write_bytes(self._crashes.to_bytes(SEED_BYTES))  # for new IDs in INFO
 
         # Bypass redis-py's retries, which would send the command to the new process too.
         pool = self.client.connection_pool
