@@ -83,6 +83,18 @@ MISTAKES = {
         "ZeroDivisionError",
         "error: LOADING",
     ),
+    "never-resets-its-retries": (
+        [
+            ("mrds.py", "class MyRedis", "RETRIES = iter(range(120))\n\n\nclass MyRedis"),
+            (
+                "mrds.py",
+                "call_with_retry(send, lambda _: None)",
+                "call_with_retry(send, lambda _: next(RETRIES))",
+            ),
+        ],
+        "StopIteration",
+        rf"(?s)({CRASH}.*){{5}}",
+    ),
     "repeats-a-commit": (
         [("mylib.lua", ADD_ONCE, "redis.call('SADD', done, entry) do")],
         "was counted twice",
@@ -147,4 +159,17 @@ def test_a_crash_also_breaks_a_connection_that_only_asks_for_its_id(recovery):
         f"        {is_done}"
     )
     graded = recovery([("mrds.py", is_done, ask_for_id)], replay="h1rx4,h1:crash")
+    assert "This schedule passes" in graded.verdict.cause, details(graded)
+
+
+@large
+def test_a_crash_changes_the_process_id_along_with_the_run_id(recovery):
+    is_done = "if self.files and self.rds.scard(DONE)"
+    compare_ids = (
+        "info = self.rds.info()\n"
+        "        runs = vars(self).setdefault('runs', {})\n"
+        "        assert runs.setdefault(info['process_id'], info['run_id']) == info['run_id']\n"
+        f"        {is_done}"
+    )
+    graded = recovery([("mrds.py", is_done, compare_ids)], replay="h1rx12,h1:crash")
     assert "This schedule passes" in graded.verdict.cause, details(graded)

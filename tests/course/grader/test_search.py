@@ -87,6 +87,11 @@ MISTAKES = {
         "are different files",
         "",
     ),
+    "repair-skips-files-with-known-counts": (
+        [(COPY, f"value in target.hvals(SLOTS) or {COPY}")],
+        "is missing",
+        "adds /in/old/a.csv",
+    ),
     "always-acknowledges": (
         [("return accepted", "return True")],
         "^h1, h2 and h3 end with ant=0 and the=0, but the files contain ant=1 and the=2: /in/a",
@@ -257,6 +262,26 @@ def test_an_endless_loop_is_reported_with_its_line(search, monkeypatch, tmp_path
     graded = search([(COPY, "while True: pass")])
     assert graded.verdict.result == "wrong", details(graded)
     assert re.search(r"repair on h\d +mrds.py:\d+ +hangs here", story(graded))
+
+
+#: The counts wait in a hash, which a second worker on the same file erases before it fills it.
+SHARED_STAGING = (
+    (
+        "mrds.py",
+        '        self._call(self.rds.fcall, "commit"',
+        "        self.rds.delete(entry)\n"
+        "        self.rds.hset(entry, mapping=counts)\n"
+        '        self._call(self.rds.fcall, "commit"',
+    ),
+    ("mylib.lua", "argv[at + 1], argv[at])", "redis.call('HGET', entry, argv[at]) or 0, argv[at])"),
+)
+
+
+def test_a_stalled_worker_resumes_in_the_middle_of_its_rivals_attempt(search, tmp_path):
+    folder = plant(Planted("search", "", edits=SHARED_STAGING), tmp_path / "lab2")
+    graded = search(folder, schedules=0)
+    assert graded.verdict.result == "wrong", details(graded)
+    assert "with two workers on one file" in graded.outcome.search["covered"]
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 
 from faultline.course.grader.grades import trace
 from faultline.course.grader.sandbox.search.actions import Verb, format_schedule, parse_schedule
-from faultline.course.grader.sandbox.search.schedule_shrinking import shrink
+from faultline.course.grader.sandbox.search.schedule_shrinking import MAX_WASTED_ACTIONS, shrink
 from faultline.course.grader.sandbox.search.search_files import FILES, AddedFile
 from faultline.course.grader.sandbox.search.wrong_counts import State, WrongCounts
 from tests.course.grader.test_search import ID, details, search, story  # noqa: F401 - a fixture
@@ -90,6 +90,14 @@ def test_a_wait_replaces_failed_repairs_that_only_let_time_pass(longest, wait):
 
     schedule = parse_schedule("h1:add:a,h1w1,h2r:request,h2r:request,h3r:request,h1w2")
     assert format_schedule(shrink(schedule, fails)) == f"h1:add:a,h1w1,{wait},h1w2"
+
+
+def test_shrinking_gives_up_on_a_long_schedule_in_which_every_action_matters():
+    schedule = parse_schedule(",".join(["h1w1,h1:outage"] * 200))
+    lengths = []
+
+    assert shrink(schedule, lambda candidate: lengths.append(len(candidate))) == schedule
+    assert sum(lengths) <= MAX_WASTED_ACTIONS + len(schedule)
 
 
 def test_a_trace_from_an_earlier_version_has_no_mark():

@@ -31,6 +31,10 @@ ALL_CRASHES = (*UNNOTICED_CRASHES, "h1:outage", LOSE_REPLY, LOSE_ONE_COMMAND)
 #: A second worker could cover up for one that dies or exits too early.
 ONLY_ONE_WORKER = "h1w2:kill"
 
+#: How many outages one job has to get through. Together, they last less than the time limit for a
+#: call, so a solution may give up on a call at that limit.
+REPEATED_OUTAGES = 20
+
 RANDOM_SCHEDULES = 40
 RANDOM_FAULTS = (*ALL_CRASHES, "P:request", "h1:save")
 MIN_FAULTS = 2
@@ -79,6 +83,25 @@ def _crashes(world: World, first_step: int, scripts: tuple[str, ...]) -> Iterato
         for script in scripts:
             crash = script.replace("P", world.actions[step].subject)
             yield partial(interrupt, world.actions[:step], crash)
+
+
+def repeated_outages(world: World) -> None:
+    """Start an outage whenever a file has been acknowledged, which usually undoes that file.
+
+    The worker makes progress in between, so this only defeats a limit on retries that never resets.
+    """
+    server = world.servers["h1"]
+    start_one_worker(world)
+
+    outages = 0
+    while outages < REPEATED_OUTAGES and (names := _next_processes(world)):
+        unfinished_before = server.unfinished()
+        for name in names:
+            world.act(Action(name))
+
+        if server.unfinished() < unfinished_before:
+            world.act(Action("h1", Verb.OUTAGE))
+            outages += 1
 
 
 def several_crashes(seed: str, world: World) -> None:

@@ -19,14 +19,18 @@ WAITS = parse_schedule("h1:wait,h1:wait:10,h1:wait:5,h1:wait:2,h1:wait:1")
 Fails = Callable[[list[Action]], list[Action] | None]
 #: A longer schedule has a step for each word of a large file, and takes too long to run repeatedly.
 MAX_ACTIONS = 5000
+#: Give up after running this many actions in candidates that pass. A failure that needs most of a
+#: long schedule would otherwise use up the time limit. Unlike time, this limit is repeatable.
+MAX_WASTED_ACTIONS = 10_000
 
 
 def shrink(actions: list[Action], fails: Fails) -> list[Action]:
-    """Simplify a failing schedule until no action can be removed."""
+    """Simplify a failing schedule until no action can be removed, or that takes too long."""
     if len(actions) > MAX_ACTIONS:
         return actions
 
     tried = {tuple(actions)}
+    wasted_actions = 0
     while True:
         for candidate in _simplifications(actions):
             if tuple(candidate) in tried:
@@ -35,6 +39,10 @@ def shrink(actions: list[Action], fails: Fails) -> list[Action]:
             if (simpler := fails(candidate)) is not None:
                 actions = simpler
                 break
+
+            wasted_actions += len(candidate)
+            if wasted_actions > MAX_WASTED_ACTIONS:
+                return actions
         else:
             return actions
 

@@ -134,6 +134,22 @@ def single_faults(situations: Iterable[Situation], rehearse: Rehearse) -> Iterat
                 yield partial(interrupt, world.actions[:step], f"{fault},{last_repair_host}:last")
 
 
+def two_stalls(script: str, rehearse: Rehearse) -> Iterator[Plan]:
+    """Stall a worker at each step, and resume it at each step of the rival that takes over.
+
+    ``script`` gives the workers on h1 some work. These schedules show whether two attempts at the
+    same file get in each other's way.
+    """
+    first_step = len(rehearse(partial(play, script)).actions)
+    alone = rehearse(partial(play, f"{script},h1w1!"))
+
+    for stall in _early_iterations(alone, first_step + 1):
+        contested = rehearse(partial(interrupt, alone.actions[:stall], _TAKEOVER))
+        after_rivals_first_step = stall + 2  # the action at ``stall`` is the wait
+        for resumption in _early_iterations(contested, after_rivals_first_step):
+            yield partial(interrupt, contested.actions[:resumption], "h1w1!")
+
+
 def _early_iterations(world: World, first_step: int) -> Iterator[int]:
     """Yield the indexes of a world's actions, except for the later iterations of each loop."""
     visits: Counter[CallSite | None] = Counter()
@@ -156,10 +172,16 @@ def first_and_last_iterations(world: World, first_step: int) -> list[int]:
 
 
 def two_partitions() -> Iterator[Plan]:
-    """Count two files on any side of a partition, with a repair or a rollback in between."""
+    """Count two files on any side of a partition, with a repair or a rollback in between.
+
+    Then do the same with two files that have equal counts, which a repair may take for one.
+    """
     sides = ("h1:add:{},h1w1!", "h1:add:{},h1w1!23", "h2:add:{},h2w1!", "h2:add:{},h2w1!13")
     repairs = ("", "h3r!")
     rollbacks = ("", "h1:restore")
     for first, repair, rollback, second in product(sides, repairs, rollbacks, sides):
         parts = ["h1:save", first.format("a"), repair, rollback, second.format("b")]
         yield partial(play, ",".join(parts))
+
+    for first, second in product(sides, repeat=2):
+        yield partial(play, f"{first.format('a')},{second.format('twin')}")

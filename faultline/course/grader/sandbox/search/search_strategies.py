@@ -52,6 +52,10 @@ def _single_faults(situations: list[Situation], rehearse: Rehearse) -> Stage:
     return Stage("with a single fault at each step", schedules.single_faults(situations, rehearse))
 
 
+def _two_stalls(script: str, rehearse: Rehearse) -> Stage:
+    return Stage("with two workers on one file", schedules.two_stalls(script, rehearse))
+
+
 def _at_random(task: Task, moves: tuple[Move, ...]) -> Stage:
     seeds = (f"{task.seed} {number}" for number in range(task.schedules))
     plans = (partial(at_random, seed, moves) for seed in seeds)
@@ -65,6 +69,7 @@ def _largest_file(plans: Iterable[Plan]) -> Stage:
 def _lab_2_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _without_faults("")
     yield _single_faults(schedules.LAB_2_SEARCH, rehearse)
+    yield _two_stalls("", rehearse)
     yield _at_random(task, LAB_2_MOVES)
     yield _largest_file(faults_in_largest_file([schedules.KILL], rehearse))
 
@@ -76,6 +81,7 @@ def _recovery(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     seeds = (f"{task.seed} {number}" for number in range(crash_schedules.RANDOM_SCHEDULES))
     plans = (partial(crash_schedules.several_crashes, seed) for seed in seeds)
     yield Stage(f"with several crashes (seed {task.seed})", plans)
+    yield Stage("with an outage after every file", [crash_schedules.repeated_outages])
 
     crashes = [crash_schedules.LOSE_ONE_COMMAND, crash_schedules.LOSE_REPLY]
     yield _largest_file(faults_in_largest_file(crashes, rehearse, crash_schedules.start_one_worker))
@@ -85,6 +91,7 @@ def _lab_5_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _without_faults(*schedules.FAULT_FREE)
     yield _single_faults(schedules.LAB_5_SEARCH, rehearse)
     yield Stage("with two partitions", schedules.two_partitions())
+    yield _two_stalls(schedules.ONE_FILE, rehearse)
     yield _at_random(task, LAB_5_MOVES)
 
 
