@@ -89,8 +89,8 @@ MISTAKES = {
     ),
     "repair-skips-files-with-known-counts": (
         [(COPY, f"value in target.hvals(SLOTS) or {COPY}")],
-        "is missing",
-        "adds /in/old/a.csv",
+        "are different files",
+        "HVALS slots",
     ),
     "always-acknowledges": (
         [("return accepted", "return True")],
