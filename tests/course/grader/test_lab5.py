@@ -320,7 +320,7 @@ STORE = "server.hset(SLOTS, file, value)"
 UNPACK_WORDS = (
     'server.eval("return #{unpack(ARGV)}", 0, *counts) and server.hset(SLOTS, file, value)'
 )
-#: Mistakes that only a large input exposes, as (edits to the reference, the expected explanation).
+#: Mistakes that only the backlog's files expose, as (edits to the reference, the expected explanation).
 SIZE_MISTAKES = {
     "repairs-only-the-first-page": (
         [("sorted(files[source] - files[target])", "sorted(files[source] - files[target])[:50]")],
@@ -334,6 +334,10 @@ SIZE_MISTAKES = {
         [(COPY, "target.hset(SLOTS, file, json.dumps(dict([*json.loads(value).items()][:8000])))")],
         r"one read repair on h2, h2 was missing 1,002 of .* words in h1-large.csv",
     ),
+    "splits-a-path-at-a-colon": (
+        [("source.hget(SLOTS, file)", "source.hget(SLOTS, ':'.join(file.split(':')[:2]))")],
+        r"h2 was missing 1 of the 150 files, such as h1:0001.csv.* unusual characters",
+    ),
     "reads-only-some-files": (
         [(".hvals(SLOTS)", ".hvals(SLOTS)[:100]")],
         r"before any repair, no server had the counts of \d+ of the 150 files",
@@ -346,7 +350,7 @@ SIZE_MISTAKES = {
 
 
 @pytest.mark.parametrize("name", all_but(SIZE_MISTAKES, "repairs-only-the-first-page"))
-def test_the_backlog_exposes_a_limit_on_size(run, name):
+def test_the_backlog_exposes_a_limit_on_sizes_or_paths(run, name):
     edits, cause = SIZE_MISTAKES[name]
     graded = run("backlog", edits=edits, sandbox_edits=SHORT_BACKLOG + IMPATIENT_WITH_BACKLOG)
     assert (graded.verdict.result, graded.words.result) == ("wrong", "correct"), details(graded)

@@ -29,6 +29,9 @@ WORD_LENGTH = 6
 #: Every line starts and ends with these words. We do not know their counts, because a submission
 #: that reads tweets as plain text joins them to the neighboring columns.
 PADDING = ("hello", "world")
+#: The first files of each host have one of these in their name, because a submission that builds
+#: an ID from a path may use it as a separator.
+UNUSUAL_CHARACTERS = ":| ,;=#@'[*é"
 
 CSV_HEADER = "tweet_id,author_id,inbound,created_at,text,response_tweet_id,in_response_to_tweet_id"
 CSV_ROW = "{id},115712,True,Tue Oct 31 00:00:00 +0000 2017,{text},,"
@@ -39,6 +42,10 @@ CHECK_STORAGE = (
 CHECK_REPAIR = (
     "One repair must copy every missing file, however many there are. Check for a log that keeps "
     "only its latest entries, and for a SCAN or range of which only the first page is read."
+)
+CHECK_PATHS = (
+    "All of these files have unusual characters in their names. A path can contain any character, "
+    "so check how IDs and keys are split or matched."
 )
 CHECK_LARGE_FILES = (
     "Check for a limit on the number of words that are written, copied or read at once. Lua's "
@@ -64,6 +71,10 @@ class BacklogFile:
         return len(self.unique_words) > 1
 
     @property
+    def has_unusual_name(self) -> bool:
+        return any(character in self.path.name for character in UNUSUAL_CHARACTERS)
+
+    @property
     def words(self) -> list[str]:
         return [*self.unique_words, *self.shared_words]
 
@@ -87,8 +98,10 @@ def generate(busy_host: str, quiet_host: str, suffix: str) -> list[BacklogFile]:
 
     files = []
     for host, file_count in ((busy_host, MAX_FILES - FEW_FILES), (quiet_host, FEW_FILES)):
+        separators = iter(UNUSUAL_CHARACTERS)
         for number in range(1, file_count):
-            path = FOLDER / f"{host}-{number:04}{suffix}"
+            separator = next(separators, "-")
+            path = FOLDER / f"{host}{separator}{number:04}{suffix}"
             shared_word = shared_words[number % SHARED_WORDS]
             files.append(BacklogFile(path, host, [next(vocabulary)], [shared_word]))
 
@@ -128,7 +141,8 @@ class BacklogChecker:
         """Describe the counts that no server has, or return "" if there are none."""
         on_any_server = ChainMap(*replicas.values())
         if lost := self._missing_files(on_any_server):
-            return f"no server had the counts of {self._describe(lost)}. {CHECK_STORAGE}"
+            advice = CHECK_PATHS if _all_have_unusual_names(lost) else CHECK_STORAGE
+            return f"no server had the counts of {self._describe(lost)}. {advice}"
 
         for file in self._large_files:
             if lost_words := file.words_missing_from(on_any_server):
@@ -154,12 +168,17 @@ class BacklogChecker:
         return ""
 
     def _find_missing_files(self, replicas: ReplicaCounts) -> str:
-        gaps = [
-            f"{host} was missing {self._describe(missing)}"
-            for host, counts in replicas.items()
-            if (missing := self._missing_files(counts))
-        ]
-        return f"{'; '.join(gaps)}. {CHECK_REPAIR}" if gaps else ""
+        gaps = []
+        all_missing = []
+        for host, counts in replicas.items():
+            if missing := self._missing_files(counts):
+                gaps.append(f"{host} was missing {self._describe(missing)}")
+                all_missing += missing
+        if not gaps:
+            return ""
+
+        advice = CHECK_PATHS if _all_have_unusual_names(all_missing) else CHECK_REPAIR
+        return f"{'; '.join(gaps)}. {advice}"
 
     def _find_missing_words(self, replicas: ReplicaCounts) -> str:
         for file, (host, counts) in product(self._large_files, replicas.items()):
@@ -184,6 +203,10 @@ class BacklogChecker:
 
     def _describe(self, files: Sequence[BacklogFile]) -> str:
         return f"{len(files):,} of the {self._file_count:,} files, such as {files[0].path.name}"
+
+
+def _all_have_unusual_names(files: Sequence[BacklogFile]) -> bool:
+    return all(file.has_unusual_name for file in files)
 
 
 def _describe_words(word_count: int, file: BacklogFile) -> str:
