@@ -320,7 +320,7 @@ STORE = "server.hset(SLOTS, file, value)"
 UNPACK_WORDS = (
     'server.eval("return #{unpack(ARGV)}", 0, *counts) and server.hset(SLOTS, file, value)'
 )
-#: Mistakes that only the backlog's files expose, as (edits to the reference, the expected explanation).
+#: Mistakes that only the backlog exposes, as (edits to the reference, the expected explanation).
 SIZE_MISTAKES = {
     "repairs-only-the-first-page": (
         [("sorted(files[source] - files[target])", "sorted(files[source] - files[target])[:50]")],
