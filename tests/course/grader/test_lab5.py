@@ -338,6 +338,10 @@ SIZE_MISTAKES = {
         [("source.hget(SLOTS, file)", "source.hget(SLOTS, ':'.join(file.split(':')[:2]))")],
         r"h2 was missing 1 of the 150 files, such as h1:0001.csv.* unusual characters",
     ),
+    "repairs-only-small-values": (
+        [(COPY, f"len(value) > 300_000 or {COPY}")],
+        r"one read repair on h2, h2 was missing .* words in h1-large.csv",
+    ),
     "reads-only-some-files": (
         [(".hvals(SLOTS)", ".hvals(SLOTS)[:100]")],
         r"before any repair, no server had the counts of \d+ of the 150 files",

@@ -25,7 +25,8 @@ SHARED_WORDS = 50
 WORDS_PER_LINE = 20
 #: The letters that words are made of. None of them ends a suffix that a stemmer would remove.
 LETTERS = "bfhjkpqvwxz"
-WORD_LENGTH = 6
+#: Long words make a large file's counts exceed a megabyte, at which a repair may start a new batch.
+WORD_LENGTH = 36
 #: Every line starts and ends with these words. We do not know their counts, because a submission
 #: that reads tweets as plain text joins them to the neighboring columns.
 PADDING = ("hello", "world")

@@ -183,5 +183,7 @@ def two_partitions() -> Iterator[Plan]:
         parts = ["h1:save", first.format("a"), repair, rollback, second.format("b")]
         yield partial(play, ",".join(parts))
 
+    # A server without any file is easy to recognize, so they all get one first.
+    on_every_server = "h3:add:b,h3w1!"
     for first, second in product(sides, repeat=2):
-        yield partial(play, f"{first.format('a')},{second.format('twin')}")
+        yield partial(play, f"{on_every_server},{first.format('a')},{second.format('twin')}")
