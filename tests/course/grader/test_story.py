@@ -71,6 +71,12 @@ def test_a_server_that_is_behind_is_only_wrong_after_the_final_repair():
     assert (step.index, step.reason) == (3, "The final repair is over, and h2 has ant=0.")
 
 
+def test_equal_files_are_not_lost_while_each_server_may_have_one_of_them():
+    files = [A, AddedFile("h1", "/in/old/a.csv", FILES["twin"])]
+    states = [state(NOTHING, NOTHING, files, files), *[state(ONCE, ONCE, files=files)] * 3]
+    assert first_wrong_step(states, final_repair=2).index == 3
+
+
 def test_a_final_repair_is_marked_where_it_takes_counts_away():
     states = [state(ONCE, ONCE), state(ONCE, ONCE), state(ONCE, NOTHING), state(ONCE, NOTHING)]
     assert first_wrong_step(states, final_repair=1).index == 2

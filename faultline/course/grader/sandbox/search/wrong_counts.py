@@ -183,12 +183,13 @@ def _lasting_loss(word: str, states: Sequence[State]) -> WrongStep | None:
 def _most_after_merging(word: str, state: State) -> int:
     """Return the highest count that a correct repair could produce.
 
-    Servers with the same counts are taken to have the same files. Any others might each have
-    different ones.
+    Servers with the same counts have the same files, unless two files have the same text. Any
+    others might each have different ones.
     """
+    has_equal_files = len({file.source.marker for file in state.files}) < len(state.files)
     distinct_replicas: list[Counts] = []
     for counts in state.replicas.values():
-        if counts not in distinct_replicas:
+        if has_equal_files or counts not in distinct_replicas:
             distinct_replicas.append(counts)
     return sum(counts.get(word, 0) for counts in distinct_replicas)
 
