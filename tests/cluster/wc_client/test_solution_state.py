@@ -8,6 +8,7 @@ JOB = {
     "name": "job-1a2b",
     "created": 1.0,
     "digest": "",
+    "published": True,
     "origins": {"h1": {"total": 3, "applied": 0}},
     "stream": None,
     "solution": {"added": 3, "acknowledged": 0},
