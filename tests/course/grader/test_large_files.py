@@ -88,7 +88,11 @@ def test_a_command_for_each_word_is_allowed(run, test):
 
 @large
 def test_a_large_file_may_take_longer_to_count_than_a_small_one(run, monkeypatch, tmp_path):
-    short_limit = ("search/simulated_processes.py", "HANG_SECONDS = 10", "HANG_SECONDS = 1")
+    short_limit = (
+        "search/simulation/simulated_processes.py",
+        "HANG_SECONDS = 10",
+        "HANG_SECONDS = 1",
+    )
     code = copy_with_edits(bubblewrap.CODE, tmp_path / "sandbox", [short_limit])
     monkeypatch.setattr(bubblewrap, "CODE", code)
 

@@ -255,7 +255,7 @@ def test_the_page_steps_through_the_story_and_keeps_the_solutions_text_as_text(
 @large
 def test_an_endless_loop_is_reported_with_its_line(search, monkeypatch, tmp_path):
 
-    edit = ("search/simulated_processes.py", "HANG_SECONDS = 10", "HANG_SECONDS = 0.5")
+    edit = ("search/simulation/simulated_processes.py", "HANG_SECONDS = 10", "HANG_SECONDS = 0.5")
     monkeypatch.setattr(
         bubblewrap, "CODE", copy_with_edits(bubblewrap.CODE, tmp_path / "s", [edit])
     )

@@ -8,9 +8,12 @@ import pytest
 
 from faultline.course.grader.grades import trace
 from faultline.course.grader.sandbox.search.actions import Verb, format_schedule, parse_schedule
-from faultline.course.grader.sandbox.search.schedule_shrinking import MAX_WASTED_ACTIONS, shrink
+from faultline.course.grader.sandbox.search.schedules.schedule_shrinking import (
+    MAX_WASTED_ACTIONS,
+    shrink,
+)
 from faultline.course.grader.sandbox.search.search_files import FILES, AddedFile
-from faultline.course.grader.sandbox.search.wrong_counts import State, WrongCounts
+from faultline.course.grader.sandbox.search.stories.wrong_counts import State, WrongCounts
 from tests.course.grader.test_search import ID, details, search, story  # noqa: F401 - a fixture
 
 A = AddedFile("h1", "/in/a.csv", FILES["a"])

@@ -22,8 +22,13 @@ from unittest import mock
 
 import pytest
 
-from faultline.course.grader.sandbox.search.clock import UPTIME, Clock, build_redis_clock
-from faultline.course.grader.sandbox.search.scheduler import PATIENCE, Lock, Task, current
+from faultline.course.grader.sandbox.search.simulation.clock import UPTIME, Clock, build_redis_clock
+from faultline.course.grader.sandbox.search.simulation.scheduler import (
+    PATIENCE,
+    Lock,
+    Task,
+    current,
+)
 from faultline_common import host_speed
 from faultline_common.files import atomic_file
 from tests.holding import POINTS

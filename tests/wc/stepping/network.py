@@ -9,7 +9,7 @@ import pytest
 import redis
 from redis.client import Pipeline
 
-from faultline.course.grader.sandbox.search.scheduler import Task
+from faultline.course.grader.sandbox.search.simulation.scheduler import Task
 from tests.wc.stepping.scheduler import Process, redirect
 
 

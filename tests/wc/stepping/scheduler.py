@@ -16,9 +16,14 @@ from typing import Any
 import pytest
 from greenlet import getcurrent
 
-from faultline.course.grader.sandbox.search import scheduler
-from faultline.course.grader.sandbox.search.clock import Clock
-from faultline.course.grader.sandbox.search.scheduler import PATIENCE, THREADS, Task, redirected
+from faultline.course.grader.sandbox.search.simulation import scheduler
+from faultline.course.grader.sandbox.search.simulation.clock import Clock
+from faultline.course.grader.sandbox.search.simulation.scheduler import (
+    PATIENCE,
+    THREADS,
+    Task,
+    redirected,
+)
 
 #: The limit on round trips without a sleep. A process that reaches it is considered stuck.
 LIVELOCK = 50_000

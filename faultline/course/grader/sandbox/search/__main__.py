@@ -16,13 +16,13 @@ from pathlib import Path
 from redis import ResponseError
 
 from faultline.course.grader.sandbox.clients.client import Job
-from faultline.course.grader.sandbox.search import identities, stdlib_patches
-from faultline.course.grader.sandbox.search.clock import Clock
-from faultline.course.grader.sandbox.search.private_state import HOME
+from faultline.course.grader.sandbox.search.schedules.search_strategies import strategy_for
 from faultline.course.grader.sandbox.search.search_settings import SearchSettings, real_address
-from faultline.course.grader.sandbox.search.search_strategies import strategy_for
 from faultline.course.grader.sandbox.search.searcher import Scoreboard, Searcher
-from faultline.course.grader.sandbox.search.world import Setup
+from faultline.course.grader.sandbox.search.simulation import identities, stdlib_patches
+from faultline.course.grader.sandbox.search.simulation.clock import Clock
+from faultline.course.grader.sandbox.search.simulation.private_state import HOME
+from faultline.course.grader.sandbox.search.worlds.world import Setup
 
 MAIN_LANE = 0
 HELPER_LANE = 1

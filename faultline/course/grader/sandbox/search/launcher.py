@@ -19,7 +19,6 @@ from faultline.course.grader.sandbox.lab_tests import RECOVERY
 from faultline.course.grader.sandbox.limits import Limits
 from faultline.course.grader.sandbox.redis_service import FOLDER, RedisService
 from faultline.course.grader.sandbox.sandbox_messages import Outcome, Search, Task
-from faultline.course.grader.sandbox.search.clock import Clock, build_redis_clock
 from faultline.course.grader.sandbox.search.search_files import CLIENT_FILES, FILES
 from faultline.course.grader.sandbox.search.search_settings import (
     LANES,
@@ -28,6 +27,7 @@ from faultline.course.grader.sandbox.search.search_settings import (
     SearchSettings,
     real_address,
 )
+from faultline.course.grader.sandbox.search.simulation.clock import Clock, build_redis_clock
 from faultline.course.grader.sandbox.user_processes import give_access, kill_all, processes
 
 REDIS_OPTIONS = (

@@ -18,14 +18,14 @@ from faultline.course.grader.sandbox.search.actions import (
     format_schedule,
     parse_schedule,
 )
-from faultline.course.grader.sandbox.search.schedule_shrinking import shrink
-from faultline.course.grader.sandbox.search.schedules import replay
+from faultline.course.grader.sandbox.search.schedules.schedule_shrinking import shrink
+from faultline.course.grader.sandbox.search.schedules.scripts import replay
+from faultline.course.grader.sandbox.search.schedules.search_strategies import Stage, strategy_for
 from faultline.course.grader.sandbox.search.search_settings import LANES
-from faultline.course.grader.sandbox.search.search_strategies import Stage, strategy_for
-from faultline.course.grader.sandbox.search.simulated_processes import Hang, Unsearchable
-from faultline.course.grader.sandbox.search.step_recorder import StepRecorder
-from faultline.course.grader.sandbox.search.story import tell
-from faultline.course.grader.sandbox.search.world import Plan, Setup, World
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import Hang, Unsearchable
+from faultline.course.grader.sandbox.search.stories.step_recorder import StepRecorder
+from faultline.course.grader.sandbox.search.stories.story import tell
+from faultline.course.grader.sandbox.search.worlds.world import Plan, Setup, World
 from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 

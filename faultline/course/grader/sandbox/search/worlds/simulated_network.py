@@ -8,12 +8,19 @@ from functools import partial
 
 from redis import Connection
 
-from faultline.course.grader.sandbox.search.redis_protocol import Error
-from faultline.course.grader.sandbox.search.scheduler import Task, redirected
-from faultline.course.grader.sandbox.search.servers import Server
-from faultline.course.grader.sandbox.search.simulated_processes import Process, process_of
-from faultline.course.grader.sandbox.search.simulated_sockets import Link, Request, can_read
-from faultline.course.grader.sandbox.search.world_events import Loss
+from faultline.course.grader.sandbox.search.simulation.redis_protocol import Error
+from faultline.course.grader.sandbox.search.simulation.scheduler import Task, redirected
+from faultline.course.grader.sandbox.search.simulation.servers import Server
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import (
+    Process,
+    process_of,
+)
+from faultline.course.grader.sandbox.search.simulation.simulated_sockets import (
+    Link,
+    Request,
+    can_read,
+)
+from faultline.course.grader.sandbox.search.worlds.world_events import Loss
 from faultline.course.lab_contract import REDIS_PORT
 
 LOCAL_ADDRESSES = ("localhost", "127.0.0.1", "0.0.0.0", "::1")  # noqa: S104

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from greenlet import GreenletExit, getcurrent, greenlet  # type: ignore[import-untyped]
 
-from faultline.course.grader.sandbox.search.clock import Clock
+from faultline.course.grader.sandbox.search.simulation.clock import Clock
 
 #: The furthest that `Process.wake` advances the clock, in seconds.
 PATIENCE = 60.0

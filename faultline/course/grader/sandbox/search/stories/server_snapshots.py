@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
-from faultline.course.grader.sandbox.search.redis_protocol import Value
-from faultline.course.grader.sandbox.search.servers import Server
+from faultline.course.grader.sandbox.search.simulation.redis_protocol import Value
+from faultline.course.grader.sandbox.search.simulation.servers import Server
 
 #: The command that reads each type of key, and its arguments after the key.
 READERS = {

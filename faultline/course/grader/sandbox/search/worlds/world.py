@@ -16,7 +16,6 @@ from typing import ClassVar, Self
 from redis import Redis
 
 from faultline.course.grader.sandbox.clients.client import Job
-from faultline.course.grader.sandbox.search import world_events as events
 from faultline.course.grader.sandbox.search.actions import (
     SENDING_VERBS,
     Action,
@@ -24,18 +23,19 @@ from faultline.course.grader.sandbox.search.actions import (
     driver_name,
     worker_name,
 )
-from faultline.course.grader.sandbox.search.clock import Clock
-from faultline.course.grader.sandbox.search.process_runner import ProcessRunner, count_filler
 from faultline.course.grader.sandbox.search.search_files import FILES, AddedFile
-from faultline.course.grader.sandbox.search.servers import Server
-from faultline.course.grader.sandbox.search.simulated_network import Network
-from faultline.course.grader.sandbox.search.simulated_processes import (
+from faultline.course.grader.sandbox.search.simulation.clock import Clock
+from faultline.course.grader.sandbox.search.simulation.servers import Server
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import (
     Failure,
     Process,
     System,
     Unsearchable,
 )
-from faultline.course.grader.sandbox.search.world_events import Loss, Observer
+from faultline.course.grader.sandbox.search.worlds import world_events as events
+from faultline.course.grader.sandbox.search.worlds.process_runner import ProcessRunner, count_filler
+from faultline.course.grader.sandbox.search.worlds.simulated_network import Network
+from faultline.course.grader.sandbox.search.worlds.world_events import Loss, Observer
 from faultline.course.lab_contract import SETTLE_SECONDS
 from faultline_common.wording import plural
 

@@ -8,17 +8,20 @@ from functools import partial
 from typing import cast
 
 from faultline.course.grader.sandbox.clients.client import PRINTED_WORDS, Client, Job
-from faultline.course.grader.sandbox.search import world_events as events
 from faultline.course.grader.sandbox.search.actions import Action, Verb, driver_name
-from faultline.course.grader.sandbox.search.crashing_network import CrashingNetwork
-from faultline.course.grader.sandbox.search.crashing_server import CrashingServer
-from faultline.course.grader.sandbox.search.simulated_processes import (
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import (
     Failure,
     Process,
     Unsearchable,
 )
-from faultline.course.grader.sandbox.search.single_server_world import HOST, SingleServerWorld
-from faultline.course.grader.sandbox.search.world import LOSSES, ChooseVerb, Setup
+from faultline.course.grader.sandbox.search.worlds import world_events as events
+from faultline.course.grader.sandbox.search.worlds.crashing_network import CrashingNetwork
+from faultline.course.grader.sandbox.search.worlds.crashing_server import CrashingServer
+from faultline.course.grader.sandbox.search.worlds.single_server_world import (
+    HOST,
+    SingleServerWorld,
+)
+from faultline.course.grader.sandbox.search.worlds.world import LOSSES, ChooseVerb, Setup
 from faultline.course.lab_contract import (
     PATIENCE_SECONDS,
     STREAM,

@@ -22,10 +22,10 @@ from typing import Any, ClassVar, NamedTuple, NoReturn, TypeVar, cast
 
 from greenlet import GreenletExit  # type: ignore[import-untyped]
 
-from faultline.course.grader.sandbox.search import scheduler
-from faultline.course.grader.sandbox.search.clock import Clock
-from faultline.course.grader.sandbox.search.private_state import HOME, PrivateState
-from faultline.course.grader.sandbox.search.scheduler import KILLED, Task, current
+from faultline.course.grader.sandbox.search.simulation import scheduler
+from faultline.course.grader.sandbox.search.simulation.clock import Clock
+from faultline.course.grader.sandbox.search.simulation.private_state import HOME, PrivateState
+from faultline.course.grader.sandbox.search.simulation.scheduler import KILLED, Task, current
 
 #: How much CPU time a process may use between two Redis commands on small files, in seconds.
 HANG_SECONDS = 10

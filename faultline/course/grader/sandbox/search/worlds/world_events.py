@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from faultline.course.grader.sandbox.search.search_files import AddedFile
-from faultline.course.grader.sandbox.search.simulated_processes import Process
-from faultline.course.grader.sandbox.search.simulated_sockets import Request
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import Process
+from faultline.course.grader.sandbox.search.simulation.simulated_sockets import Request
 
 
 class Loss(StrEnum):

@@ -6,11 +6,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from faultline.course.grader.sandbox.search import world_events as events
 from faultline.course.grader.sandbox.search.actions import Action, Verb, driver_name
 from faultline.course.grader.sandbox.search.search_files import FILES, SHARED_WORD, AddedFile
-from faultline.course.grader.sandbox.search.simulated_processes import Failure, Process
-from faultline.course.grader.sandbox.search.world import ChooseVerb, Counts, Setup, World
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import Failure, Process
+from faultline.course.grader.sandbox.search.worlds import world_events as events
+from faultline.course.grader.sandbox.search.worlds.world import ChooseVerb, Counts, Setup, World
 from faultline.course.lab_contract import PATIENCE_SECONDS, ReplicatedSolution
 
 WORKERS_PER_HOST = 2

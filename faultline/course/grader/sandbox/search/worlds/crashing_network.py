@@ -7,14 +7,20 @@ import math
 
 from redis import Connection
 
-from faultline.course.grader.sandbox.search.clock import Clock
-from faultline.course.grader.sandbox.search.crashing_server import BackgroundSave, CrashingServer
-from faultline.course.grader.sandbox.search.redis_protocol import Command
-from faultline.course.grader.sandbox.search.servers import Server
-from faultline.course.grader.sandbox.search.simulated_network import Delivery, Network
-from faultline.course.grader.sandbox.search.simulated_processes import Process, Unsearchable
-from faultline.course.grader.sandbox.search.simulated_sockets import Request
-from faultline.course.grader.sandbox.search.world_events import (
+from faultline.course.grader.sandbox.search.simulation.clock import Clock
+from faultline.course.grader.sandbox.search.simulation.redis_protocol import Command
+from faultline.course.grader.sandbox.search.simulation.servers import Server
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import (
+    Process,
+    Unsearchable,
+)
+from faultline.course.grader.sandbox.search.simulation.simulated_sockets import Request
+from faultline.course.grader.sandbox.search.worlds.crashing_server import (
+    BackgroundSave,
+    CrashingServer,
+)
+from faultline.course.grader.sandbox.search.worlds.simulated_network import Delivery, Network
+from faultline.course.grader.sandbox.search.worlds.world_events import (
     BackgroundSaveEnded,
     Loss,
     Observer,

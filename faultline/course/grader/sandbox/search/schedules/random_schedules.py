@@ -12,8 +12,8 @@ from enum import Enum, auto
 from functools import partial
 
 from faultline.course.grader.sandbox.search.actions import Action, Verb, driver_name
-from faultline.course.grader.sandbox.search.schedules import burst
-from faultline.course.grader.sandbox.search.world import World
+from faultline.course.grader.sandbox.search.schedules.scripts import burst
+from faultline.course.grader.sandbox.search.worlds.world import World
 
 
 class Move(Enum):

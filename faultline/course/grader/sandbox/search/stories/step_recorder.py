@@ -7,24 +7,24 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, assert_never
 
-from faultline.course.grader.sandbox.search import world_events as events
-from faultline.course.grader.sandbox.search.redis_protocol import Error
-from faultline.course.grader.sandbox.search.redis_text import (
+from faultline.course.grader.sandbox.search.search_files import AddedFile
+from faultline.course.grader.sandbox.search.simulation.redis_protocol import Error
+from faultline.course.grader.sandbox.search.simulation.scheduler import current
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import Process
+from faultline.course.grader.sandbox.search.stories.redis_text import (
     format_commands,
     format_name,
     format_value,
 )
-from faultline.course.grader.sandbox.search.replicated_world import repair
-from faultline.course.grader.sandbox.search.scheduler import current
-from faultline.course.grader.sandbox.search.search_files import AddedFile
-from faultline.course.grader.sandbox.search.server_snapshots import (
+from faultline.course.grader.sandbox.search.stories.server_snapshots import (
     Snapshot,
     StoredKey,
     data_version,
 )
-from faultline.course.grader.sandbox.search.simulated_processes import Process
-from faultline.course.grader.sandbox.search.world import Setup
-from faultline.course.grader.sandbox.search.world_events import Loss
+from faultline.course.grader.sandbox.search.worlds import world_events as events
+from faultline.course.grader.sandbox.search.worlds.replicated_world import repair
+from faultline.course.grader.sandbox.search.worlds.world import Setup
+from faultline.course.grader.sandbox.search.worlds.world_events import Loss
 from faultline_common.reporting.formats import format_list
 
 #: What to show in place of a reply that never came.

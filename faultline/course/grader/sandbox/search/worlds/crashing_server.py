@@ -17,8 +17,8 @@ from pathlib import Path
 from redis import ConnectionError
 
 from faultline.course.grader.sandbox.search.search_settings import SEED_BYTES, SEED_FILE
-from faultline.course.grader.sandbox.search.servers import Server
-from faultline.course.grader.sandbox.search.simulated_sockets import REPLY_SECONDS
+from faultline.course.grader.sandbox.search.simulation.servers import Server
+from faultline.course.grader.sandbox.search.simulation.simulated_sockets import REPLY_SECONDS
 from faultline_common.waiting import attempts
 
 POLL_SECONDS = 0.001

@@ -17,9 +17,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 
-from faultline.course.grader.sandbox.search.redis_text import WORD_WIDTH
 from faultline.course.grader.sandbox.search.search_files import SHARED_WORD, AddedFile, InputFile
-from faultline.course.grader.sandbox.search.world import Counts
+from faultline.course.grader.sandbox.search.stories.redis_text import WORD_WIDTH
+from faultline.course.grader.sandbox.search.worlds.world import Counts
 from faultline_common.reporting.formats import format_list, format_times
 
 #: The most wrong words to name in a sentence, and to follow through the steps.

@@ -28,11 +28,11 @@ from typing import Any, NoReturn, Self
 
 import redis
 
-from faultline.course.grader.sandbox.search import scheduler
-from faultline.course.grader.sandbox.search.clock import MICROSECONDS_PER_SECOND, Clock
-from faultline.course.grader.sandbox.search.identities import PROCESS_IDS, HostNames
-from faultline.course.grader.sandbox.search.private_state import SubmissionImporter
-from faultline.course.grader.sandbox.search.scheduler import (
+from faultline.course.grader.sandbox.search.simulation import scheduler
+from faultline.course.grader.sandbox.search.simulation.clock import MICROSECONDS_PER_SECOND, Clock
+from faultline.course.grader.sandbox.search.simulation.identities import PROCESS_IDS, HostNames
+from faultline.course.grader.sandbox.search.simulation.private_state import SubmissionImporter
+from faultline.course.grader.sandbox.search.simulation.scheduler import (
     Function,
     Lock,
     Redirect,
@@ -40,7 +40,7 @@ from faultline.course.grader.sandbox.search.scheduler import (
     current,
     redirected,
 )
-from faultline.course.grader.sandbox.search.simulated_processes import (
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import (
     Process,
     process_of,
     refuse,

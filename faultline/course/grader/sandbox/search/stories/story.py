@@ -8,14 +8,14 @@ from dataclasses import dataclass
 from itertools import groupby
 
 from faultline.course.grader.sandbox.sandbox_messages import Replica, Step
-from faultline.course.grader.sandbox.search.private_state import HOME
-from faultline.course.grader.sandbox.search.redis_text import LINE_WIDTH, format_keys
 from faultline.course.grader.sandbox.search.search_files import AddedFile
-from faultline.course.grader.sandbox.search.server_snapshots import Snapshot
-from faultline.course.grader.sandbox.search.simulated_processes import Failure
-from faultline.course.grader.sandbox.search.step_recorder import RecordedStep, StepRecorder
-from faultline.course.grader.sandbox.search.world import Counts, World
-from faultline.course.grader.sandbox.search.wrong_counts import State, WrongCounts
+from faultline.course.grader.sandbox.search.simulation.private_state import HOME
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import Failure
+from faultline.course.grader.sandbox.search.stories.redis_text import LINE_WIDTH, format_keys
+from faultline.course.grader.sandbox.search.stories.server_snapshots import Snapshot
+from faultline.course.grader.sandbox.search.stories.step_recorder import RecordedStep, StepRecorder
+from faultline.course.grader.sandbox.search.stories.wrong_counts import State, WrongCounts
+from faultline.course.grader.sandbox.search.worlds.world import Counts, World
 from faultline_common.wording import plural
 
 #: A long story is cut down to its start, its end, and the steps on either side of the wrong one.

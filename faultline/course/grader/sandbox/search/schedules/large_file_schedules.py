@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 
-from faultline.course.grader.sandbox.search.schedules import (
+from faultline.course.grader.sandbox.search.schedules.scripts import (
     MAX_BURST,
     Rehearse,
     burst,
@@ -18,7 +18,7 @@ from faultline.course.grader.sandbox.search.schedules import (
     play,
     without_loss,
 )
-from faultline.course.grader.sandbox.search.world import Plan, World
+from faultline.course.grader.sandbox.search.worlds.world import Plan, World
 from faultline.course.lab_contract import MAX_DISTINCT_WORDS
 
 ADD_LARGEST_FILE = "h1:add:huge"

@@ -20,9 +20,14 @@ from collections.abc import Mapping
 from pathlib import PurePath
 from types import FrameType
 
-from faultline.course.grader.sandbox.search.private_state import HOME
-from faultline.course.grader.sandbox.search.scheduler import Function, Redirect, Task, current
-from faultline.course.grader.sandbox.search.simulated_processes import process_of
+from faultline.course.grader.sandbox.search.simulation.private_state import HOME
+from faultline.course.grader.sandbox.search.simulation.scheduler import (
+    Function,
+    Redirect,
+    Task,
+    current,
+)
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import process_of
 
 #: The first two bytes of every host's hardware address. Its IP address makes up the rest.
 MAC_PREFIX = b"\x02\x42"

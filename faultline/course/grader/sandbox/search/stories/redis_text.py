@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import islice
 
-from faultline.course.grader.sandbox.search.redis_protocol import Command, Error, pairs
-from faultline.course.grader.sandbox.search.server_snapshots import StoredKey
+from faultline.course.grader.sandbox.search.simulation.redis_protocol import Command, Error, pairs
+from faultline.course.grader.sandbox.search.stories.server_snapshots import StoredKey
 
 #: The most characters to show of one value, and of a whole command or reply.
 WORD_WIDTH = 60

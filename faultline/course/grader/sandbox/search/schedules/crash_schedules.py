@@ -9,8 +9,7 @@ from itertools import islice
 from typing import cast
 
 from faultline.course.grader.sandbox.search.actions import Action, Verb
-from faultline.course.grader.sandbox.search.recovery_world import CLIENT, RecoveryWorld
-from faultline.course.grader.sandbox.search.schedules import (
+from faultline.course.grader.sandbox.search.schedules.scripts import (
     Rehearse,
     burst,
     first_and_last_iterations,
@@ -18,7 +17,8 @@ from faultline.course.grader.sandbox.search.schedules import (
     play,
     without_loss,
 )
-from faultline.course.grader.sandbox.search.world import Plan, World
+from faultline.course.grader.sandbox.search.worlds.recovery_world import CLIENT, RecoveryWorld
+from faultline.course.grader.sandbox.search.worlds.world import Plan, World
 
 #: The most steps before the faults end, in case the job does not.
 MAX_STEPS = 3000

@@ -8,19 +8,21 @@ from functools import partial
 
 from faultline.course.grader.sandbox.lab_tests import RECOVERY, SEARCH
 from faultline.course.grader.sandbox.sandbox_messages import Task
-from faultline.course.grader.sandbox.search import crash_schedules, schedules
-from faultline.course.grader.sandbox.search.large_file_schedules import faults_in_largest_file
-from faultline.course.grader.sandbox.search.random_schedules import (
+from faultline.course.grader.sandbox.search.schedules import crash_schedules, scripts
+from faultline.course.grader.sandbox.search.schedules.large_file_schedules import (
+    faults_in_largest_file,
+)
+from faultline.course.grader.sandbox.search.schedules.random_schedules import (
     LAB_2_MOVES,
     LAB_5_MOVES,
     Move,
     at_random,
 )
-from faultline.course.grader.sandbox.search.recovery_world import RecoveryWorld
-from faultline.course.grader.sandbox.search.replicated_world import ReplicatedWorld
-from faultline.course.grader.sandbox.search.schedules import Rehearse, Situation, play
-from faultline.course.grader.sandbox.search.single_server_world import SingleServerWorld
-from faultline.course.grader.sandbox.search.world import Plan, World
+from faultline.course.grader.sandbox.search.schedules.scripts import Rehearse, Situation, play
+from faultline.course.grader.sandbox.search.worlds.recovery_world import RecoveryWorld
+from faultline.course.grader.sandbox.search.worlds.replicated_world import ReplicatedWorld
+from faultline.course.grader.sandbox.search.worlds.single_server_world import SingleServerWorld
+from faultline.course.grader.sandbox.search.worlds.world import Plan, World
 from faultline.course.lab_contract import MAX_DISTINCT_WORDS
 
 
@@ -44,16 +46,16 @@ class Strategy:
     stages: Callable[[Task, Rehearse], Iterator[Stage]]
 
 
-def _without_faults(*scripts: str) -> Stage:
-    return Stage("without faults", [partial(play, script) for script in scripts])
+def _without_faults(*texts: str) -> Stage:
+    return Stage("without faults", [partial(play, script) for script in texts])
 
 
 def _single_faults(situations: list[Situation], rehearse: Rehearse) -> Stage:
-    return Stage("with a single fault at each step", schedules.single_faults(situations, rehearse))
+    return Stage("with a single fault at each step", scripts.single_faults(situations, rehearse))
 
 
 def _two_stalls(script: str, rehearse: Rehearse) -> Stage:
-    return Stage("with two workers on one file", schedules.two_stalls(script, rehearse))
+    return Stage("with two workers on one file", scripts.two_stalls(script, rehearse))
 
 
 def _at_random(task: Task, moves: tuple[Move, ...]) -> Stage:
@@ -68,10 +70,10 @@ def _largest_file(plans: Iterable[Plan]) -> Stage:
 
 def _lab_2_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _without_faults("")
-    yield _single_faults(schedules.LAB_2_SEARCH, rehearse)
+    yield _single_faults(scripts.LAB_2_SEARCH, rehearse)
     yield _two_stalls("", rehearse)
     yield _at_random(task, LAB_2_MOVES)
-    yield _largest_file(faults_in_largest_file([schedules.KILL], rehearse))
+    yield _largest_file(faults_in_largest_file([scripts.KILL], rehearse))
 
 
 def _recovery(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
@@ -88,22 +90,22 @@ def _recovery(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
 
 
 def _lab_5_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
-    yield _without_faults(*schedules.FAULT_FREE)
-    yield _single_faults(schedules.LAB_5_SEARCH, rehearse)
-    yield Stage("with two partitions", schedules.two_partitions())
-    yield _two_stalls(schedules.ONE_FILE, rehearse)
+    yield _without_faults(*scripts.FAULT_FREE)
+    yield _single_faults(scripts.LAB_5_SEARCH, rehearse)
+    yield Stage("with two partitions", scripts.two_partitions())
+    yield _two_stalls(scripts.ONE_FILE, rehearse)
     yield _at_random(task, LAB_5_MOVES)
 
 
 def _killed(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
-    yield _without_faults(schedules.ONE_FILE)
-    yield _single_faults(schedules.LAB_5_KILLED, rehearse)
-    yield _largest_file(faults_in_largest_file([schedules.KILL], rehearse))
+    yield _without_faults(scripts.ONE_FILE)
+    yield _single_faults(scripts.LAB_5_KILLED, rehearse)
+    yield _largest_file(faults_in_largest_file([scripts.KILL], rehearse))
 
 
 def _repairs(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
-    yield _without_faults(schedules.ONE_FILE)
-    yield _single_faults(schedules.LAB_5_REPAIRS, rehearse)
+    yield _without_faults(scripts.ONE_FILE)
+    yield _single_faults(scripts.LAB_5_REPAIRS, rehearse)
 
 
 #: The strategy for each test, by the test's name and the lab of the solution. Solutions to labs 1

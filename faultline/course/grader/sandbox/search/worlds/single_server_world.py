@@ -13,8 +13,8 @@ from faultline.course.grader.sandbox.search.search_files import (
     AddedFile,
     InputFile,
 )
-from faultline.course.grader.sandbox.search.simulated_processes import Failure, Process
-from faultline.course.grader.sandbox.search.world import Counts, World
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import Failure, Process
+from faultline.course.grader.sandbox.search.worlds.world import Counts, World
 from faultline.course.lab_contract import (
     QUIET_SECONDS,
     SingleServerSolution,

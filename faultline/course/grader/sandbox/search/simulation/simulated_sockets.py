@@ -14,7 +14,7 @@ from typing import BinaryIO, NoReturn, cast
 
 from redis import Connection, ConnectionError
 
-from faultline.course.grader.sandbox.search.redis_protocol import (
+from faultline.course.grader.sandbox.search.simulation.redis_protocol import (
     CRLF,
     NULL_REPLIES,
     Command,
@@ -24,8 +24,8 @@ from faultline.course.grader.sandbox.search.redis_protocol import (
     read_commands,
     read_reply,
 )
-from faultline.course.grader.sandbox.search.servers import Server
-from faultline.course.grader.sandbox.search.simulated_processes import refuse, running
+from faultline.course.grader.sandbox.search.simulation.servers import Server
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import refuse, running
 from faultline.course.lab_contract import REDIS_PORT
 
 #: How long to wait for a server in real time. Only an endless Lua script takes this long.

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from redis import Redis, ResponseError
 
-from faultline.course.grader.sandbox.search.redis_protocol import pairs
+from faultline.course.grader.sandbox.search.simulation.redis_protocol import pairs
 
 
 class ConsumerGroup(NamedTuple):

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import product
 
 from faultline.course.grader.sandbox.search.actions import Action, Verb
-from faultline.course.grader.sandbox.search.world import CallSite, ChooseVerb, Plan, World
+from faultline.course.grader.sandbox.search.worlds.world import CallSite, ChooseVerb, Plan, World
 
 #: A function that carries out a plan without letting the job finish, and returns its world.
 Rehearse = Callable[[Plan], World]

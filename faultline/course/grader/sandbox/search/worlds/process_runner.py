@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import chain
 
-from faultline.course.grader.sandbox.search.clock import Clock
 from faultline.course.grader.sandbox.search.search_files import FILLER_PREFIX
-from faultline.course.grader.sandbox.search.simulated_network import Network
-from faultline.course.grader.sandbox.search.simulated_processes import Failure, Process
-from faultline.course.grader.sandbox.search.simulated_sockets import Request
-from faultline.course.grader.sandbox.search.world_events import (
+from faultline.course.grader.sandbox.search.simulation.clock import Clock
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import Failure, Process
+from faultline.course.grader.sandbox.search.simulation.simulated_sockets import Request
+from faultline.course.grader.sandbox.search.worlds.simulated_network import Network
+from faultline.course.grader.sandbox.search.worlds.world_events import (
     CommandSent,
     Loss,
     Observer,
