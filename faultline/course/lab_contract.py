@@ -49,6 +49,10 @@ PATIENCE_SECONDS = 30.0
 QUIET_SECONDS = 90.0
 #: How long counts may take to appear on a server, in case they are written in the background.
 SETTLE_SECONDS = 3.0
+#: The longest that a process stalls or a partition lasts. No essential key may expire before then.
+MAX_STALL_SECONDS = 3600
+#: The longest that Redis stays down in lab 4.
+MAX_OUTAGE_SECONDS = 5
 #: The most files in a job. A replica may have missed all of them.
 MAX_FILES = 3_000
 #: The most distinct words in one file.
@@ -140,15 +144,17 @@ def normalize(folder: Path) -> None:
             library.write_bytes(source.decode(encoding, errors="replace").encode())
 
 
-def configure(folder: Path, settings: Settings) -> None:
+def configure(folder: Path, settings: Settings, keep: Sequence[str] = ()) -> None:
     """Write a job's settings into a solution's directory, and keep the solution's other settings.
 
+    The settings that are named in ``keep`` are only written if the solution does not have them.
     Several processes may do this at once, as long as they write the same settings.
     """
     submitted = read_settings(folder)
     values = settings.by_course_name()
+    defaults = {name: values.pop(name) for name in keep}
     if not has_older_layout(folder):
-        merged = {**DEFAULT_NAMES, **submitted, **values}
+        merged = {**DEFAULT_NAMES, **defaults, **submitted, **values}
         _replace_file(folder / "config.json", json.dumps(merged, indent=2).encode())
         return
 
@@ -159,6 +165,8 @@ def configure(folder: Path, settings: Settings) -> None:
     path = (folder / "constants.py").resolve()  # it may be a link to Constants.py
     original, _, _ = path.read_bytes().partition(_ADDED_SETTINGS)
     assignments = "".join(f"{name} = {value!a}\n" for name, value in values.items())
+    for name, value in defaults.items():
+        assignments += f"globals().setdefault({name!a}, {value!a})\n"
     _replace_file(path, original + _ADDED_SETTINGS + assignments.encode())
 
 
@@ -436,6 +444,16 @@ class SingleServerSolution(Solution):
     def is_pending(self) -> bool:
         self.doing = "MyRedis.is_pending()"
         return bool(self._rds.is_pending())
+
+    def checkpoint_seconds(self) -> float:
+        """Return the solution's CHECKPOINT_INTERVAL, which constants.py may compute."""
+        self.doing = "reading CHECKPOINT_INTERVAL"
+        if self.has_older_layout:
+            settings = vars(import_module("constants"))
+        else:
+            settings = read_settings(Path())
+        seconds: float = settings["CHECKPOINT_INTERVAL"]
+        return seconds
 
     def start_checkpoints(self, interval_seconds: float) -> None:
         """Start the periodic checkpoints. Call this in every job, once the workers are running.

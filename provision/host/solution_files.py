@@ -35,9 +35,23 @@ SOURCES = (
 
 
 def code(inventory: Inventory) -> bytes:
-    """Return an archive of the solution's files. Raises UsageError if there is no solution."""
+    """Return an archive of the solution's files. Raises UsageError if they cannot be run."""
+    _check_config(inventory.path.with_name("config.json"))
     version_file = {".version": version(inventory).encode()}
     return _pack(inventory, lambda _: True, version_file)
+
+
+def _check_config(path: Path) -> None:
+    """Raise UsageError if the hosts could not read a config.json, and so would use defaults."""
+    if not path.is_file():
+        return
+
+    try:
+        settings = json.loads(path.read_bytes())
+    except (OSError, ValueError) as error:
+        raise UsageError(f"Cannot read {path}: {error}. Fix the file and try again.") from None
+    if not isinstance(settings, dict):
+        raise UsageError(f'{path} must contain a JSON object, such as {{"COUNT": "count"}}.')
 
 
 def version(inventory: Inventory) -> str:

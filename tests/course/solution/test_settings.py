@@ -1,12 +1,14 @@
 """The inventory's [solution] table, the files that hosts get, and the choice of experiments."""
 
 import io
+import runpy
 import shutil
 import tarfile
 from dataclasses import replace
 
 import pytest
 
+from faultline.course import lab_contract
 from faultline.course.experiments import report_pages, run_and_report
 from faultline.course.experiments.experiment_runner import Plan, answers_question
 from faultline.course.experiments.model import all_experiments
@@ -60,6 +62,26 @@ def test_hosts_get_the_code_but_not_data_results_or_environments(starter):
     starter.with_name("worker.py").unlink()
     with pytest.raises(UsageError, match=r"no worker\.py"):
         code(load(starter))
+
+
+@pytest.mark.parametrize(
+    ("text", "message"), [('{"COUNT": "total",}', "line 1 column"), ("[]", "a JSON object")]
+)
+def test_an_unreadable_config_is_refused_instead_of_being_replaced(starter, text, message):
+    starter.with_name("config.json").write_text(text)
+    with pytest.raises(UsageError, match=rf"config\.json.*{message}"):
+        code(load(starter))
+
+
+def test_a_computed_setting_is_kept_and_a_missing_one_gets_its_default(tmp_path):
+    constants = tmp_path / "constants.py"
+    constants.write_text("CHECKPOINT_INTERVAL = 2 * 60")
+    settings = lab_contract.Settings("*.csv", files=1, normal_workers=1)
+    lab_contract.configure(tmp_path, settings, keep=("CHECKPOINT_INTERVAL", "LOGFILE"))
+
+    values = runpy.run_path(str(constants))
+    assert values["CHECKPOINT_INTERVAL"] == 120
+    assert values["LOGFILE"] == lab_contract.LOG_FILE
 
 
 def test_every_question_is_either_measured_or_skipped_with_a_reason(starter):

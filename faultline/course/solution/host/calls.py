@@ -28,21 +28,12 @@ def configure(program: Program, folder: Path, plan: Plan | None) -> None:
 
     On their own cluster, students choose the log file and how often to take a checkpoint.
     """
-    submitted = lab_contract.read_settings(folder)
     settings = Settings(
         data_path=plan.pattern if plan else "",
         files=len(plan.files[program.origin]) if plan else 1,
         normal_workers=len(plan.workers[program.origin]) if plan else 1,
-        checkpoint_seconds=_checkpoint_seconds(folder),
-        log_file=submitted.get("LOGFILE", lab_contract.LOG_FILE),
     )
-    lab_contract.configure(folder, settings)
-
-
-def _checkpoint_seconds(folder: Path) -> float:
-    submitted = lab_contract.read_settings(folder)
-    seconds: float = submitted.get("CHECKPOINT_INTERVAL", lab_contract.CHECKPOINT_SECONDS)
-    return seconds
+    lab_contract.configure(folder, settings, keep=("CHECKPOINT_INTERVAL", "LOGFILE"))
 
 
 def calls_for(program: Program) -> Calls:
@@ -152,7 +143,7 @@ class SingleServerCalls(Calls):
         self.solution.start_worker(workers[number])
 
     def start_checkpoints(self) -> None:
-        self.solution.start_checkpoints(_checkpoint_seconds(self._program.code))
+        self.solution.start_checkpoints(self.solution.checkpoint_seconds())
 
     def is_pending(self) -> bool:
         return self.solution.reports_pending and self.solution.is_pending()
