@@ -16,6 +16,7 @@ from faultline.course.grader.sandbox.search.actions import (
     [
         "h1:add:twin,h2w1,h2w1:request,h3r:reply:2,h1w2:send:1,h1r:kill",
         "h1:save,h1:restore,h2:last,h3:wait,h1:crash,h1:outage",
+        "h1w1:replace,h1:wait:3600,h1:outage:5",
         "h1:add:huge,h1w1x30000,h1w1:kill",
     ],
 )

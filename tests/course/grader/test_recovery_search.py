@@ -23,6 +23,23 @@ def instead_of_checking_the_save(*lines):
     return ("mrds.py", IS_SAVED, "\n            ".join([*lines, "is_saved = True"]))
 
 
+def proves_its_save_with(token):
+    """Return an edit in which a process trusts its SAVE if a token from before it has survived.
+
+    That process then tells the others that the job is finished.
+    """
+    mark = "return redis.call('SCARD', 'done') == 0 + ARGV[2] and redis.call('SADD', 'tokens', ARGV[1])"
+    return instead_of_checking_the_save(
+        "if self.rds.get('finished'): return False",
+        f"token = {token}",
+        f"if self.rds.eval({mark!r}, 0, token, len(self.files)) is None: return True",
+        "try: self.rds.save()",
+        "except ResponseError: return True",
+        "if not self.rds.sismember('tokens', token): return True",
+        "self.rds.set('finished', 1)",
+    )
+
+
 #: Each mistake, as (edits, the expected conclusion, a line that the story must have).
 MISTAKES = {
     "files-are-not-saved": (
@@ -70,6 +87,29 @@ MISTAKES = {
     "checks-the-counts-and-the-save-separately": (
         [("mrds.py", IS_SAVED, "is_saved = not self.rds.info()['rdb_changes_since_last_save']")],
         "workers have exited",
+        CRASH,
+    ),
+    "shares-its-token-between-processes": (
+        [proves_its_save_with("'job'")],
+        "workers have exited|ends with",
+        rf"(?s){CRASH}.*SISMEMBER tokens job -> h1: 1.*{CRASH}",
+    ),
+    "retries-for-only-three-seconds": (
+        [("mrds.py", "ConstantBackoff(0.1), 600", "ConstantBackoff(0.1), 30")],
+        "was counted twice",
+        "restarts from its last checkpoint after 5 s",
+    ),
+    "repeats-a-step-of-its-recovery": (
+        [
+            NO_FIRST_SAVE,
+            ("mrds.py", "flushall()", "flushall(); self.rds.function_flush()"),
+            (
+                "mrds.py",
+                "self.rds.function_load(LIBRARY.read_text(), replace=True)",
+                "self.rds.function_list() or self.rds.function_load(LIBRARY.read_text())",
+            ),
+        ],
+        "already exists",
         CRASH,
     ),
     "dies-while-redis-is-loading": (
@@ -141,6 +181,12 @@ def test_each_way_to_lose_data_in_a_crash_is_found(recovery, name):
     assert graded.verdict.result == "wrong", details(graded)
     assert re.search(conclusion, graded.verdict.cause), details(graded)
     assert re.search(line, story(graded)), details(graded)
+
+
+@large
+def test_a_new_token_for_each_save_is_allowed(recovery):
+    graded = recovery([proves_its_save_with("__import__('uuid').uuid4().hex")])
+    assert graded.verdict.result == "correct", details(graded)
 
 
 @large

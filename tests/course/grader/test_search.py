@@ -15,6 +15,7 @@ from faultline.course.grader.input_data import Data
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.course.grader.planted import (
     ADD_ONCE,
+    COMMIT,
     NO_PANDAS,
     NO_TAKEOVER,
     NOT_ATOMIC,
@@ -131,6 +132,11 @@ MISTAKES = {
               " + self.local.hget('n', path)")],
         "is missing",
         "server on h. +restarts from its checkpoint",
+    ),
+    "lets-the-counts-expire": (
+        [("accepted = True", "accepted = server.expire(SLOTS, 1800)")],
+        "is missing",
+        "the key slots expires",
     ),
     "repair-overwrites-new-counts": (
         [(COPY, "target.restore(SLOTS, 0, source.dump(SLOTS), replace=True)")],
@@ -282,6 +288,63 @@ def test_a_stalled_worker_resumes_in_the_middle_of_its_rivals_attempt(search, tm
     graded = search(folder, schedules=0)
     assert graded.verdict.result == "wrong", details(graded)
     assert "with two workers on one file" in graded.outcome.search["covered"]
+
+
+#: The job ends when the stream is drained, rather than when every file is marked as done.
+TRUSTS_THE_STREAM = (
+    "mrds.py",
+    "if self.files and self.rds.scard(DONE) ==",
+    "(group,) = self.rds.xinfo_groups(IN)\n"
+    "        return group['pending'] or group['lag']\n"
+    "        if self.files and self.rds.scard(DONE) ==",
+)
+#: Mistakes in lab 2 that take a long time or many steps, as (an edit, a line of the story).
+LAB_2_MISTAKES = {
+    "removes-a-consumer-that-was-idle": (
+        (
+            "mrds.py",
+            "                return None",
+            "                for row in self.rds.xinfo_consumers(IN, Worker.GROUP):\n"
+            "                    if not row['pending'] and row['idle'] > 20_000:\n"
+            "                        self.rds.xgroup_delconsumer(IN, Worker.GROUP, row['name'])\n"
+            "                return None",
+        ),
+        "XGROUP DELCONSUMER .* -> h1: 1",
+    ),
+    "forgets-a-finished-file": (
+        ("mylib.lua", ADD_ONCE, "if redis.call('SET', entry, 1, 'NX', 'EX', 1800) then"),
+        "the keys? .* expire",
+    ),
+    "drops-a-file-after-ten-deliveries": (
+        (
+            "mrds.py",
+            "return entries[0]",
+            "if self.rds.incr(entries[0][0]) < 10: return entries[0]\n"
+            "                self.rds.xack(IN, Worker.GROUP, entries[0][0])",
+        ),
+        "is replaced by a new process",
+    ),
+    "drops-a-file-after-ten-retries": (
+        (
+            "mrds.py",
+            COMMIT,
+            "for _ in range(10):\n"
+            f"            try: return {COMMIT.replace('self.rds', 'Redis()')}\n"
+            "            except Exception: pass\n"
+            "        self.rds.xack(IN, Worker.GROUP, entry)",
+        ),
+        "(?s)(the request is lost.*){10}XACK",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", all_but(LAB_2_MISTAKES, "removes-a-consumer-that-was-idle"))
+def test_a_rare_mistake_in_lab_2_is_found_without_random_schedules(search, tmp_path, name):
+    edit, line = LAB_2_MISTAKES[name]
+    folder = plant(Planted("search", "", edits=(TRUSTS_THE_STREAM, edit)), tmp_path / "lab2")
+    graded = search(folder, schedules=0)
+    assert graded.verdict.result == "wrong", details(graded)
+    assert re.search(line, story(graded)), details(graded)
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,8 @@ An action is a subject and an optional verb and argument, joined by colons:
       :send:1     The same, but for another thread. The next two verbs also take a number.
       :request    The command is lost.
       :reply      The command runs, but its reply is lost.
-      :kill       The process is killed. A new one takes its place when it is needed.
+      :kill       The process is killed. In lab 5, a new one takes its place when it is needed.
+      :replace    The worker is killed, and a new one takes its place even in lab 2.
     h1:add:a      The driver on h1 adds a file.
     h1:save       The server saves a checkpoint, to which h1:restore returns it.
     h1:last       The final repair will run on this host.
@@ -19,6 +20,7 @@ client's first file. In lab 4, the server can also crash:
 
     h1:crash      It restarts at once from its last checkpoint.
     h1:outage     The same, but it is down for a second and then needs time to load.
+    h1:outage:5   It is down for 5 s.
     h1w2:request  An outage begins while the command is on its way.
     h1w2:reply    The command runs, but the server saves and restarts instead of replying.
 
@@ -34,6 +36,7 @@ from enum import StrEnum
 from itertools import groupby
 
 from faultline.course.grader.sandbox.search.search_files import FILES
+from faultline.course.lab_contract import MAX_OUTAGE_SECONDS, MAX_STALL_SECONDS
 
 
 class Verb(StrEnum):
@@ -41,6 +44,7 @@ class Verb(StrEnum):
     LOSE_REQUEST = "request"
     LOSE_REPLY = "reply"
     KILL = "kill"
+    REPLACE = "replace"
     ADD = "add"
     SAVE = "save"
     RESTORE = "restore"
@@ -50,10 +54,11 @@ class Verb(StrEnum):
     OUTAGE = "outage"
 
 
-MAX_WAIT_SECONDS = 3600
 #: The verbs that make a process send its next command.
 SENDING_VERBS = (Verb.SEND, Verb.LOSE_REQUEST, Verb.LOSE_REPLY)
-PROCESS_VERBS = (*SENDING_VERBS, Verb.KILL)
+PROCESS_VERBS = (*SENDING_VERBS, Verb.KILL, Verb.REPLACE)
+#: The verbs that take a number of seconds, and the highest such number.
+MAX_SECONDS = {Verb.WAIT: MAX_STALL_SECONDS, Verb.OUTAGE: MAX_OUTAGE_SECONDS}
 _NOTATION = re.compile(
     r"(?P<subject>h[123](?P<process>r|w\d+)?)(:(?P<verb>[a-z]+)(:(?P<argument>\w+))?)?", re.ASCII
 )
@@ -75,7 +80,8 @@ class Action:
     """Something that happens to ``subject``, which is the name of a host or of a process.
 
     ``thread`` selects one of the commands that a process is waiting to send, and ``file`` is the
-    key in `FILES` of the file to add. ``seconds`` is the length of a wait, or 0 for a full one.
+    key in `FILES` of the file to add. ``seconds`` is the length of a wait or an outage, or 0 for
+    the usual length.
     """
 
     subject: str
@@ -103,7 +109,7 @@ class Action:
             return cls(subject, verb)
         if verb in SENDING_VERBS and argument.isdigit():
             return cls(subject, verb, thread=int(argument))
-        if verb is Verb.WAIT and argument.isdigit() and int(argument) <= MAX_WAIT_SECONDS:
+        if verb in MAX_SECONDS and argument.isdigit() and int(argument) <= MAX_SECONDS[verb]:
             return cls(subject, verb, seconds=int(argument))
         raise InvalidAction(text)
 

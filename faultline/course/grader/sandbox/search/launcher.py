@@ -33,6 +33,7 @@ from faultline.course.grader.sandbox.user_processes import give_access, kill_all
 REDIS_OPTIONS = (
     *("--enable-debug-command", "yes"),  # DEBUG loads checkpoints
     *("--activerehashing", "no"),  # rehashing would reorder keys at random times
+    *("--maxclients", "1000"),  # a restart takes time for every possible connection
     *("--loglevel", "warning"),  # or the log would fill the disk
 )
 #: How often Redis runs its periodic tasks. They would make a schedule depend on real time, except

@@ -82,12 +82,14 @@ class Searcher:
         self._deadline = time.monotonic() + task.seconds
         self._has_hung = False
         self._tried: Counter[str] = Counter()
+        #: The plans of each stage that has been reached. Listing them takes many rehearsals.
+        self._plans: dict[str, list[Plan]] = {}
 
     def run_share(self, lane: int) -> None:
         """Run this lane's share of the plans, until any lane finds one that does not pass."""
         shared_stages = takewhile(lambda stage: not stage.runs_alone, self._stages())
         try:
-            for trial in islice(_trials(shared_stages), lane, None, LANES):
+            for trial in islice(self._trials(shared_stages), lane, None, LANES):
                 should_stop = self._scoreboard.is_closed or self._is_out_of_time()
                 if should_stop or self._failing_actions(trial.plan) is not None:
                     self._scoreboard.close()
@@ -129,7 +131,7 @@ class Searcher:
         return skipped
 
     def _first_failure(self) -> Search:
-        for trial in _trials(self._stages()):
+        for trial in self._trials(self._stages()):
             has_passed = self._scoreboard.has_passed(trial.number)
             if not has_passed and self._is_out_of_time():
                 return _unknown("The search ran out of time. Try a longer --timeout.")
@@ -150,6 +152,19 @@ class Searcher:
             yield Stage("from --replay", [partial(replay, parse_schedule(self._task.replay))])
         else:
             yield from strategy_for(self._task).stages(self._task, self._rehearse)
+
+    def _trials(self, stages: Iterable[Stage]) -> Iterator[Trial]:
+        numbers = count()
+        for stage in stages:
+            for plan in self._plans_of(stage):
+                yield Trial(next(numbers), stage, plan)
+
+    def _plans_of(self, stage: Stage) -> Iterable[Plan]:
+        if stage.may_be_huge:
+            return stage.plans
+        if stage.description not in self._plans:
+            self._plans[stage.description] = list(stage.plans)
+        return self._plans[stage.description]
 
     def _is_out_of_time(self) -> bool:
         return time.monotonic() > self._deadline
@@ -185,7 +200,7 @@ class Searcher:
         def shrink_in(worlds: Sequence[bool]) -> list[Action]:
             return shrink(actions, lambda candidate: fails(worlds, partial(replay, candidate)))
 
-        simplest = next(_trials(self._stages()))  # it has passed before
+        simplest = next(self._trials(self._stages()))  # it has passed before
         if fails(PATIENTLY, simplest.plan) is not None:
             raise Unsearchable("keeps state outside of Redis from one schedule to the next")
 
@@ -215,13 +230,6 @@ class Searcher:
                 schedule=format_schedule(actions or EMPTY_SCHEDULE),
                 steps=story.steps,
             )
-
-
-def _trials(stages: Iterable[Stage]) -> Iterator[Trial]:
-    numbers = count()
-    for stage in stages:
-        for plan in stage.plans:
-            yield Trial(next(numbers), stage, plan)
 
 
 def _unknown(cause: str) -> Search:

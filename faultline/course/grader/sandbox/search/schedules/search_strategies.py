@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 
 from faultline.course.grader.sandbox.lab_tests import RECOVERY, SEARCH
 from faultline.course.grader.sandbox.sandbox_messages import Task
-from faultline.course.grader.sandbox.search.schedules import crash_schedules, scripts
+from faultline.course.grader.sandbox.search.schedules import (
+    crash_schedules,
+    fault_schedules,
+    race_schedules,
+)
+from faultline.course.grader.sandbox.search.schedules.final_save_schedules import (
+    crashes_before_final_save,
+)
 from faultline.course.grader.sandbox.search.schedules.large_file_schedules import (
     faults_in_largest_file,
 )
@@ -18,7 +25,7 @@ from faultline.course.grader.sandbox.search.schedules.random_schedules import (
     Move,
     at_random,
 )
-from faultline.course.grader.sandbox.search.schedules.scripts import Rehearse, Situation, play
+from faultline.course.grader.sandbox.search.schedules.scripts import Rehearse, play
 from faultline.course.grader.sandbox.search.worlds.recovery_world import RecoveryWorld
 from faultline.course.grader.sandbox.search.worlds.replicated_world import ReplicatedWorld
 from faultline.course.grader.sandbox.search.worlds.single_server_world import SingleServerWorld
@@ -31,11 +38,13 @@ class Stage:
     """Plans of one kind. The ``description`` completes "Tried 20 schedules ...".
 
     The lanes share their input files, so a stage that rewrites one ``runs_alone``, at the end.
+    The plans of a stage that ``may_be_huge`` are not kept in memory.
     """
 
     description: str
     plans: Iterable[Plan]
     runs_alone: bool = False
+    may_be_huge: bool = False
 
 
 @dataclass(frozen=True)
@@ -46,22 +55,29 @@ class Strategy:
     stages: Callable[[Task, Rehearse], Iterator[Stage]]
 
 
-def _without_faults(*texts: str) -> Stage:
-    return Stage("without faults", [partial(play, script) for script in texts])
+def _without_faults(*scripts: str) -> Stage:
+    return Stage("without faults", [partial(play, script) for script in scripts])
 
 
-def _single_faults(situations: list[Situation], rehearse: Rehearse) -> Stage:
-    return Stage("with a single fault at each step", scripts.single_faults(situations, rehearse))
+def _single_faults(situations: list[fault_schedules.Situation], rehearse: Rehearse) -> Stage:
+    return Stage(
+        "with a single fault at each step", fault_schedules.single_faults(situations, rehearse)
+    )
 
 
-def _two_stalls(script: str, rehearse: Rehearse) -> Stage:
-    return Stage("with two workers on one file", scripts.two_stalls(script, rehearse))
+def _repeated_faults(script: str, rehearse: Rehearse) -> Stage:
+    return Stage("with a recurring fault", fault_schedules.repeated_faults(script, rehearse))
+
+
+def _two_stalls(script: str, endings: Sequence[str], rehearse: Rehearse) -> Stage:
+    plans = race_schedules.two_stalls(script, endings, rehearse)
+    return Stage("with two workers on one file", plans)
 
 
 def _at_random(task: Task, moves: tuple[Move, ...]) -> Stage:
     seeds = (f"{task.seed} {number}" for number in range(task.schedules))
     plans = (partial(at_random, seed, moves) for seed in seeds)
-    return Stage(f"at random (seed {task.seed})", plans)
+    return Stage(f"at random (seed {task.seed})", plans, may_be_huge=True)
 
 
 def _largest_file(plans: Iterable[Plan]) -> Stage:
@@ -70,15 +86,20 @@ def _largest_file(plans: Iterable[Plan]) -> Stage:
 
 def _lab_2_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _without_faults("")
-    yield _single_faults(scripts.LAB_2_SEARCH, rehearse)
-    yield _two_stalls("", rehearse)
+    yield _single_faults(fault_schedules.LAB_2_SEARCH, rehearse)
+    yield _two_stalls("", race_schedules.RESUME_OR_FAIL, rehearse)
+    yield Stage("with a race for the last file", race_schedules.claims_while_polling(rehearse))
+    yield _repeated_faults("", rehearse)
     yield _at_random(task, LAB_2_MOVES)
-    yield _largest_file(faults_in_largest_file([scripts.KILL], rehearse))
+    yield _largest_file(faults_in_largest_file([fault_schedules.KILL], rehearse))
 
 
 def _recovery(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _without_faults("")
     yield Stage("with a crash at each step", crash_schedules.single_crashes(rehearse))
+    yield Stage("with a crash during recovery", crash_schedules.crashes_during_recovery(rehearse))
+    yield Stage("with a long outage", crash_schedules.longest_outages(rehearse))
+    yield Stage("with crashes before the final save", crashes_before_final_save(rehearse))
 
     seeds = (f"{task.seed} {number}" for number in range(crash_schedules.RANDOM_SCHEDULES))
     plans = (partial(crash_schedules.several_crashes, seed) for seed in seeds)
@@ -90,22 +111,23 @@ def _recovery(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
 
 
 def _lab_5_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
-    yield _without_faults(*scripts.FAULT_FREE)
-    yield _single_faults(scripts.LAB_5_SEARCH, rehearse)
-    yield Stage("with two partitions", scripts.two_partitions())
-    yield _two_stalls(scripts.ONE_FILE, rehearse)
+    yield _without_faults(*fault_schedules.FAULT_FREE)
+    yield _single_faults(fault_schedules.LAB_5_SEARCH, rehearse)
+    yield Stage("with two partitions", fault_schedules.two_partitions())
+    yield _two_stalls(fault_schedules.ONE_FILE, [race_schedules.RESUME], rehearse)
+    yield _repeated_faults(fault_schedules.ONE_FILE, rehearse)
     yield _at_random(task, LAB_5_MOVES)
 
 
 def _killed(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
-    yield _without_faults(scripts.ONE_FILE)
-    yield _single_faults(scripts.LAB_5_KILLED, rehearse)
-    yield _largest_file(faults_in_largest_file([scripts.KILL], rehearse))
+    yield _without_faults(fault_schedules.ONE_FILE)
+    yield _single_faults(fault_schedules.LAB_5_KILLED, rehearse)
+    yield _largest_file(faults_in_largest_file([fault_schedules.KILL], rehearse))
 
 
 def _repairs(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
-    yield _without_faults(scripts.ONE_FILE)
-    yield _single_faults(scripts.LAB_5_REPAIRS, rehearse)
+    yield _without_faults(fault_schedules.ONE_FILE)
+    yield _single_faults(fault_schedules.LAB_5_REPAIRS, rehearse)
 
 
 #: The strategy for each test, by the test's name and the lab of the solution. Solutions to labs 1

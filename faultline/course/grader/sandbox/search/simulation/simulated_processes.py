@@ -64,7 +64,7 @@ class System:
 
     - ``note``: is told what a process does other than sending commands, and where in its code.
     - ``files``: the hosts on which each input file, or file that a process wrote, exists.
-    - ``opened``: the paths that any process has opened.
+    - ``opened``: how often each path has been opened.
     - ``output``: the last lines that the processes printed.
     - ``numbers``: the source of IDs for processes, threads and objects.
     - ``starts``: how many processes have been started under each name.
@@ -74,7 +74,7 @@ class System:
     clock: Clock
     note: Callable[[Process, str, list[str]], None]
     files: defaultdict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
-    opened: set[str] = field(default_factory=set)
+    opened: Counter[str] = field(default_factory=Counter)
     output: list[str] = field(default_factory=list)
     numbers: itertools.count[int] = field(default_factory=lambda: itertools.count(FIRST_PID))
     starts: Counter[str] = field(default_factory=Counter)

@@ -50,6 +50,7 @@ class Request:
     link: Link
     commands: list[Command]
     where: list[str]
+    is_main_thread: bool
     reply: bytes | None = None
 
     def wait_seconds(self) -> float:
@@ -142,8 +143,8 @@ class Link:
 
     def _round_trip(self, commands: list[Command]) -> bytes:
         """Return the replies to a command or transaction, or raise what a socket would."""
-        _, process = running()
-        request = Request(self, commands, process.where())
+        task, process = running()
+        request = Request(self, commands, process.where(), is_main_thread=task is process.main)
 
         command = commands[0]
         if command[0] == b"XREAD" and command[-1] == b"$":

@@ -134,7 +134,7 @@ def _open_on_host(process: Process, path: str, flags: int) -> None:
         system.files[path].add(process.host)
     elif hosts and process.host not in hosts:
         raise FileNotFoundError(f"{path} exists on {min(hosts)}, but not on {process.host}")
-    system.opened.add(path)
+    system.opened[path] += 1
 
 
 class _Output:

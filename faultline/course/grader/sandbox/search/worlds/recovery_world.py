@@ -33,7 +33,7 @@ from faultline_common.reporting.formats import format_list
 from faultline_common.wording import plural
 
 CLIENT = driver_name(HOST)
-#: How long an outage lasts, as in the "redis" test.
+#: How long an outage usually lasts, as in the "redis" test.
 DOWNTIME_SECONDS = 1
 #: The time that a step takes, so that polling without a pause soon sees a save or an outage end.
 STEP_SECONDS = 0.005
@@ -118,6 +118,14 @@ class RecoveryWorld(SingleServerWorld):
             self._register_workers(self._client)
         return [name for name in self.workers if not self._has_ended(name)]
 
+    def _live_processes(self) -> list[str]:
+        """Return the processes that can still take a step, even if they are asleep."""
+        return [] if self._is_over() else [CLIENT, *self._live_workers()]
+
+    def has_counted_everything(self) -> bool:
+        """Return whether Redis has the final counts, whether or not they are saved."""
+        return self.read(HOST) == self.expected()
+
     def has_running_workers(self) -> bool:
         return bool(self._live_workers())
 
@@ -127,11 +135,8 @@ class RecoveryWorld(SingleServerWorld):
 
     def next_processes(self) -> list[str]:
         """Return the processes that can take a step now, or else the one that wakes up first."""
-        if self._is_over():
-            return []
-
-        wake_times = {name: self._wake_time(name) for name in [CLIENT, *self._live_workers()]}
-        earliest = min(wake_times.values())
+        wake_times = {name: self._wake_time(name) for name in self._live_processes()}
+        earliest = min(wake_times.values(), default=math.inf)
         if earliest == math.inf:
             return []
         return [name for name, wake_time in wake_times.items() if wake_time == earliest]
@@ -153,7 +158,7 @@ class RecoveryWorld(SingleServerWorld):
     # These methods carry out actions.
 
     def _can_step(self, name: str) -> bool:
-        return not self._is_over() and name in (CLIENT, *self._live_workers())
+        return name in self._live_processes()
 
     def _step(self, name: str, choose_verb: ChooseVerb, thread: int) -> None:
         process = self._process(name)
@@ -188,7 +193,7 @@ class RecoveryWorld(SingleServerWorld):
             case Verb.CRASH:
                 self._crash(downtime_seconds=0)
             case Verb.OUTAGE:
-                self._crash(DOWNTIME_SECONDS)
+                self._crash(action.seconds or DOWNTIME_SECONDS)
             case Verb.ADD:
                 return super()._apply(action)
             case _:

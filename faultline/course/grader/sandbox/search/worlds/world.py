@@ -94,6 +94,7 @@ class CallSite:
     command: bytes
     where: tuple[str, ...]
     has_filler: bool
+    is_main_thread: bool
 
 
 class World(ABC):
@@ -171,6 +172,10 @@ class World(ABC):
     def expected(self) -> Counter[str]:
         return Counter(word for file in self.files for word in file.source.text.split())
 
+    def files_opened(self) -> int:
+        """Return how often any process has opened an input file."""
+        return sum(self.system.opened[file.path] for file in self.files)
+
     def has_wrong_words(self) -> bool:
         """Return whether the servers ended with other words than the files contain."""
         words = {word for counts in self.replicas.values() for word in counts}
@@ -236,6 +241,8 @@ class World(ABC):
         """Carry out an action that does not send a command. Return whether it was possible."""
         if action.verb is Verb.KILL:
             return self._kill(action.subject)
+        if action.verb is Verb.REPLACE:
+            return self._replace(action.subject)
         if action.verb is Verb.WAIT and action.subject in self.servers:
             seconds = action.seconds or self.patience
             self._report(events.ProcessesStalled(seconds))
@@ -250,6 +257,13 @@ class World(ABC):
 
         self._report(events.ProcessKilled(process, process.where()))
         process.kill()
+        return True
+
+    def _replace(self, name: str) -> bool:
+        if name not in self.workers or not self._kill(name):
+            return False
+
+        self._process(name)
         return True
 
     def step(self, name: str, choose_verb: ChooseVerb, thread: int = 0) -> bool:
@@ -281,7 +295,12 @@ class World(ABC):
         index = len(self.actions) - 1
         self.actions[index] = Action(name, verb, thread)
         self.call_sites[index] = CallSite(
-            name, host, request.commands[0][0], tuple(request.where), count_filler(request) > 0
+            process=name,
+            host=host,
+            command=request.commands[0][0],
+            where=tuple(request.where),
+            has_filler=count_filler(request) > 0,
+            is_main_thread=request.is_main_thread,
         )
         self._runner.send(process, thread, LOSSES.get(verb))
 
