@@ -31,6 +31,11 @@ MAY_STALL = (
     "The server may be to blame, because Valkey 9 can leave a pipeline or transaction unanswered "
     "after the grader pauses writes. Put Redis first on your PATH and grade again."
 )
+MISCOUNTS_ANYWAY = "A tokenizing mistake may be to blame, so fix the words test first."
+CHECK_SIZES = (
+    "If only this test fails, check for a limit on the number of files or words, such as MAXLEN. "
+    "Two of its files also have the same name and text, and two have no words."
+)
 UNRECOGNIZABLE = (
     "This test could not be graded, because the submission changes or omits the words by which the "
     "grader recognizes each file. Fix the words test first."
@@ -73,9 +78,17 @@ class BaselineChecker:
         self._lock = threading.Lock()
 
     def judge(
-        self, expected: Expected, fault: str, outcome: Outcome, run: RunWithoutFaults
+        self,
+        expected: Expected,
+        fault: str,
+        outcome: Outcome,
+        run: RunWithoutFaults,
+        own_files: Expected | None = None,
     ) -> Verdicts:
         """Return the verdicts for a run of the test ``fault``.
+
+        ``expected`` has the counts of --data. If the run counted other files, ``own_files`` has
+        their counts.
 
         The "words" test checks that the submission counts correctly without faults. The first time
         a fault test produces wrong counts, the ``run`` callback is called once or twice to obtain
@@ -84,21 +97,25 @@ class BaselineChecker:
         A mistake in `MyRedis.top()` fails only the "words" test, so that it is penalized once.
         """
         test = LAB_TESTS[fault]
-        verdict = judge(expected, outcome)
+        verdict = judge(own_files or expected, outcome)
         if test.name == SEARCH:
             return Verdicts(verdict, words=None)
-        if test.has_own_files:  # they do not show how the submission tokenizes --data
-            return Verdicts(verdict, self._words_without_faults(expected, run))
 
-        words = self._note_words(outcome, verdict)
-        if test.injects_faults and words.result == "wrong":
-            baseline = self._measured_baseline(expected, run)
-            verdict = _judge_against(baseline, expected, outcome, verdict)
-            words = baseline.words
+        if test.has_own_files:  # they do not show how the submission tokenizes --data
+            words = self._words_without_faults(expected, run)
+            if test.is_at_scale and outcome.complete:
+                verdict = _explain_at_scale(verdict, words)
+        else:
+            words = self._note_words(outcome, verdict)
+            if test.injects_faults and words.result == "wrong":
+                baseline = self._measured_baseline(expected, run)
+                verdict = _judge_against(baseline, expected, outcome, verdict)
+                words = baseline.words
+            words = with_top_error(words, outcome)
 
         if _server_may_explain(test, outcome, verdict):
             verdict = verdict.excused(MAY_STALL)
-        return Verdicts(verdict, with_top_error(words, outcome))
+        return Verdicts(verdict, words)
 
     def _note_words(self, outcome: Outcome, verdict: RunVerdict) -> RunVerdict:
         """Return the verdict on a run's counts. If they are exact, no baseline is needed."""
@@ -120,6 +137,15 @@ class BaselineChecker:
             if not self._baseline:
                 self._baseline = _measure_baseline(expected, run)
             return self._baseline
+
+
+def _explain_at_scale(verdict: RunVerdict, words: RunVerdict) -> RunVerdict:
+    """Add the likely reason why a submission miscounted the files of largest_job.py."""
+    if verdict.result != "wrong" or not verdict.wrong:
+        return verdict
+    if words.wrong:
+        return verdict.excused(MISCOUNTS_ANYWAY)
+    return replace(verdict, cause=f"{verdict.cause} {CHECK_SIZES}")
 
 
 def _server_may_explain(test: LabTest, outcome: Outcome, verdict: RunVerdict) -> bool:

@@ -7,7 +7,7 @@ import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -53,20 +53,25 @@ class Grader:
         self, submission: Submission, fault: str, seed: int, checker: BaselineChecker
     ) -> GradedRun:
         """Run one of the tests on a submission, and have ``checker`` judge the outcome."""
-        is_replicated = LAB_TESTS[fault].is_replicated
-        with _reserved_user() as user:
-            task = replace(self._task(submission, fault, self.data, user), seed=seed)
-            if is_replicated:
+        test = LAB_TESTS[fault]
+        input_data = self.data.largest_job() if test.is_at_scale else nullcontext(self.data)
+        with _reserved_user() as user, input_data as data:
+            task = replace(self._task(submission, fault, data, user), seed=seed)
+            if test.is_replicated:
                 task = replace(task, markers=self.data.markers)
 
             def run_without_faults(*, doubled: bool) -> Outcome:
                 seconds = 2 * task.seconds if doubled else task.seconds
-                test = fault_free_test(is_replicated=is_replicated)
-                fault_free = replace(task, fault=test, doubled=doubled, seconds=seconds)
+                name = fault_free_test(is_replicated=test.is_replicated)
+                fault_free = replace(
+                    task, fault=name, data=self.data.sandbox_glob, doubled=doubled, seconds=seconds
+                )
                 return self._run_in_sandbox(submission, self.data, fault_free)
 
-            outcome = self._run_in_sandbox(submission, self.data, task)
-            verdict, words = checker.judge(self.data.expected, fault, outcome, run_without_faults)
+            outcome = self._run_in_sandbox(submission, data, task)
+            verdict, words = checker.judge(
+                self.data.expected, fault, outcome, run_without_faults, own_files=data.expected
+            )
         return GradedRun(submission.name, fault, seed, task.seconds, verdict, outcome, words)
 
     def check_unusual_words(self, submission: Submission) -> GradedRun:
@@ -95,7 +100,7 @@ class Grader:
         settings = self.settings
         return Task(
             fault=fault,
-            data=f"/data/{data.pattern}",
+            data=data.sandbox_glob,
             seconds=settings.seconds,
             user=user,
             keep_client=settings.keep_client,

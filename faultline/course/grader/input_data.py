@@ -5,10 +5,13 @@ from __future__ import annotations
 import hashlib
 import os
 import shutil
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import cached_property
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
+from faultline.course.grader.sandbox import largest_job
 from faultline.course.grader.sandbox.sandbox_messages import MIN_FILES
 from faultline.course.solution import serial_reference
 from faultline.course.solution.miscounts import Expected, Marker, list_files, markers
@@ -56,6 +59,11 @@ class Data:
         }
         self.digest = _digest(self.folder, self.expected)
 
+    @property
+    def sandbox_glob(self) -> str:
+        """The glob that matches the files inside the sandbox."""
+        return f"/data/{self.pattern}"
+
     @cached_property
     def markers(self) -> dict[str, Marker]:
         """The word that identifies each file in lab 5, and its count.
@@ -75,6 +83,18 @@ class Data:
                 f"but there is no such word in {list_files(unmarked)}. {remedy}"
             )
         return marker_by_file
+
+    @contextmanager
+    def largest_job(self) -> Iterator[Data]:
+        """Provide as many files as the labs allow, in the input's format, to a `with` block."""
+        has_tweets = any(name.endswith(".csv") for name in self.expected)
+        suffix = ".csv" if has_tweets else ".txt"
+        with TemporaryDirectory(prefix="faultline-scale-", dir="/var/tmp") as name:
+            folder = Path(name)
+            largest_job.generate(folder, "a", "b", suffix)
+            for path in (folder, *folder.rglob("*")):
+                path.chmod(0o755)
+            yield Data(f"{escape(name)}/*/*{suffix}")
 
     def write_lookalikes(
         self, folder: Path, texts: Iterable[Sequence[str]], *, first_word: str

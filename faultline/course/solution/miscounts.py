@@ -110,9 +110,9 @@ def miscounted(expected: Expected, differences: Mapping[str, int]) -> list[str]:
     counts cannot be explained by whole files.
     """
     if len(expected) > MAX_FIT_FILES:
-        return []
-
-    extra_times = _estimate_extra_times(expected, differences)
+        extra_times = _extra_times_by_marker(expected, differences)
+    else:
+        extra_times = _estimate_extra_times(expected, differences)
     if not _explains_every_difference(extra_times, expected, differences):
         return []
 
@@ -122,6 +122,14 @@ def miscounted(expected: Expected, differences: Mapping[str, int]) -> list[str]:
     if skipped := [name for name, times in extra_times.items() if times < 0]:
         causes.append(f"The submission did not count {list_files(skipped)}.")
     return causes
+
+
+def _extra_times_by_marker(expected: Expected, differences: Mapping[str, int]) -> dict[str, int]:
+    """Return how many extra times each file that has a marker was counted."""
+    return {
+        name: differences.get(marker.word, 0) // marker.times
+        for name, marker in markers(expected).items()
+    }
 
 
 def _estimate_extra_times(expected: Expected, differences: Mapping[str, int]) -> dict[str, int]:

@@ -34,8 +34,8 @@ IMPATIENT_WHEN_CUT_OFF = (
 IMPATIENT_WITH_WORKERS = (("lab5/cluster.py", WAIT_FOR_FILES, "files_left, 3"),)
 #: Sandbox edits that make the "backlog" test quick. The large files still overflow Lua's unpack().
 SHORT_BACKLOG = (
-    ("lab5/backlog_files.py", "MAX_FILES - FEW_FILES", "130"),
-    ("lab5/backlog_files.py", "MAX_DISTINCT_WORDS - len(PADDING)", "9000"),
+    ("largest_job.py", "MAX_FILES - FEW_FILES", "130"),
+    ("largest_job.py", "MAX_DISTINCT_WORDS - len(PADDING)", "9000"),
 )
 IMPATIENT_WITH_BACKLOG = (("lab5/backlog.py", "EXTRA_TIME_FACTOR * SETTLE_SECONDS", "0"),)
 

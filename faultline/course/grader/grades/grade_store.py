@@ -30,7 +30,7 @@ Result = Literal["correct", "wrong", "unknown", "unfinished", "not graded"]
 WORST_FIRST: tuple[Result, ...] = ("not graded", "unfinished", "wrong", "unknown", "correct")
 #: The tests that joined a lab after it was released, oldest first. They are left out of
 #: `Settings.key` and come last in grades.csv, so that stored grades and spreadsheets stay valid.
-LATER_TESTS = (SEARCH, "backlog", "recovery")
+LATER_TESTS = (SEARCH, "backlog", "recovery", "scale", "redis-scale")
 
 
 @dataclass(frozen=True)

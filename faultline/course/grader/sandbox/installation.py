@@ -120,7 +120,7 @@ def _settings(task: Task) -> Settings:
         normal_workers=workers.normal,
         crashing_workers=workers.crashing,
         slow_workers=workers.slow,
-        downtime_seconds=DOWNTIME_SECONDS if task.fault == "redis" else 0,
+        downtime_seconds=DOWNTIME_SECONDS if task.test.restarts_redis else 0,
     )
 
 
@@ -129,6 +129,7 @@ def client_job(task: Task) -> Job:
     return Job(
         settings=_settings(task),
         is_stream=task.fault == "stream",
+        kills_redis_first=task.fault == "redis-scale",
         service_socket=CONTROL_SOCKET,
         report=REPORT,
         top_report=TOP_REPORT,

@@ -45,6 +45,7 @@ class LabTest:
     - ``is_timed``: whether the test reports timings, which other runs would distort.
     - ``has_own_files``: whether the test ignores --data. It then runs once, whatever --runs says,
       and its counts do not decide the "words" test.
+    - ``restarts_redis``: whether the client keeps restarting the server of labs 1 to 4.
     """
 
     name: str
@@ -55,6 +56,12 @@ class LabTest:
     injects_faults: bool = True
     is_timed: bool = False
     has_own_files: bool = False
+    restarts_redis: bool = False
+
+    @property
+    def is_at_scale(self) -> bool:
+        """Whether the test runs the files of largest_job.py on a single server."""
+        return self.has_own_files and self.runtime is Runtime.ONE_SERVER
 
     @property
     def is_search(self) -> bool:
@@ -101,6 +108,14 @@ _IN_ORDER = (
         workers=WorkerMix(normal=6, slow=2),
     ),
     LabTest(
+        "scale",
+        "thousands of files are counted, while 2 of 8 workers crash and 1 is paused",
+        labs=(2,),
+        runtime=Runtime.ONE_SERVER,
+        workers=WorkerMix(normal=6, crashing=2),
+        has_own_files=True,
+    ),
+    LabTest(
         "stream",
         "files arrive over time, while some workers crash and some are slow",
         labs=(3,),
@@ -112,6 +127,15 @@ _IN_ORDER = (
         "Redis is restarted repeatedly, and killed after the submission saves a checkpoint",
         labs=(4,),
         runtime=Runtime.ONE_SERVER,
+        restarts_redis=True,
+    ),
+    LabTest(
+        "redis-scale",
+        "Redis is killed just after thousands of files are added, and again while they are counted",
+        labs=(4,),
+        runtime=Runtime.ONE_SERVER,
+        has_own_files=True,
+        restarts_redis=True,
     ),
     LabTest(
         RECOVERY,

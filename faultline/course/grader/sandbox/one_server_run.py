@@ -269,7 +269,7 @@ class OneServerRun:
         """Return whether a restart of Redis explains why the workers are gone."""
         # If only pending files remain, the workers may simply have assumed that the job was done.
         is_unfinished = entries.unread or not entries.group
-        if self._task.fault != "redis" or not is_unfinished:
+        if not self._task.test.restarts_redis or not is_unfinished:
             return False
 
         was_killed = not self._nemesis.awaits_first_fault

@@ -90,6 +90,8 @@ class Nemesis:
                 PlannedFault(0.0, self._kill_after_second_write),
             ],
             "slow": [PlannedFault(point, self._create_straggler)],
+            "scale": [PlannedFault(1.0, self._create_straggler)],
+            "redis-scale": [PlannedFault(MIN_UNREAD_FRACTION, self._kill_redis)],
             "stream": [PlannedFault(1.0, self._kill_reader)],
             "redis": [
                 PlannedFault(max(point, second_point), self._kill_redis),
@@ -140,7 +142,7 @@ class Nemesis:
             return
 
         # Read the saves first, so that a checkpoint taken after the last file does not count.
-        saves = self._redis.saves() if self._task.fault == "redis" else None
+        saves = self._redis.saves() if self._task.test.restarts_redis else None
         entries = self._redis.entries()
         self._total_files = max(self._total_files, entries.left)
         self._had_pending |= bool(entries.pending)

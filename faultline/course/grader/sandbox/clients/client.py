@@ -50,6 +50,7 @@ class Job(NamedTuple):
     """What the client must do.
 
     - ``is_stream``: whether the files arrive while the workers are running.
+    - ``kills_redis_first``: whether Redis is killed as soon as the files have been added.
     - ``service_socket``: where the sandbox takes requests to stop and start Redis.
     - ``report``: the file in which to say why a call to the submission failed.
     - ``top_report``: the same for `MyRedis.top()`, whose failure does not end the run.
@@ -57,6 +58,7 @@ class Job(NamedTuple):
 
     settings: Settings
     is_stream: bool
+    kills_redis_first: bool
     service_socket: str
     report: str
     top_report: str
@@ -86,6 +88,9 @@ class Client:
     def run_batch(self, files: Sequence[str]) -> None:
         """Add all files, start the workers and wait for them to exit."""
         self._add_files(files)
+        if self._job.kills_redis_first:
+            self._ask_service("kill")
+            self._ask_service("start")
         self._solution.start_workers(self._settings)
 
         # In the older layout, only lab 4's client calls is_pending().

@@ -8,10 +8,11 @@ to the idle host.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from pathlib import Path
 
 from faultline.cluster.faults.network.topology import isolate
-from faultline.course.grader.sandbox import installation
-from faultline.course.grader.sandbox.lab5 import backlog_files
+from faultline.course.grader.sandbox import installation, largest_job
+from faultline.course.grader.sandbox.lab5.backlog_checker import BacklogChecker
 from faultline.course.grader.sandbox.lab5.cluster import (
     HOSTS,
     Cluster,
@@ -28,6 +29,7 @@ from faultline.course.lab_contract import (
     STREAM,
 )
 
+FOLDER = Path("/backlog")
 #: The usual time limits are multiplied by this, because a correct submission may need a round trip
 #: for every word.
 EXTRA_TIME_FACTOR = 4
@@ -66,8 +68,8 @@ class _Backlog:
         # A submission need only be able to read the kind of file that --data has.
         has_tweets = any(path.suffix == ".csv" for path in installation.input_files(cluster.task))
         suffix = ".csv" if has_tweets else ".txt"
-        self._files = backlog_files.generate(self._busy_host, self._quiet_host, suffix)
-        self._checker = backlog_files.BacklogChecker(self._files)
+        self._files = largest_job.generate(FOLDER, self._busy_host, self._quiet_host, suffix)
+        self._checker = BacklogChecker(self._files)
 
         #: An explanation of lost files, if a stream turns out to have dropped entries.
         self._trimming = ""
