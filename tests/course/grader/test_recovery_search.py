@@ -28,7 +28,8 @@ def proves_its_save_with(token):
 
     That process then tells the others that the job is finished.
     """
-    mark = "return redis.call('SCARD', 'done') == 0 + ARGV[2] and redis.call('SADD', 'tokens', ARGV[1])"
+    mark = "return redis.call('SCARD', 'done') == tonumber(ARGV[2])"
+    mark += " and redis.call('SADD', 'tokens', ARGV[1])"
     return instead_of_checking_the_save(
         "if self.rds.get('finished'): return False",
         f"token = {token}",
