@@ -119,7 +119,7 @@ def experiment(name: str, plan: Plan, listener: Listener) -> Result[dict[str, An
     """Run one experiment, even if it already has a result, and update the reports."""
     subject = current_subject()
     selected = _find_experiment(name, subject)
-    outcome = _run_all([selected], subject, plan, listener, reuse_results=False)
+    outcome = _run_all([selected], subject, plan, listener, is_report=False)
     if outcome.errors:
         raise outcome.errors[selected.name]
 
@@ -146,9 +146,10 @@ def report(plan: Plan, listener: Listener, lab: int | None = None) -> Result[Rep
         reason = min(skipped.values())
         raise UsageError(f"No experiment of lab {lab} can measure your solution. {reason}")
 
-    outcome = _run_all(selected, subject, plan, listener, reuse_results=True)
+    outcome = _run_all(selected, subject, plan, listener, is_report=True)
     _write_reports(plan.folder, subject, selected, outcome.errors)
-    _warn_about_errors(outcome.errors, listener)
+    if outcome.errors:
+        listener.warn("Run the same command again to retry the failed experiments.")
     return _report_result(plan.folder, subject, lab_name, outcome)
 
 
@@ -233,9 +234,12 @@ def _run_all(
     plan: Plan,
     listener: Listener,
     *,
-    reuse_results: bool,
+    is_report: bool,
 ) -> _Outcome:
-    """Run the selected experiments in one temporary lab, and carry on if one of them fails."""
+    """Run the selected experiments in one temporary lab, and carry on if one of them fails.
+
+    A report takes long, so it reuses stored results and shows each error as soon as it occurs.
+    """
     _prepare_process()
     plan.folder.mkdir(parents=True, exist_ok=True)
 
@@ -243,12 +247,14 @@ def _run_all(
     with _temporary_lab(subject, quick=plan.quick) as lab, listener.activity() as show:
         for position, experiment in enumerate(selected, start=1):
             stored = load_result(plan.folder, experiment.name)
-            if reuse_results and stored and is_reusable(stored, experiment, plan, lab.meter):
+            if is_report and stored and is_reusable(stored, experiment, plan, lab.meter):
                 outcome.results.append(stored)
                 continue
 
             show_progress = _with_position(show, position, total=len(selected))
             _run_one(experiment, lab, plan, show_progress, outcome)
+            if is_report and (error := outcome.errors.get(experiment.name)):
+                listener.warn(f"The {experiment.name} experiment failed: {error}")
     return outcome
 
 
@@ -314,13 +320,6 @@ def _report_lines(
 def _problems(results: Sequence[ExperimentResult]) -> str:
     """Describe the runs that were wrong or inconclusive, or return "" if there were none."""
     return " ".join(problem for result in results for problem in describe_problems(result))
-
-
-def _warn_about_errors(errors: Mapping[str, CommandError], listener: Listener) -> None:
-    for name, error in errors.items():
-        listener.warn(f"The {name} experiment failed: {error}")
-    if errors:
-        listener.warn("Run the same command again to retry the failed experiments.")
 
 
 # The files that they write.
