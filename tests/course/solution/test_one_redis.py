@@ -127,7 +127,7 @@ def test_an_error_in_the_lua_library_names_its_line(hosts):
 def test_a_result_that_was_never_saved_does_not_survive_a_crash(hosts, tweets):
     """Restarted workers could count the files again, which would hide the loss."""
     with (
-        edited(hosts, "mrds.py", "changed = self", "changed = False and self"),
+        edited(hosts, "mrds.py", "is_saved = self", "is_saved = True or self"),
         edited(hosts, "checkpoint.py", "rds.checkpoint()", "pass"),
     ):
         lab = SolutionLab(hosts.path.parent, "unsaved", quick=True, original=hosts.inventory)

@@ -15,7 +15,8 @@ class AvailableRedis(FileStream):
         super().__init__(self.servers[ips[0]])
 
     def write(self, path, counts):
-        return self.merge({f"{path} {word}": count for word, count in counts.items()})
+        scores = {f"{self.ips[0]} {path} {word}": count for word, count in counts.items()}
+        return self.merge(scores) if scores else True
 
     def merge(self, scores):
         accepted = 0
@@ -31,7 +32,7 @@ class AvailableRedis(FileStream):
     def get_counts(self, ip):
         total = Counter()
         for member, count in self.scores(ip):
-            total[member.partition(" ")[2]] += count
+            total[member.rpartition(" ")[2]] += count
         return total
 
     def get_top_words(self, n, repair=False):
