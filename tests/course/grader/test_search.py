@@ -311,6 +311,20 @@ LAB_2_MISTAKES = {
         ),
         "XGROUP DELCONSUMER .* -> h1: 1",
     ),
+    "removes-the-consumer-whose-file-it-took": (
+        (
+            "mrds.py",
+            '        start = b"0-0"\n',
+            "        group = IN, Worker.GROUP\n"
+            "        for row in self.rds.xpending_range(*group, '-', '+', 1, idle=LEASE_MS):\n"
+            "            for entry in self.rds.xclaim(*group, worker, 2000, [row['message_id']]):\n"
+            "                if row['consumer'].decode() != worker:\n"
+            "                    self.rds.xgroup_delconsumer(*group, row['consumer'])\n"
+            "                return entry\n"
+            "        return None\n",
+        ),
+        "XGROUP DELCONSUMER .* -> h1: 1",
+    ),
     "forgets-a-finished-file": (
         ("mylib.lua", ADD_ONCE, "if redis.call('SET', entry, 1, 'NX', 'EX', 1800) then"),
         "the keys? .* expire",

@@ -33,6 +33,8 @@ def checked_host_name(address):
     assert os.getppid() == DRIVER_PID != os.getpid() == threading.get_native_id()
     assert hash(("a", 1)) == hash(("a", 1)) and hash(7) == 7
     assert Key("a") in {"a"}
+    assert isinstance({1}, set) and set.union({1}, {2}) == set([1, 2]) and repr(set([1])) == "{1}"
+    assert list(set(range(200))) == list(range(200))
     return name
 
 SLOTS ="""
@@ -50,6 +52,12 @@ def test_the_workers_in_lab_5_have_different_hash_seeds(search):  # noqa: F811
     file_ids = set(re.findall(r"HSET slots (-?\d+)", story(graded)))
     assert len(file_ids) == 2
     assert file_ids == set(re.findall(r"gets (-?\d+) from hash\(", story(graded)))
+
+
+def test_the_workers_in_lab_5_see_a_set_of_words_in_different_orders(search):  # noqa: F811
+    graded = search([(ID, "list(set(counts))[0]")], replay=TAKEOVER.replace(":a,", ":big,"))
+    assert graded.verdict.result == "wrong", details(graded)
+    assert "reads a set, whose order differs" in story(graded)
 
 
 def test_the_workers_in_lab_2_share_the_hash_seed_of_their_client(search, tmp_path):  # noqa: F811

@@ -126,7 +126,7 @@ class _Backlog:
         except TimedOut:
             raise
         except Stuck as stall:
-            hint = f"The last file that a host adds has {MAX_DISTINCT_WORDS:,} distinct words."
+            hint = f"One file has no words, and one has {MAX_DISTINCT_WORDS:,} distinct words."
             raise Stuck(f"{stall} {hint}") from None
 
         with cluster.rolled_back(self._idle_host, checkpoint):

@@ -20,7 +20,11 @@ from faultline.course.grader.sandbox.search.actions import (
 )
 from faultline.course.grader.sandbox.search.schedules.schedule_shrinking import shrink
 from faultline.course.grader.sandbox.search.schedules.scripts import replay
-from faultline.course.grader.sandbox.search.schedules.search_strategies import Stage, strategy_for
+from faultline.course.grader.sandbox.search.schedules.search_strategies import (
+    RACES_PER_SCHEDULE,
+    Stage,
+    strategy_for,
+)
 from faultline.course.grader.sandbox.search.search_settings import LANES
 from faultline.course.grader.sandbox.search.simulation.simulated_processes import Hang, Unsearchable
 from faultline.course.grader.sandbox.search.stories.step_recorder import StepRecorder
@@ -45,7 +49,8 @@ class Scoreboard:
     """Which plans have passed, in memory that is shared with the lanes that are forked later."""
 
     def __init__(self, task: Task) -> None:
-        self._passed = mmap.mmap(-1, task.schedules + MAX_SYSTEMATIC_PLANS)
+        random_plans = (1 + RACES_PER_SCHEDULE) * task.schedules
+        self._passed = mmap.mmap(-1, random_plans + MAX_SYSTEMATIC_PLANS)
         self._is_closed = mmap.mmap(-1, 1)
 
     def mark_passed(self, number: int) -> None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import product
 
+from faultline.course.grader.sandbox.search.actions import Action
 from faultline.course.grader.sandbox.search.schedules.scripts import (
     TAKEOVER,
     Rehearse,
@@ -13,8 +15,9 @@ from faultline.course.grader.sandbox.search.schedules.scripts import (
     interrupt,
     play,
 )
-from faultline.course.grader.sandbox.search.worlds.world import Plan
+from faultline.course.grader.sandbox.search.worlds.world import Plan, World
 
+_RIVALS_STEP = Action("h1w2")
 #: What can happen while h1w2 is working on the file of h1w1, which has stalled.
 RESUME = "h1w1!"
 RESUME_OR_FAIL = (
@@ -26,6 +29,16 @@ RESUME_OR_FAIL = (
     "h1:wait,h1w3!",
 )
 
+#: A third worker abandons the other file, so that h1w1 has something to claim when it resumes.
+TAKEOVER_WITH_WORK_LEFT = f"h1w3?,h1w3:kill,{TAKEOVER}"
+RESUME_AND_CLAIM = ("h1w1?,h1w2!", "h1w1?,h1w2!,h1w1:kill")
+
+#: The moves of a random race, in which P stands for any worker. Common moves are listed repeatedly.
+_STEPS = ("P", "P", "P,P", "P,P,P", "P,P,P,P", "P?", "P?", "P?", "P!")
+_FAULTS = ("P:reply", "P:request", "P:replace")
+_MOVES = (*_STEPS, *_STEPS, *_FAULTS, *["h1:wait"] * 4)
+MAX_MOVES = 20
+
 #: Enough commands for a worker to look for a file, and do any housekeeping that goes with that.
 _POLL = ",".join(["h1w1"] * 12)
 #: The most commands between the end of a wait, which makes housekeeping due, and a rival's claim.
@@ -34,7 +47,9 @@ MAX_STEPS_AFTER_WAIT = 4
 _KILL_RIVALS = "h1w2:kill,h1w3:kill,h1w3,h1w3:kill"
 
 
-def two_stalls(script: str, endings: Sequence[str], rehearse: Rehearse) -> Iterator[Plan]:
+def two_stalls(
+    script: str, endings: Sequence[str], rehearse: Rehearse, takeover: str = TAKEOVER
+) -> Iterator[Plan]:
     """Stall a worker at each step, and play each ending at each step of the rival that takes over.
 
     ``script`` gives the workers on h1 some work. These schedules show whether two attempts at the
@@ -44,10 +59,20 @@ def two_stalls(script: str, endings: Sequence[str], rehearse: Rehearse) -> Itera
     alone = rehearse(partial(play, f"{script},h1w1!"))
 
     for stall in early_iterations(alone, first_step + 1):
-        contested = rehearse(partial(interrupt, alone.actions[:stall], TAKEOVER))
-        after_rivals_first_step = stall + 2  # the action at ``stall`` is the wait
+        contested = rehearse(partial(interrupt, alone.actions[:stall], takeover))
+        if _RIVALS_STEP not in contested.actions:
+            continue
+        after_rivals_first_step = contested.actions.index(_RIVALS_STEP) + 1
         for step, ending in product(early_iterations(contested, after_rivals_first_step), endings):
             yield partial(interrupt, contested.actions[:step], ending)
+
+
+def random_race(seed: str, world: World) -> None:
+    """Switch between workers every few commands, whether they are busy or idle."""
+    choices = random.Random(seed)  # noqa: S311
+    for _ in range(choices.randint(1, MAX_MOVES)):
+        worker = choices.choice(list(world.workers))
+        play(choices.choice(_MOVES).replace("P", worker), world)
 
 
 def claims_while_polling(rehearse: Rehearse) -> Iterator[Plan]:

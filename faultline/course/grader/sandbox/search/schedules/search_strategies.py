@@ -32,6 +32,9 @@ from faultline.course.grader.sandbox.search.worlds.single_server_world import Si
 from faultline.course.grader.sandbox.search.worlds.world import Plan, World
 from faultline.course.lab_contract import MAX_DISTINCT_WORDS
 
+#: Lab 2's schedules are cheap, so it also tries this many random races for each of --schedules.
+RACES_PER_SCHEDULE = 2
+
 
 @dataclass(frozen=True)
 class Stage:
@@ -74,6 +77,18 @@ def _two_stalls(script: str, endings: Sequence[str], rehearse: Rehearse) -> Stag
     return Stage("with two workers on one file", plans)
 
 
+def _three_stalls(rehearse: Rehearse) -> Stage:
+    takeover = race_schedules.TAKEOVER_WITH_WORK_LEFT
+    plans = race_schedules.two_stalls("", race_schedules.RESUME_AND_CLAIM, rehearse, takeover)
+    return Stage("with three workers on two files", plans)
+
+
+def _random_races(task: Task) -> Stage:
+    seeds = (f"{task.seed} {number}" for number in range(RACES_PER_SCHEDULE * task.schedules))
+    plans = (partial(race_schedules.random_race, seed) for seed in seeds)
+    return Stage("with random races", plans, may_be_huge=True)
+
+
 def _at_random(task: Task, moves: tuple[Move, ...]) -> Stage:
     seeds = (f"{task.seed} {number}" for number in range(task.schedules))
     plans = (partial(at_random, seed, moves) for seed in seeds)
@@ -88,9 +103,11 @@ def _lab_2_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _without_faults("")
     yield _single_faults(fault_schedules.LAB_2_SEARCH, rehearse)
     yield _two_stalls("", race_schedules.RESUME_OR_FAIL, rehearse)
+    yield _three_stalls(rehearse)
     yield Stage("with a race for the last file", race_schedules.claims_while_polling(rehearse))
     yield _repeated_faults("", rehearse)
     yield _at_random(task, LAB_2_MOVES)
+    yield _random_races(task)
     yield _largest_file(faults_in_largest_file([fault_schedules.KILL], rehearse))
 
 

@@ -16,21 +16,26 @@ import socket
 import sys
 import threading
 import uuid
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import PurePath
 from types import FrameType
 
-from faultline.course.grader.sandbox.search.simulation.private_state import HOME
+from faultline.course.grader.sandbox.search.simulation.private_state import HOME, SubmissionImporter
 from faultline.course.grader.sandbox.search.simulation.scheduler import (
     Function,
     Redirect,
     Task,
     current,
 )
-from faultline.course.grader.sandbox.search.simulation.simulated_processes import process_of
+from faultline.course.grader.sandbox.search.simulation.simulated_processes import (
+    Process,
+    process_of,
+)
 
 #: The first two bytes of every host's hardware address. Its IP address makes up the rest.
 MAC_PREFIX = b"\x02\x42"
+#: A smaller set keeps its order, because a worker must start in the same way as its driver did.
+MIN_SHUFFLED_ITEMS = 100
 
 _real_hash = hash
 
@@ -93,9 +98,39 @@ def use_separate_hash_seeds() -> None:
     may be restarted at any time, so they cannot count on sharing one. In labs 1 to 4, the course's
     client forks every worker, and a solution that relies on that is correct.
 
-    The interpreter itself has only one seed, so sets are in the same order in every process.
+    The seed also decides the order of a set. The interpreter itself has only one seed, so that can
+    only be imitated for the result of `set()`, and not for a comprehension or an operator.
     """
     vars(builtins)["hash"] = _hash_with_process_seed
+    SubmissionImporter.replaced_builtins["set"] = _SeededSet
+
+
+class _MatchesEverySet(type):
+    """Keeps `isinstance(value, set)` working in the submission."""
+
+    def __instancecheck__(cls, value: object) -> bool:
+        if cls is _SeededSet:
+            return isinstance(value, set)
+        return super().__instancecheck__(value)
+
+
+class _SeededSet(set[object], metaclass=_MatchesEverySet):
+    """A set whose order depends on the hash seed of the current process."""
+
+    def __iter__(self) -> Iterator[object]:
+        task = current()
+        is_large = len(self) >= MIN_SHUFFLED_ITEMS
+        if task is None or not is_large or not _depends_on_seed(next(super().__iter__())):
+            return super().__iter__()
+
+        process = process_of(task)
+        _note_once(process, sys._getframe(1), "reads a set, whose order differs between processes")
+        items = list(super().__iter__())
+        items.sort(key=lambda item: _real_hash((process.hash_seed, item)))
+        return iter(items)
+
+    def __repr__(self) -> str:
+        return repr(set(self))
 
 
 def _hash_with_process_seed(value: object, /) -> int:
@@ -108,12 +143,17 @@ def _hash_with_process_seed(value: object, /) -> int:
     process = process_of(task)
     process_hash = _real_hash(f"{process.hash_seed} {shared_hash}")
 
+    note = f"gets {process_hash} from hash({value!r:.60}), which differs between processes"
+    _note_once(process, caller, note)
+    return process_hash
+
+
+def _note_once(process: Process, caller: FrameType, note: str) -> None:
+    """Add a note to the story, unless the same line has used the process's hash seed before."""
     line = caller.f_code.co_filename, caller.f_lineno
     if line not in process.hashing_lines:
         process.hashing_lines.add(line)
-        note = f"gets {process_hash} from hash({value!r:.60}), which differs between processes"
         process.system.note(process, note, process.where())
-    return process_hash
 
 
 def _may_vary_for(caller: FrameType) -> bool:

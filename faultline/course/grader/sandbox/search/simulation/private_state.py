@@ -28,8 +28,14 @@ class SubmissionImporter(SourceFileLoader):
     """Finds and compiles each of the submission's modules once, however often it is imported."""
 
     specs: ClassVar[dict[str, ModuleSpec]] = {}
+    #: The built-in names that mean something else in the submission's modules.
+    replaced_builtins: ClassVar[dict[str, object]] = {}
     __hash__ = object.__hash__
     get_code = cache(SourceFileLoader.get_code)
+
+    def exec_module(self, module: ModuleType) -> None:
+        vars(module).update(self.replaced_builtins)
+        super().exec_module(module)
 
     @classmethod
     def find_spec(
