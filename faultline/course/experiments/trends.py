@@ -9,6 +9,9 @@ from itertools import combinations
 from faultline.course.experiments.arm_comparison import Comparison, Finding, compare_arms
 from faultline.course.experiments.experiment_result import ExperimentResult
 
+#: Among the many pairs of points on a curve, single runs often differ by up to this factor.
+MIN_SINGLE_RUN_REVERSAL = 1.3
+
 
 @dataclass(frozen=True)
 class Trend:
@@ -63,4 +66,6 @@ def _largest_reversal(
         step = compare_arms(result, later, earlier)
         if step.change in ("rose", "fell") and step.change != overall.change:
             reversals.append(step)
+    if result.runs == 1:
+        reversals = [step for step in reversals if step.factor >= MIN_SINGLE_RUN_REVERSAL]
     return max(reversals, key=lambda step: step.factor, default=None)

@@ -1,4 +1,4 @@
-"""A job has only survived repeated kills if it finished while they were going on."""
+"""A job only shows the effect of repeated kills or checkpoints if it overlaps with them."""
 
 from pathlib import Path
 
@@ -12,11 +12,9 @@ from faultline.course.experiments.questions import lab4
 from tests.course.experiments.scripted_meter import ScriptedMeter
 
 
-@pytest.mark.parametrize("experiment", [lab4.kills, lab4.servers_killed], ids=["one", "three"])
-@pytest.mark.parametrize(("seconds", "answer"), [(30, "Yes"), (630, "No answer")])
-def test_a_job_that_outlasts_the_kills_is_not_evidence(
-    tmp_path: Path, experiment: Experiment, seconds: float, answer: str
-) -> None:
+def measure(folder: Path, experiment: Experiment, seconds: float):
+    """Run an experiment whose jobs take ``seconds`` on the usual amount of input."""
+
     class ScriptedLab(LabCluster):
         def long_text(self):
             return "*.txt"
@@ -26,9 +24,27 @@ def test_a_job_that_outlasts_the_kills_is_not_evidence(
 
         def job(self, *_, **__):
             self.compared = True
-            return {"seconds": seconds}
+            return {"seconds": seconds * self.scale}
 
-    lab = ScriptedLab(tmp_path, "unused", quick=True)
+    lab = ScriptedLab(folder, "unused", quick=True)
     lab.meter = ScriptedMeter()
-    result = run(experiment, lab, Plan(tmp_path, quick=True, runs=1, seed=1), lambda _: None)
-    assert conclusion(result).startswith(answer)
+    return run(experiment, lab, Plan(folder, quick=True, runs=1, seed=1), lambda _: None)
+
+
+@pytest.mark.parametrize("experiment", [lab4.kills, lab4.servers_killed], ids=["one", "three"])
+@pytest.mark.parametrize(("seconds", "answer"), [(30, "Yes"), (630, "No answer")])
+def test_a_job_that_outlasts_the_kills_is_not_evidence(
+    tmp_path: Path, experiment: Experiment, seconds: float, answer: str
+) -> None:
+    assert conclusion(measure(tmp_path, experiment, seconds)).startswith(answer)
+
+
+@pytest.mark.parametrize(
+    ("experiment", "seconds"),
+    [(lab4.kills, 3), (lab4.servers_killed, 4), (lab4.checkpoints, 0.8)],
+    ids=["kills", "servers-killed", "checkpoints"],
+)
+def test_a_job_that_is_shorter_than_one_interval_is_repeated_with_more_input(
+    tmp_path: Path, experiment: Experiment, seconds: float
+) -> None:
+    assert measure(tmp_path, experiment, seconds).scale == 2

@@ -77,8 +77,9 @@ def test_a_curve_is_described_from_its_baseline_even_if_that_is_the_largest_valu
         ((0.6, 0.9, 0.7, 0.5, 0.3), "Yes", "rose from 0.6 with 2 files to 0.9 with 8 files"),
         ((0.8, 0.8, 0.4, 0.7, 0.79), "No", "fell from 0.8 with 2 files to 0.4 with 64 files"),
         ((0.8, 0.82, 0.7, 0.5, 0.3), "Yes", None),
+        ((0.611, 0.684, 0.535, 0.453, 0.376), "Yes", None),
     ],
-    ids=["a peak", "a dip between equal ends", "a wobble"],
+    ids=["a peak", "a dip between equal ends", "a wobble", "the noise of single runs"],
 )
 def test_the_answer_says_if_the_trend_is_not_monotonic(result_of, figures, verdict, reversal):
     text = conclusion(result_of(lab0.files, *figures))

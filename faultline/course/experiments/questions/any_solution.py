@@ -259,8 +259,7 @@ def kills(lab: SolutionLab) -> Arms:
 
     def time_under_kills(interval: int) -> float:
         lab.cluster(slow=True)
-        repeated_kills = f"{lab4.KILL} --every {interval} --for 10m"
-        return lab.seconds(text, faults=[repeated_kills], heal=f"{lab4.KILL} --off")
+        return lab4.seconds_under_kills(lab, text, interval)
 
     arms = {Arm("no crash", value=0): partial(time_job, lab, text)}
     for interval in lab.pick(quick=(4,), full=(8, 4)):

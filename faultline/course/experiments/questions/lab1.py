@@ -139,7 +139,7 @@ def skew(lab: LabCluster) -> Arms:
 
 @experiment("Lab 1", quantity="speed of the slowest worker (% of normal)")
 def half_speed(lab: LabCluster) -> Arms:
-    """Does a job take longer if one worker runs at half the speed of the others?"""
+    """Does a job take longer if one worker runs at half the speed of the others, or slower?"""
     text = lab.long_text()
 
     def time_job(percent: int) -> float:

@@ -22,6 +22,8 @@ KILL = "kill-redis"
 #: How long Redis is killed repeatedly, at most, in a quick and in a full run.
 QUICK_KILLING_SECONDS = 180
 FULL_KILLING_SECONDS = 600
+#: A job must last for this many intervals between kills or checkpoints to show their effect.
+MIN_INTERVALS = 1.25
 SECONDS_PER_MINUTE = 60
 TIME_TO_READ = Metric("the wait for the result", "s", key="seconds until the result is read")
 
@@ -58,17 +60,20 @@ def _describe_servers(redis: Table) -> str:
     return "servers (with Sentinel instead of Raft, until you run `fab install-raft`)"
 
 
-def seconds_under_kills(lab: LabCluster, pattern: str, options: str) -> float:
-    """Time a job while Redis is killed repeatedly, with ``options`` such as `--every 4`.
+def seconds_under_kills(lab: LabCluster, pattern: str, interval: int, options: str = "") -> float:
+    """Time a job while Redis is killed every ``interval`` seconds, with any further ``options``.
 
-    If the job outlasts the kills, the run does not show that it can finish in spite of them.
+    If the job outlasts the kills, or ends before the second one, the run does not show that it can
+    finish in spite of them.
     """
     limit = lab.pick(quick=QUICK_KILLING_SECONDS, full=FULL_KILLING_SECONDS) * lab.scale
-    repeated_kills = f"{KILL} {options} --for {limit}"
+    repeated_kills = f"{KILL} --every {interval} --for {limit} {options}"
     seconds = lab.seconds(pattern, faults=[repeated_kills], heal=f"{KILL} --off")
 
     if seconds > limit and not lab.wrong:
         lab.wrong.append(f"{UNKNOWN}: The job was still running after {limit} s of kills.")
+    if seconds < MIN_INTERVALS * interval and not lab.wrong:
+        lab.missed(KILL, "The job was too short for Redis to be killed repeatedly.")
     return seconds
 
 
@@ -92,10 +97,12 @@ def crash_arms(files: str) -> tuple[Arm, Arm]:
     )
 
 
-def _time_with_repeated_kills(lab: LabCluster, text: str, redis: Table, options: str) -> float:
+def _time_with_repeated_kills(
+    lab: LabCluster, text: str, redis: Table, interval: int, options: str = ""
+) -> float:
     """Time a job on a cluster with the given [redis] settings. See `seconds_under_kills`."""
     lab.cluster(slow=True, redis=redis)
-    return seconds_under_kills(lab, text, options)
+    return seconds_under_kills(lab, text, interval, options)
 
 
 @experiment("Lab 4", yes="right")
@@ -173,11 +180,19 @@ def _describe_rollback(lab: LabCluster, name: str) -> str:
 @experiment("Lab 4", quantity="checkpoints per minute")
 def checkpoints(lab: LabCluster) -> Arms:
     """Does a job take longer with more frequent checkpoints?"""
-    text = lab.text(megabytes=lab.pick(quick=60, full=400), sizes=equal_files(64))
+    text = lab.long_text()
+    intervals = lab.pick(quick=(5, 1), full=(60, 10, 5, 1))
+
+    def time_job(redis: Table) -> float:
+        measure = lab.timed_job(text, slow=True, redis=SINGLE_SERVER | redis)
+        seconds = measure()
+        if seconds < MIN_INTERVALS * min(intervals):
+            lab.missed("checkpoint", "The job was too short for any checkpoint to affect it.")
+        return seconds
 
     baseline = Arm("no checkpoints", key="none", value=0)
     settings: dict[Arm, Table] = {baseline: {"durability": "none"}}
-    for seconds in lab.pick(quick=(5, 1), full=(60, 10, 5, 1)):
+    for seconds in intervals:
         every = f"every {seconds:g} s"
         per_minute = SECONDS_PER_MINUTE / seconds
         arm = Arm(f"a checkpoint {every}", key=every, value=per_minute, min_ratio=1)
@@ -188,13 +203,11 @@ def checkpoints(lab: LabCluster) -> Arms:
 
     lab.explain(
         "Redis writes checkpoints in the background, so each one costs only a fork and some CPU "
-        "time, and a short job may finish before any is due. An append-only file adds a write to "
-        "each commit, but the commit does not wait for the disk.",
+        "time, and an interval that is longer than the job costs nothing. An append-only file adds "
+        "a write to each commit, but the commit does not wait for the disk.",
         {arm.key: ratio(low=1, high=None) for arm in settings if arm != baseline},
     )
-    return {
-        arm: lab.timed_job(text, redis=SINGLE_SERVER | redis) for arm, redis in settings.items()
-    }
+    return {arm: partial(time_job, redis) for arm, redis in settings.items()}
 
 
 @experiment("Lab 4", yes="right", quantity="kills per minute")
@@ -221,7 +234,7 @@ def kills(lab: LabCluster) -> Arms:
         arms = {baseline: lab.timed_job(text, slow=True, redis=redis)}
         for interval in intervals:
             arm = kills_arm(interval, key=f"{name}, every {interval} s", series=series)
-            arms[arm] = partial(_time_with_repeated_kills, lab, text, redis, f"--every {interval}")
+            arms[arm] = partial(_time_with_repeated_kills, lab, text, redis, interval)
         return arms
 
     return [arms_for(name, text) for name, text in texts.items()]
@@ -305,7 +318,6 @@ def servers_killed(lab: LabCluster) -> Arms:
         lab.cluster(slow=True, redis=majority)
         return lab.seconds(text, faults=faults, heal=f"{KILL} --off")
 
-    random_kills = "--random --every 5"
     primary_killed = Arm("the primary killed", key="the primary", min_ratio=1)
     two_killed = Arm("two servers killed", key="two", min_ratio=1)
     often_killed = Arm("one server killed every 5 s", key="one every 5 s", min_ratio=1)
@@ -313,5 +325,7 @@ def servers_killed(lab: LabCluster) -> Arms:
         Arm("no server killed", key="none"): partial(time_job, faults=[]),
         primary_killed: partial(time_job, faults=[f"{KILL} --primary"]),
         two_killed: partial(time_job, faults=[f"{KILL} --host h1", f"{KILL} --host h2"]),
-        often_killed: partial(_time_with_repeated_kills, lab, text, majority, random_kills),
+        often_killed: partial(
+            _time_with_repeated_kills, lab, text, majority, interval=5, options="--random"
+        ),
     }
