@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from functools import cached_property
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 from faultline.course.grader.sandbox import largest_job
 from faultline.course.grader.sandbox.sandbox_messages import MIN_FILES
@@ -27,6 +28,14 @@ from faultline_common.reporting.exit_codes import UsageError
 
 #: The most tweets or lines in a file that imitates the input.
 LOOKALIKE_LINES = 20
+
+
+class Lookalike(NamedTuple):
+    """The ``words`` of a generated file, and any that must come before or after all the others."""
+
+    words: Sequence[str]
+    opening: Sequence[str] = ()
+    closing: Sequence[str] = ()
 
 
 class Data:
@@ -64,6 +73,10 @@ class Data:
         """The glob that matches the files inside the sandbox."""
         return f"/data/{self.pattern}"
 
+    @property
+    def has_tweets(self) -> bool:
+        return any(name.endswith(".csv") for name in self.expected)
+
     @cached_property
     def markers(self) -> dict[str, Marker]:
         """The word that identifies each file in lab 5, and its count.
@@ -87,8 +100,7 @@ class Data:
     @contextmanager
     def largest_job(self) -> Iterator[Data]:
         """Provide as many files as the labs allow, in the input's format, to a `with` block."""
-        has_tweets = any(name.endswith(".csv") for name in self.expected)
-        suffix = ".csv" if has_tweets else ".txt"
+        suffix = ".csv" if self.has_tweets else ".txt"
         with TemporaryDirectory(prefix="faultline-scale-", dir="/var/tmp") as name:
             folder = Path(name)
             largest_job.generate(folder, "a", "b", suffix)
@@ -97,37 +109,40 @@ class Data:
             yield Data(f"{escape(name)}/*/*{suffix}")
 
     def write_lookalikes(
-        self, folder: Path, texts: Iterable[Sequence[str]], *, first_word: str
+        self, folder: Path, texts: Iterable[Lookalike], *, first_word: str
     ) -> None:
-        """Write a world-readable file for each list of words, in the format of the input.
+        """Write a world-readable file for each text, in the format of the input.
 
-        A submission need not understand any other format. Each tweet or line starts with
+        A submission need not understand any other format. Each tweet or line also has
         ``first_word``, because CSV readers disagree about a tweet that is only "NA" or a number.
         """
         model = self.folder / max(self.expected, key=lambda name: len(self.expected[name]))
-        for number, words in enumerate(texts, 1):
+        for number, text in enumerate(texts, 1):
             path = folder / f"{number}{model.suffix}"
             if model.suffix == ".csv":
-                _write_tweets(path, model, words, first_word)
+                _write_tweets(path, model, text, first_word)
             else:
-                lines = _lines(words, LOOKALIKE_LINES, first_word)
+                lines = _lines(text, LOOKALIKE_LINES, first_word)
                 path.write_text("".join(f"{line}\n" for line in lines), "utf-8")
             path.chmod(0o644)
         folder.chmod(0o755)
 
 
-def _write_tweets(path: Path, model: Path, words: Sequence[str], first_word: str) -> None:
+def _write_tweets(path: Path, model: Path, text: Lookalike, first_word: str) -> None:
     """Write the first rows of the CSV file ``model``, with the words in place of their text."""
     import pandas as pd  # type: ignore[import-untyped] # noqa: PLC0415 - slow to import
 
     rows = pd.read_csv(model, lineterminator="\n", dtype=str, nrows=LOOKALIKE_LINES)
-    rows["text"] = _lines(words, len(rows), first_word)
+    rows["text"] = _lines(text, len(rows), first_word)
     rows.to_csv(path, index=False, lineterminator="\n")
 
 
-def _lines(words: Sequence[str], count: int, first_word: str) -> list[str]:
+def _lines(text: Lookalike, count: int, first_word: str) -> list[str]:
     """Spread the words over ``count`` lines."""
-    return [" ".join([first_word, *words[line::count]]) for line in range(count)]
+    lines = [[first_word, *text.words[line::count]] for line in range(count)]
+    lines[0] = [*text.opening, *lines[0]]
+    lines[-1] += text.closing
+    return [" ".join(line) for line in lines]
 
 
 def _matching_files(glob: str) -> list[Path]:

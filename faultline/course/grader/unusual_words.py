@@ -13,11 +13,11 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Protocol
 
-from faultline.course.grader.input_data import Data
+from faultline.course.grader.input_data import Data, Lookalike
 from faultline.course.grader.judge import RunVerdict, judge_words, with_top_error
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
-from faultline.course.grader.word_choice import ORDINARY_WORDS, choose_words
+from faultline.course.grader.word_choice import EDGE_WORDS, ORDINARY_WORDS, choose_words
 from faultline.course.solution.miscounts import SHOWN, Expected, Wrong, add_up, compare, markers
 from faultline_common.files.user_paths import escape
 from faultline_common.reporting.formats import format_list
@@ -99,6 +99,8 @@ class UnusualWordsCheck:
             )
 
         words = choose_words(control.outcome.names)
+        if self.data.has_tweets:
+            words += EDGE_WORDS
         trial = self._count(fault, words, self.seconds)
         if trial.verdict.correct:
             return trial
@@ -113,7 +115,8 @@ class UnusualWordsCheck:
             return replace(failure, verdict=_miscount_verdict(miscounted, wrong))
 
         seconds = min(self.seconds, SLOWDOWN * control.outcome.seconds + EXTRA_SECONDS)
-        if word := self._bisect(fault, words, seconds):
+        word = self._bisect(fault, words, seconds)
+        if word is not None:
             return failure.blamed_on(f"the word {word!r}")
 
         # Either it takes a combination of words, or the failure had nothing to do with them.
@@ -121,14 +124,14 @@ class UnusualWordsCheck:
             return failure.blamed_on("a combination of unusual words")
         return failure.inconclusive("The submission failed on unusual words, but only once.")
 
-    def _bisect(self, fault: str, words: Sequence[str], seconds: float) -> str:
-        """Return the first word that makes the submission fail, or "" if there is no such word."""
+    def _bisect(self, fault: str, words: Sequence[str], seconds: float) -> str | None:
+        """Return the first word that makes the submission fail, or None if there is none."""
         suspects = words
         while suspects:
             half = (len(suspects) + 1) // 2
             trial = self._count(fault, suspects[:half], seconds)
             if trial.outcome.grader_failed:
-                return ""
+                return None
 
             if trial.verdict.correct:
                 suspects = suspects[half:]
@@ -136,10 +139,10 @@ class UnusualWordsCheck:
                 return suspects[0]
             else:
                 suspects = suspects[:half]
-        return ""
+        return None
 
     def _count(self, fault: str, words: Sequence[str], seconds: float) -> Trial:
-        """Have the submission count files that each contain all of the words."""
+        """Have the submission count files that contain the words."""
         with TemporaryDirectory(prefix="faultline-words-", dir="/var/tmp") as folder:
             texts = [_words_of_file(number, words) for number in range(1, FILES + 1)]
             self.data.write_lookalikes(Path(folder), texts, first_word=ORDINARY_WORDS[0])
@@ -161,13 +164,21 @@ def suitable_tests(faults: Sequence[str]) -> tuple[str, ...]:
     return ("one-worker",) if "one-worker" in faults else ("none",)
 
 
-def _words_of_file(number: int, words: Sequence[str]) -> list[str]:
+def _words_of_file(number: int, words: Sequence[str]) -> Lookalike:
     """Return a file's words. The digits in its marker keep that from being recorded as a name."""
     text = [f"marker{number:02}"]
     for position, word in enumerate(words):
-        repeats = 1 + (number + position) % MAX_REPEATS
-        text += [word] * repeats
-    return text
+        if word not in EDGE_WORDS:
+            repeats = 1 + (number + position) % MAX_REPEATS
+            text += [word] * repeats
+
+    # Each edge word opens one file and closes another.
+    edge_word = EDGE_WORDS[number % len(EDGE_WORDS)]
+    if edge_word not in words:
+        return Lookalike(text)
+    if number <= len(EDGE_WORDS):
+        return Lookalike(text, opening=[edge_word])
+    return Lookalike(text, closing=[edge_word])
 
 
 def _miscount_verdict(miscounted: Sequence[str], wrong: Wrong) -> RunVerdict:

@@ -21,6 +21,9 @@ CONVERTIBLE_WORDS = r"""
     nan NaN NA N/A inf -inf None nil null NULL true True false 2017-10-31 12:30
     {} [] [1] {"x":1} "x" 'x' b'x' \n \u0078 %s %20 {x} [x] x.y.z
 """.split()  # noqa: SIM905 - easier to read without more quotes
+#: Words that strip(), splitlines() or a home-made encoding can damage, above all at either end of a
+#: file. They only occur in tweets, which are not split at every kind of whitespace.
+EDGE_WORDS = ("", "\tx", "x\t", "\nx", "x\n", "\n", "\u2028x\u2028", "\x1fx\x1e", "é" * 300)
 SEPARATOR = re.compile(r"[\W_]+")
 
 

@@ -10,7 +10,7 @@ import pytest
 from faultline.course.grader import bubblewrap
 from faultline.course.grader.sandbox.search.search_files import FILES
 from tests.course.grader.planted import COMMIT, NO_PANDAS, REFERENCE, copy_with_edits, grade
-from tests.course.grader.test_search import LAB, WRITE, details, story
+from tests.course.grader.test_search import COPY, LAB, WRITE, details, story
 from tests.large import large
 
 pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
@@ -35,6 +35,10 @@ UNPACKS_EVERY_WORD = (
     "                if is_new: server.eval(script, 2, SLOTS, file, value, *counts)\n"
     "                accepted",
 )
+#: A large file first gets a placeholder, which a later repair takes for the whole file.
+PLACEHOLDER = "len(value) > 100_000 and {}.hset(SLOTS, file, json.dumps(dict(zzfillaaaa=1)))"
+WRITES_IN_TWO_STEPS = ("mrds.py", WRITE, f"{PLACEHOLDER.format('server')}; {WRITE}")
+REPAIRS_IN_TWO_STEPS = ("mrds.py", COPY, f"{PLACEHOLDER.format('target')}; {COPY}")
 #: A correct solution that first copies the words to Redis one by one.
 STAGES_EACH_WORD = (
     "mrds.py",
@@ -67,8 +71,10 @@ def test_the_csv_module_can_read_the_largest_file():
     [
         (REFERENCE, COMMITS_THE_REST_LATER, "search"),
         pytest.param(LAB / "reference", UNPACKS_EVERY_WORD, "killed", marks=large),
+        pytest.param(LAB / "reference", WRITES_IN_TWO_STEPS, "search", marks=large),
+        pytest.param(LAB / "reference", REPAIRS_IN_TWO_STEPS, "repairs", marks=large),
     ],
-    ids=["commits-the-rest-later", "unpacks-every-word"],
+    ids=["commits-the-rest-later", "unpacks-every-word", "two-step-write", "two-step-repair"],
 )
 def test_a_mistake_that_needs_many_words_is_found(run, reference, edit, test):
     graded = run(reference, edit, test)

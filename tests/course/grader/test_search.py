@@ -175,7 +175,7 @@ def details(graded):
 def test_a_correct_solution_passes_in_any_style(search, name):
     graded = search(STYLES[name])
     assert graded.verdict.result == "correct", details(graded)
-    assert re.match(r"Tried \d+ schedules: 3 .* and 20 at random", graded.outcome.search["covered"])
+    assert re.match(r"Tried \d+ schedules: 3 .* 20 at random", graded.outcome.search["covered"])
 
 
 @pytest.mark.parametrize("name", all_but(MISTAKES, "base-name", "always-acknowledges"))

@@ -11,13 +11,13 @@ import pytest
 
 from faultline.course.grader.grades.grade_store import Settings
 from faultline.course.grader.grading import Grader
-from faultline.course.grader.input_data import Data
+from faultline.course.grader.input_data import Data, Lookalike
 from faultline.course.grader.sandbox.lab_tests import names_for_lab
 from faultline.course.grader.sandbox.name_recorder import MAX_NAMES, names_in_command
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.grader.submissions import Submission
 from faultline.course.grader.unusual_words import UnusualWordsCheck, suitable_tests
-from faultline.course.grader.word_choice import MAX_WORDS, choose_words
+from faultline.course.grader.word_choice import EDGE_WORDS, MAX_WORDS, choose_words
 from faultline.course.solution.miscounts import add_up
 from faultline.course.solution.tweets import make_data
 from tests.course.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits
@@ -129,10 +129,10 @@ def test_a_mistake_in_top_is_wrong_even_if_no_earlier_run_showed_it(book):
 
 def test_generated_tweets_are_read_alike_by_pandas_and_the_csv_module(tmp_path):
     data = Data(make_data(tmp_path / "input", tweets=[5]))
-    words = choose_words([])
+    words = [*choose_words([]), *EDGE_WORDS]
     (tmp_path / "copies").mkdir()
 
-    data.write_lookalikes(tmp_path / "copies", [words], first_word="first")
+    data.write_lookalikes(tmp_path / "copies", [Lookalike(words)], first_word="first")
 
     with (tmp_path / "copies/1.csv").open(newline="") as file:
         rows = list(csv.DictReader(file))
@@ -206,6 +206,17 @@ MISTAKES = {
             ),
         ],
         "1|apple",
+    ),
+    "strips-its-encoding": (
+        5,
+        [
+            (
+                "mrds.py",
+                STORE,
+                "value = json.dumps(' '.join(Counter(counts).elements()).strip().split(' '))",
+            )
+        ],
+        "\tx",
     ),
     "name-that-only-lua-uses": (
         1,

@@ -35,7 +35,8 @@ class InputFile:
     @cached_property
     def text(self) -> str:
         endings = islice(product(ascii_lowercase, repeat=4), self.filler_words)
-        filler = [FILLER_PREFIX + "".join(ending) for ending in endings]
+        # The words are out of order, in case only some of the submission's code sorts them.
+        filler = [FILLER_PREFIX + "".join(reversed(ending)) for ending in endings]
         return " ".join([SHARED_WORD, self.marker, SHARED_WORD, *filler])
 
     def contents(self, suffix: str) -> str:

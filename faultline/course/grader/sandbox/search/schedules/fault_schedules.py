@@ -42,6 +42,7 @@ ONE_FILE = "h1:add:a"
 FAULT_FREE = (ONE_FILE, "h1:add:a,h1:add:b,h2:add:c", "h1:add:a,h2:add:a,h1:add:twin")
 
 KILL = "P:kill"
+CUT_OFF = "P!23"
 _LOSSES_AND_KILL = ("P:request", "P:reply", KILL)
 #: By the time that the stalled worker resumes, the record of its rival's work may have expired.
 _LATE_RETURN = f"{TAKEOVER},{LONGEST_WAIT},h1w2!,P!"

@@ -39,7 +39,7 @@ def play(script: str, world: World) -> None:
         name, is_burst, lost_host_numbers = part.partition("!")
         if is_burst:
             unreachable = [f"h{number}" for number in lost_host_numbers]
-            burst(world, name, partial(_lose_requests_to, unreachable))
+            burst(world, name, partial(lose_requests_to, unreachable))
         elif part.endswith("?"):
             _claim_file(world, part.removesuffix("?"))
         else:
@@ -50,7 +50,7 @@ def without_loss(_host: str) -> Verb:
     return Verb.SEND
 
 
-def _lose_requests_to(unreachable: Sequence[str], host: str) -> Verb:
+def lose_requests_to(unreachable: Sequence[str], host: str) -> Verb:
     return Verb.LOSE_REQUEST if host in unreachable else Verb.SEND
 
 

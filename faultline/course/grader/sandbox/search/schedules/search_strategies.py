@@ -17,6 +17,8 @@ from faultline.course.grader.sandbox.search.schedules.final_save_schedules impor
     crashes_before_final_save,
 )
 from faultline.course.grader.sandbox.search.schedules.large_file_schedules import (
+    REPAIR,
+    count_in_isolation,
     faults_in_largest_file,
 )
 from faultline.course.grader.sandbox.search.schedules.random_schedules import (
@@ -134,6 +136,7 @@ def _lab_5_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _two_stalls(fault_schedules.ONE_FILE, [race_schedules.RESUME], rehearse)
     yield _repeated_faults(fault_schedules.ONE_FILE, rehearse)
     yield _at_random(task, LAB_5_MOVES)
+    yield _largest_file(faults_in_largest_file([fault_schedules.CUT_OFF], rehearse))
 
 
 def _killed(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
@@ -145,6 +148,8 @@ def _killed(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
 def _repairs(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _without_faults(fault_schedules.ONE_FILE)
     yield _single_faults(fault_schedules.LAB_5_REPAIRS, rehearse)
+    kills = faults_in_largest_file([fault_schedules.KILL], rehearse, count_in_isolation, REPAIR)
+    yield _largest_file(kills)
 
 
 #: The strategy for each test, by the test's name and the lab of the solution. Solutions to labs 1
