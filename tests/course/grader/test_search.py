@@ -325,6 +325,16 @@ LAB_2_MISTAKES = {
         ),
         "XGROUP DELCONSUMER .* -> h1: 1",
     ),
+    "never-looks-behind-its-last-takeover": (
+        (
+            "mrds.py",
+            "start_id=start, count=1\n            )\n            if entries:",
+            "start_id=getattr(self, 'last', start), count=1)\n"
+            "            if entries:\n"
+            "                self.last = entries[0][0]",
+        ),
+        "is here when the grader gives up",
+    ),
     "forgets-a-finished-file": (
         ("mylib.lua", ADD_ONCE, "if redis.call('SET', entry, 1, 'NX', 'EX', 1800) then"),
         "the keys? .* expire",

@@ -38,6 +38,8 @@ _STEPS = ("P", "P", "P,P", "P,P,P", "P,P,P,P", "P?", "P?", "P?", "P!")
 _FAULTS = ("P:reply", "P:request", "P:replace")
 _MOVES = (*_STEPS, *_STEPS, *_FAULTS, *["h1:wait"] * 4)
 MAX_MOVES = 20
+#: Enough moves for both files to be abandoned and then taken over.
+SURVIVOR_MOVES = 5
 
 #: Enough commands for a worker to look for a file, and do any housekeeping that goes with that.
 _POLL = ",".join(["h1w1"] * 12)
@@ -65,6 +67,16 @@ def two_stalls(
         after_rivals_first_step = contested.actions.index(_RIVALS_STEP) + 1
         for step, ending in product(early_iterations(contested, after_rivals_first_step), endings):
             yield partial(interrupt, contested.actions[:step], ending)
+
+
+def lone_survivor() -> Iterator[Plan]:
+    """Have rivals claim files and die in every order, and then leave h1w1 to finish the job.
+
+    No new worker can then cover up for something that h1w1 remembers, such as a cursor.
+    """
+    moves = ("h1w1?", "h1w2?,h1w2:replace", "h1:wait")
+    for sequence in product(moves, repeat=SURVIVOR_MOVES):
+        yield partial(play, ",".join([*sequence, _KILL_RIVALS]))
 
 
 def random_race(seed: str, world: World) -> None:

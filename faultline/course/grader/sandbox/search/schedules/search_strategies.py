@@ -107,6 +107,7 @@ def _lab_2_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _two_stalls("", race_schedules.RESUME_OR_FAIL, rehearse)
     yield _three_stalls(rehearse)
     yield Stage("with a race for the last file", race_schedules.claims_while_polling(rehearse))
+    yield Stage("with one surviving worker", race_schedules.lone_survivor())
     yield _repeated_faults("", rehearse)
     yield _at_random(task, LAB_2_MOVES)
     yield _random_races(task)
