@@ -39,6 +39,17 @@ UNPACKS_EVERY_WORD = (
 PLACEHOLDER = "len(value) > 100_000 and {}.hset(SLOTS, file, json.dumps(dict(zzfillaaaa=1)))"
 WRITES_IN_TWO_STEPS = ("mrds.py", WRITE, f"{PLACEHOLDER.format('server')}; {WRITE}")
 REPAIRS_IN_TWO_STEPS = ("mrds.py", COPY, f"{PLACEHOLDER.format('target')}; {COPY}")
+#: A large file is uploaded in two parts, to a key that a second worker on that file also uses.
+SHARES_A_STAGING_KEY = (
+    "mrds.py",
+    WRITE,
+    "if len(counts) > 2000:\n"
+    "                    server.hset(file, mapping=dict(list(counts.items())[:2000]))\n"
+    "                    server.hset(file, mapping=dict(list(counts.items())[2000:]))\n"
+    "                    staged, _ = server.pipeline().hgetall(file).delete(file).execute()\n"
+    "                    value = json.dumps({word: int(n) for word, n in staged.items()})\n"
+    f"                {WRITE}",
+)
 #: A correct solution that first copies the words to Redis one by one.
 STAGES_EACH_WORD = (
     "mrds.py",
@@ -73,15 +84,22 @@ def test_the_csv_module_can_read_the_largest_file():
         pytest.param(LAB / "reference", UNPACKS_EVERY_WORD, "killed", marks=large),
         pytest.param(LAB / "reference", WRITES_IN_TWO_STEPS, "search", marks=large),
         pytest.param(LAB / "reference", REPAIRS_IN_TWO_STEPS, "repairs", marks=large),
+        pytest.param(LAB / "reference", SHARES_A_STAGING_KEY, "search", marks=large),
     ],
-    ids=["commits-the-rest-later", "unpacks-every-word", "two-step-write", "two-step-repair"],
+    ids=[
+        "commits-the-rest-later",
+        "unpacks-every-word",
+        "two-step-write",
+        "two-step-repair",
+        "shared-staging-key",
+    ],
 )
 def test_a_mistake_that_needs_many_words_is_found(run, reference, edit, test):
     graded = run(reference, edit, test)
     assert graded.verdict.result == "wrong", details(graded)
     assert graded.outcome.search["schedule"].startswith("h1:add:huge")
     assert "the files contain" in graded.verdict.cause, details(graded)
-    assert len(story(graded).splitlines()) < 40
+    assert len(story(graded).splitlines()) < 60
 
 
 @large

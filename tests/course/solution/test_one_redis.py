@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 import faultline
+from faultline.course.experiments.model import arms_of
 from faultline.course.experiments.questions.any_solution import before_reading
 from faultline.course.experiments.solution_lab import SolutionLab
 from faultline.course.solution.driver_requests import HasCheckpoint, ReadReplica
@@ -133,7 +134,7 @@ def test_a_result_that_was_never_saved_does_not_survive_a_crash(hosts, tweets):
         lab = SolutionLab(hosts.path.parent, "unsaved", quick=True, original=hosts.inventory)
         lab.inventory.symlink_to(hosts.path)  # use the shared cluster
         lab.cluster, lab.text = lambda **_: None, lambda *_: tweets
-        before_reading.arms(lab)["one crash"]()
+        arms_of(before_reading, lab).measures["one crash"]()
     assert "saved in a checkpoint" in " ".join(lab.wrong)
 
 

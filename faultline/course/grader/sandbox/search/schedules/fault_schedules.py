@@ -43,6 +43,7 @@ FAULT_FREE = (ONE_FILE, "h1:add:a,h1:add:b,h2:add:c", "h1:add:a,h2:add:a,h1:add:
 
 KILL = "P:kill"
 CUT_OFF = "P!23"
+STALL = f"{TAKEOVER},P!"
 _LOSSES_AND_KILL = ("P:request", "P:reply", KILL)
 #: By the time that the stalled worker resumes, the record of its rival's work may have expired.
 _LATE_RETURN = f"{TAKEOVER},{LONGEST_WAIT},h1w2!,P!"

@@ -111,7 +111,9 @@ def _lab_2_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _repeated_faults("", rehearse)
     yield _at_random(task, LAB_2_MOVES)
     yield _random_races(task)
-    yield _largest_file(faults_in_largest_file([fault_schedules.KILL], rehearse))
+
+    faults = [fault_schedules.KILL, fault_schedules.STALL]
+    yield _largest_file(faults_in_largest_file(faults, rehearse))
 
 
 def _recovery(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
@@ -137,7 +139,9 @@ def _lab_5_search(task: Task, rehearse: Rehearse) -> Iterator[Stage]:
     yield _two_stalls(fault_schedules.ONE_FILE, [race_schedules.RESUME], rehearse)
     yield _repeated_faults(fault_schedules.ONE_FILE, rehearse)
     yield _at_random(task, LAB_5_MOVES)
-    yield _largest_file(faults_in_largest_file([fault_schedules.CUT_OFF], rehearse))
+
+    faults = [fault_schedules.CUT_OFF, fault_schedules.STALL]
+    yield _largest_file(faults_in_largest_file(faults, rehearse))
 
 
 def _killed(_: Task, rehearse: Rehearse) -> Iterator[Stage]:
