@@ -21,8 +21,9 @@ class Clock:
     """The simulated time. It is also written to ``file``, from which Redis reads it."""
 
     def __init__(self, file: Path) -> None:
-        file.write_bytes(bytes(_SHARED_TIME.size))
-        with file.open("r+b") as opened:
+        # Never empty the file. A server that has mapped it would crash when it reads the time.
+        with file.open("a+b") as opened:
+            opened.truncate(_SHARED_TIME.size)
             self._shared = mmap.mmap(opened.fileno(), _SHARED_TIME.size)
         self.reset()
 
