@@ -93,6 +93,7 @@ class Reporter:
         self._restarts = defaultdict[str, list[str]](list)
         #: The activity that `waiting` last printed for each host.
         self._activities: dict[str, str] = {}
+        self._first_host_by_error: dict[str, str] = {}
 
         columns = (SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn())
         self._progress = Progress(*columns, console=self.console, transient=True)
@@ -196,12 +197,17 @@ class Reporter:
                 self.console.print(f"waiting  {host}: {escape(activity)}")
 
     def fail(self, host: str, error: object) -> None:
-        """Report and count a failure on a host."""
+        """Report and count a failure on a host. An error that hosts share is printed only once."""
         counts = self.counts[host]
         counts.failed += 1
         if not counts.error:
             counts.error = str(error)
-        self.event(host, "failed", str(error).removeprefix(f"{host}: "))
+
+        first_host = self._first_host_by_error.setdefault(str(error), host)
+        if first_host == host:
+            self.event(host, "failed", str(error).removeprefix(f"{host}: "))
+        else:
+            self.event(host, "failed", f"the same error as on {first_host}")
 
     def successes(self, results: Mapping[str, T | Exception]) -> dict[str, T]:
         """Report each host whose result is an exception as failed, and return the rest."""
@@ -233,6 +239,9 @@ class Reporter:
         return Result(recap, failed=reasons(self._errors()))
 
     def _errors(self) -> dict[str, str]:
-        """Return the first error of each host that has failed."""
-        failed = {host: counts for host, counts in self.counts.items() if counts.failed}
-        return {host: counts.error or "failed" for host, counts in failed.items()}
+        """Return the first error of each host that has failed, under a key such as "h1 and h2"."""
+        hosts_by_error = defaultdict[str, list[str]](list)
+        for host, counts in self.counts.items():
+            if counts.failed:
+                hosts_by_error[counts.error or "failed"].append(host)
+        return {format_list(hosts): error for error, hosts in hosts_by_error.items()}

@@ -8,7 +8,7 @@ from threading import Lock
 from zlib import crc32
 
 from provision.host.facts import Facts
-from provision.software.wheels import Bundle, Platform, bundle
+from provision.software.wheels import Bundle, Platform, WheelError, bundle
 
 _building = Lock()
 
@@ -17,10 +17,12 @@ def bundle_for(facts: Facts, pip: tuple[str, ...] = ()) -> Bundle:
     """Return the bundle for a host's own Python environment, or for a program's `pip` packages.
 
     Unless the host uses the system Python, a hash of the interpreter's path is appended to the
-    bundle's name.
+    bundle's name. Raises WheelError if the packages are unavailable.
     """
     with _building:  # hosts of the same platform share one bundle
         built = _build(pip, Platform(facts.python, facts.machine))
+    if isinstance(built, WheelError):
+        raise built
 
     if facts.python_path.startswith("/usr/bin/"):
         return built
@@ -29,9 +31,13 @@ def bundle_for(facts: Facts, pip: tuple[str, ...] = ()) -> Bundle:
 
 
 @lru_cache(maxsize=16)
-def _build(pip: tuple[str, ...], platform: Platform) -> Bundle:
-    if not pip:
-        return bundle(platform)
-    from provision.software import pip_bundles  # noqa: PLC0415 - slow, and few programs need it
+def _build(pip: tuple[str, ...], platform: Platform) -> Bundle | WheelError:
+    """Return a bundle or the error, so that a failure is cached for the other hosts too."""
+    try:
+        if not pip:
+            return bundle(platform)
+        from provision.software import pip_bundles  # noqa: PLC0415 - slow, and seldom needed
 
-    return pip_bundles.bundle(pip, platform)
+        return pip_bundles.bundle(pip, platform)
+    except WheelError as error:
+        return error

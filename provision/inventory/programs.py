@@ -55,7 +55,8 @@ class ProgramKeys:
     #: Environment variables for `command`, `init` and `ready`.
     environment: Annotated[tuple[tuple[str, str], ...], fields.variables()] = ()
     #: Python packages to install in a virtual environment for the program. By default, it uses the
-    #: system's `python3`.
+    #: system's `python3`. A package that has no wheel is built on the controller, and must be pure
+    #: Python.
     pip: Annotated[tuple[str, ...], PIP] = ()
 
     @property

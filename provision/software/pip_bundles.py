@@ -2,6 +2,7 @@
 
 Each bundle targets a host's Python version and architecture. A list of requirements is resolved
 only once and its wheels are cached, so later runs install the same versions and work offline.
+Hosts do not build packages, so the controller builds any that are only published as source.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from email import message_from_bytes
 from pathlib import Path
-from tempfile import NamedTemporaryFile
+from tempfile import NamedTemporaryFile, TemporaryDirectory
 
 from packaging.markers import Marker
 from packaging.requirements import InvalidRequirement, Requirement
@@ -24,7 +25,15 @@ from packaging.utils import canonicalize_name, parse_wheel_filename
 
 from faultline_common.files.file_locks import locked
 from provision.software.cache import cache
-from provision.software.wheels import Bundle, Platform, WheelError, download, runnable
+from provision.software.wheels import (
+    Bundle,
+    PipFailed,
+    Platform,
+    WheelError,
+    download,
+    run_pip,
+    runnable,
+)
 from provision.system_programs import is_linux
 
 #: The name prefix for these bundles.
@@ -32,7 +41,7 @@ PREFIX = "pip-"
 
 
 def bundle(requirements: Sequence[str], platform: Platform) -> Bundle:
-    """Build a bundle that installs ``requirements``. Raises WheelError if a download fails."""
+    """Build a bundle that installs ``requirements``. Raises WheelError if one is unavailable."""
     wheels = _all_wheels(requirements, platform)
     content = runnable({path.name: path.read_bytes() for path in wheels})
     key = hashlib.sha256(f"{platform}\n".encode() + content).hexdigest()[:16]
@@ -95,8 +104,40 @@ def _wheels_from_pip(requirements: list[str], platform: Platform) -> list[Path]:
     key = hashlib.sha256(f"{text}{platform}".encode()).hexdigest()[:16]
     folder = cache() / "wheels" / f"{PREFIX}{key}"
     if not folder.is_dir():
-        download(text, _dotted(platform.python), platform.machine, folder)
+        try:
+            download(text, _dotted(platform.python), platform.machine, folder)
+        except PipFailed:  # perhaps a package has no wheel
+            _build_and_download(text, platform, folder)
     return sorted(folder.glob("*.whl"))
+
+
+def _build_and_download(requirements: str, platform: Platform, folder: Path) -> None:
+    """Download wheels into `folder`, after building those that are only published as source.
+
+    pip does not accept the resulting wheel for a host if it contains compiled code, which would
+    depend on this machine's libraries.
+    """
+    with TemporaryDirectory(prefix="build-", dir=folder.parent) as built:
+        try:
+            run_pip(["wheel", "--prefer-binary", f"--wheel-dir={built}"], requirements)
+        except PipFailed as error:
+            raise PipFailed(
+                "Cannot download or build the packages. Check their names and versions, and your"
+                " connection to the package index.",
+                error.output,
+            ) from None
+
+        python = _dotted(platform.python)
+        find_links = f"--find-links={Path(built).absolute().as_uri()}"
+        try:
+            download(requirements, python, platform.machine, folder, find_links)
+        except PipFailed as error:
+            raise PipFailed(
+                f"A package has no wheel for Python {python} on {platform.machine}. Only"
+                " pure-Python packages can be built from source, so choose a version that has a"
+                " wheel.",
+                error.output,
+            ) from None
 
 
 def _unmet_requirements(wanted: list[str], wheels: list[Path], platform: Platform) -> Iterator[str]:

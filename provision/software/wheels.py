@@ -46,6 +46,8 @@ LOCK = Path(__file__).with_name("requirements.txt")
 #: work here, because pip would evaluate them for the controller rather than for the host.
 ONLY_BEFORE = {"async-timeout": (3, 11, 3), "backports-zstd": (3, 14, 0)}
 PIP_SECONDS = 300
+#: How much of the end of pip's output to quote in an error.
+PIP_ERROR_LINES = 12
 EPOCH = (1980, 1, 1, 0, 0, 0)  # A fixed timestamp makes the wheels reproducible.
 #: Hosts have glibc 2.28 or later, so any wheel built for 2.28 or earlier works. List every tag,
 #: because pip matches versioned tags exactly and only expands manylinux2014 to older ones.
@@ -55,7 +57,15 @@ _packing = Lock()
 
 
 class WheelError(Exception):
-    """The wheels for a host cannot be downloaded."""
+    """The wheels for a host cannot be downloaded or built."""
+
+
+class PipFailed(WheelError):
+    """pip exited with an error. The message explains the `problem`, and then quotes pip."""
+
+    def __init__(self, problem: str, output: str) -> None:
+        super().__init__(f"{problem} pip reported:\n{output}")
+        self.output = output
 
 
 @dataclass(frozen=True)
@@ -214,36 +224,47 @@ def download(requirements: str, python: str, machine: str, folder: Path, *flags:
     """
     folder.parent.mkdir(parents=True, exist_ok=True)
     staging = Path(tempfile.mkdtemp(prefix="download-", dir=folder.parent))
+
+    options = ["--only-binary=:all:", f"--python-version={python}", "--implementation=cp"]
+    options += [f"--platform={tag}_{machine}" for tag in GLIBC_TAGS]
     try:
-        _pip_download(requirements, python, machine, staging, flags)
+        run_pip(["download", f"--dest={staging}", *options, *flags], requirements)
         _rename_unless_present(staging, folder)
-    except subprocess.CalledProcessError as error:
-        raise WheelError(
+    except PipFailed as error:
+        raise PipFailed(
             f"Cannot download the wheels for Python {python} on {machine}. Access to a "
-            f"package index is required until they are cached in {folder.parent}. "
-            f"pip reported: {error.stderr.strip()[-600:]}"
-        ) from None
-    except subprocess.TimeoutExpired:
-        raise WheelError(
-            f"Downloading wheels timed out after {PIP_SECONDS} s. "
-            "Check your connection to the package index."
+            f"package index is required until they are cached in {folder.parent}.",
+            error.output,
         ) from None
     finally:
         shutil.rmtree(staging, ignore_errors=True)
 
 
-def _pip_download(
-    requirements: str, python: str, machine: str, folder: Path, flags: tuple[str, ...]
-) -> None:
-    """Have pip download wheels for another platform. Raises subprocess's errors if it fails."""
-    requirements_file = folder / LOCK.name
-    requirements_file.write_text(requirements)
+def run_pip(arguments: list[str], requirements: str) -> None:
+    """Run a pip command on the text of a requirements file. Raises WheelError if it fails."""
+    with tempfile.NamedTemporaryFile("w", suffix=".txt") as file:
+        file.write(requirements)
+        file.flush()
 
-    command = [sys.executable, "-P", "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
-    command += [f"--dest={folder}", f"--python-version={python}", "--implementation=cp"]
-    command += [*flags, "--disable-pip-version-check", f"--requirement={requirements_file}"]
-    command += [f"--platform={tag}_{machine}" for tag in GLIBC_TAGS]
-    subprocess.run(command, capture_output=True, text=True, timeout=PIP_SECONDS, check=True)
+        command = [sys.executable, "-P", "-m", "pip", *arguments, f"--requirement={file.name}"]
+        command += ["--quiet", "--disable-pip-version-check"]
+        try:
+            done = subprocess.run(
+                command,
+                capture_output=True,
+                text=True,
+                errors="replace",
+                timeout=PIP_SECONDS,
+                check=False,
+            )
+        except subprocess.TimeoutExpired:
+            raise WheelError(
+                f"pip timed out after {PIP_SECONDS} s. Check your connection to the package index."
+            ) from None
+
+    if done.returncode != 0:
+        last_lines = [line for line in done.stderr.splitlines() if line.strip()][-PIP_ERROR_LINES:]
+        raise PipFailed("Cannot get the packages.", "\n".join(last_lines))
 
 
 def _rename_unless_present(staging: Path, folder: Path) -> None:

@@ -67,3 +67,19 @@ def test_the_recap_mentions_a_failed_host_only_once(prefix: str) -> None:
     reporter = Reporter(["h1"], None)
     reporter.fail("h1", f"{prefix}Timed out.")
     assert reporter.recap().failed.count("h1") == 1
+
+
+def test_an_error_that_several_hosts_share_is_reported_once():
+    out = io.StringIO()
+    reporter = Reporter(["h1", "h2", "h3"], out)
+    for host, error in {
+        "h1": "No such package.",
+        "h2": "No disk.",
+        "h3": "No such package.",
+    }.items():
+        reporter.fail(host, error)
+    recap = reporter.recap()
+
+    assert out.getvalue().count("No such package.") == 1
+    assert recap.failed == "h1 and h3: No such package. h2: No disk."
+    assert recap.answer["hosts"]["h3"]["error"] == "No such package."

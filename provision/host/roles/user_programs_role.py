@@ -33,11 +33,8 @@ class UserProgramsRole(HostRole):
             try:
                 bundles[program.name] = bundle_for(facts, program.pip)
             except WheelError as error:
-                raise PreconditionError(
-                    f"[[programs]] {program.name}: pip = {json.dumps(program.pip)}: {error}\n"
-                    "Check the names and versions. Each package must be available as a wheel,"
-                    " because hosts do not build from source."
-                ) from None
+                setting = f"[[programs]] {program.name}: pip = {json.dumps(program.pip)}"
+                raise PreconditionError(f"{setting}: {error}") from None
         return bundles
 
     def template_values(self, facts: Facts) -> TemplateValues:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import shutil
+import tarfile
+import tempfile
 import zipfile
 from pathlib import Path
 
@@ -29,3 +32,24 @@ def index(folder: Path, monkeypatch: pytest.MonkeyPatch, packages: dict[str, lis
                 wheel.writestr(zipfile.ZipInfo(path), text)
     monkeypatch.setenv("PIP_NO_INDEX", "1")
     monkeypatch.setenv("PIP_FIND_LINKS", str(folder))
+
+
+#: A build backend that needs no other package. It copies the wheel that is next to it.
+BACKEND = """
+import glob, shutil
+def build_wheel(wheel_directory, config_settings=None, metadata_directory=None):
+    (wheel,) = glob.glob("*.whl")
+    shutil.copy(wheel, wheel_directory)
+    return wheel
+"""
+PYPROJECT = '[build-system]\nrequires = []\nbuild-backend = "backend"\nbackend-path = ["."]\n'
+
+
+def publish_as_source(folder: Path, name: str, tag: str = "py3-none-any") -> None:
+    """Replace a wheel from `index` with a source distribution that builds a wheel with `tag`."""
+    with tempfile.TemporaryDirectory() as source:
+        shutil.move(folder / f"{name}-1-py3-none-any.whl", Path(source, f"{name}-1-{tag}.whl"))
+        Path(source, "backend.py").write_text(BACKEND)
+        Path(source, "pyproject.toml").write_text(PYPROJECT)
+        with tarfile.open(folder / f"{name}-1.tar.gz", "w:gz") as archive:
+            archive.add(source, f"{name}-1")
