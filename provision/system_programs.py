@@ -8,6 +8,7 @@ import argparse
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from functools import lru_cache
@@ -83,12 +84,24 @@ OTHERS = _table("""
 """)
 #: A local cluster works without these, but is slower or cannot use namespaces.
 OPTIONAL = ("cc", "Python.h", *FIREWALL)
+#: The package that provides each program in software/conda_forge.sh. There is none for iptables.
+CONDA_PACKAGES = {
+    "python3": "python",
+    "python3.11": "python",
+    "venv": "python",
+    "Python.h": "python",
+    "redis-server": "redis",
+    "cc": "gcc",
+    "bwrap": "bubblewrap",
+}
 #: Advice for users who cannot install packages, or whose system Redis is too old.
 CONDA_REDIS = (
     "You can install Redis with `micromamba create -y -p DIR -c conda-forge redis-server` and set"
     ' [redis] server = "DIR/bin/redis-server" in the inventory.'
 )
-NEEDS_LINUX = "Local hosts require Linux. Use a container or SSH hosts (see docs/how-to/hosts.md)."
+#: The next step for a user of macOS or Windows.
+GET_LINUX = "Open faultline in its dev container, as described in docs/how-to/laptops.md."
+NEEDS_LINUX = f"Local hosts require Linux. {GET_LINUX} You can also control hosts over SSH."
 
 
 def is_linux() -> bool:
@@ -97,6 +110,35 @@ def is_linux() -> bool:
     except OSError:
         return False
     return True
+
+
+def conda_folder() -> str:
+    """Return the directory for the programs that faultline installs from conda-forge.
+
+    Root's is outside its home directory, which the hosts' users cannot enter. scripts/setup.sh has
+    the same rule, because it may have to install Python itself.
+    """
+    is_root = os.stat("/").st_uid == os.geteuid()  # false for the root of a user namespace
+    if is_root:
+        return "/usr/local/lib/faultline-programs"
+    data = os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share")
+    return os.path.abspath(os.path.join(data, "faultline-programs"))
+
+
+def conda_path() -> "list[str]":
+    """Return the PATH entry for the programs from conda-forge, or [] if none are installed."""
+    folder = os.path.join(conda_folder(), "bin")
+    return [folder] if os.path.isdir(folder) else []
+
+
+def search_path() -> "list[str]":
+    """Return the user's PATH, followed by the directory of the programs from conda-forge."""
+    return [*os.get_exec_path(), *conda_path()]
+
+
+def find(name: str) -> "str | None":
+    """Return the path of a program on this machine, or None if it is not on `search_path()`."""
+    return shutil.which(name, path=os.pathsep.join(search_path()))
 
 
 def python_word(first: "Iterable[str]" = ()) -> str:
@@ -135,11 +177,11 @@ def own_python(one_user: bool) -> "tuple[str, ...]":
 
 @lru_cache(maxsize=None)  # noqa: UP033
 def own_servers(one_user: bool) -> "tuple[str, ...]":
-    """Find Redis servers on the user's PATH or next to this interpreter.
+    """Find Redis servers on `search_path()` or next to this interpreter.
 
     Servers that the hosts cannot execute are omitted.
     """
-    folders = [*os.get_exec_path(), os.path.join(sys.base_prefix, "bin")]
+    folders = [*search_path(), os.path.join(sys.base_prefix, "bin")]
     system_folders = PATH.split(":")  # the hosts search these anyway
 
     paths = []
@@ -165,17 +207,21 @@ def _can_anyone_execute(path: str) -> bool:
     return bool(_output(f"{NOBODY} test -x {shlex.quote(path)} && echo yes"))
 
 
-def namespace_error(may_install: bool) -> str:
-    """Test whether this user can create network namespaces. Return the error, or "" on success.
+def namespace_error() -> str:
+    """Test whether this user can create network namespaces. Return the error, or "" on success."""
+    unshare_options = "" if os.geteuid() == 0 else AS_USER
+    trial = _run(TRIAL, "sh", unshare_options)
+    if trial.returncode == 0:
+        return ""
+    first_line, _, _ = trial.stderr.decode(errors="replace").strip().partition("\n")
+    return first_line or "Could not create a test namespace."
+
+
+def firewall_error(may_install: bool) -> str:
+    """Say which of the tools that connect and partition namespaces are missing, or return "".
 
     If `may_install` is true, missing tools are not an error, because they can be installed later.
     """
-    unshare_options = "" if os.geteuid() == 0 else AS_USER
-    trial = _run(TRIAL, "sh", unshare_options)
-    if trial.returncode != 0:
-        first_line, _, _ = trial.stderr.decode(errors="replace").strip().partition("\n")
-        return first_line or "Could not create a test namespace."
-
     # This prints the package manager, and then a line for each missing tool.
     script = f'echo "$({MANAGER})"; {missing_script(FIREWALL)}'
     manager, *missing = _output(script).splitlines()
@@ -228,6 +274,11 @@ def packages(manager: str, names: "Collection[str]", python: str = "python3") ->
         cell = table[name][column]  # such as "gcc,libc6-dev" or "PYTHON-venv"
         needed += cell.replace("PYTHON", python).split(",")
     return list(dict.fromkeys(needed))
+
+
+def conda_packages(names: "Iterable[str]") -> "list[str]":
+    """Return the packages for those of the given programs that conda-forge provides."""
+    return list(dict.fromkeys(CONDA_PACKAGES[name] for name in names if name in CONDA_PACKAGES))
 
 
 def remedy(manager: str, names: "Collection[str]", python: str = "python3") -> str:
@@ -284,6 +335,11 @@ def _parser() -> argparse.ArgumentParser:
         "--packages", action="store_true", help="Print only the names of the packages to install."
     )
     parser.add_argument(
+        "--conda-packages",
+        action="store_true",
+        help="Print only the names of the packages to install from conda-forge.",
+    )
+    parser.add_argument(
         "--inventory", metavar="FILE", help="Skip the Redis check if this file sets [redis] server."
     )
     parser.add_argument(
@@ -302,8 +358,7 @@ def main() -> int:
         return 1
 
     one_user = not _can_switch_users()
-    preferred_pythons = [shlex.quote(path) for path in own_python(one_user)]
-    python_expression = python_word(preferred_pythons)
+    python_expression = python_word(map(shlex.quote, _preferred_pythons(one_user)))
     if options.python:
         return _print_python(python_expression)
 
@@ -312,7 +367,20 @@ def main() -> int:
             parser.error(f"Unknown program {name!r}. Choose from {', '.join(OTHERS)}.")
 
     names = _programs_to_check(options.program, options.inventory, one_user)
-    return _report_missing(names, python_expression, one_user, only_packages=options.packages)
+    missing = _find_missing(names, python_expression, one_user)
+    if options.conda_packages:
+        print(" ".join(conda_packages(missing)))
+        return 0
+    return _report_missing(missing, python_expression, only_packages=options.packages)
+
+
+def _preferred_pythons(one_user: bool) -> "list[str]":
+    """Return the interpreters to try before the system's.
+
+    Python from conda-forge comes first, because it is only installed if the others are unsuitable.
+    """
+    from_conda = [os.path.realpath(os.path.join(folder, "python3")) for folder in conda_path()]
+    return [*from_conda, *own_python(one_user)]
 
 
 def _can_switch_users() -> bool:
@@ -333,8 +401,7 @@ def _programs_to_check(extras: "list[str]", inventory: "str | None", one_user: b
         names += USERS
     names += extras
 
-    can_create_namespaces = namespace_error(may_install=True) == ""
-    if can_create_namespaces:
+    if not namespace_error() and not firewall_error(may_install=True):
         names += FIREWALL
     if inventory and _sets_redis_server(inventory):
         names.remove("redis-server")
@@ -343,24 +410,32 @@ def _programs_to_check(extras: "list[str]", inventory: "str | None", one_user: b
 
 def _sets_redis_server(inventory: str) -> bool:
     """Return True if an inventory file sets [redis] server. Old Pythons have no TOML parser."""
-    with open(inventory, encoding="utf-8") as file:
-        return bool(re.search(r"^\s*server\s*=", file.read(), re.MULTILINE))
+    try:
+        with open(inventory, encoding="utf-8", errors="replace") as file:
+            return bool(re.search(r"^\s*server\s*=", file.read(), re.MULTILINE))
+    except OSError:  # `fab` explains the problem later
+        return False
 
 
-def _report_missing(names: "list[str]", python: str, one_user: bool, *, only_packages: bool) -> int:
-    """Say which of the programs are missing and how to install them, and return the exit code.
+def _find_missing(names: "list[str]", python: str, one_user: bool) -> "list[str]":
+    """Return the programs that are missing. `python` is a shell expression for Python's path."""
+    missing = _output(missing_script(names, python, redis_word(own_servers(one_user)))).split()
+    # Unlike the hosts, the controller can use these programs from anywhere on the search path.
+    elsewhere = [name for name in ("cc", "bwrap") if find(name)]
+    return [name for name in missing if name not in elsewhere]
+
+
+def _report_missing(missing: "list[str]", python: str, *, only_packages: bool) -> int:
+    """Say which programs are missing and how to install them, and return the exit code.
 
     `python` is a shell expression for the path of Python. With `only_packages`, print just the
     names of the packages, and return 1 even if all of them are optional.
     """
-    list_missing = missing_script(names, python, redis_word(own_servers(one_user)))
-    # The script prints the package manager, the path of Python, and then each missing program.
-    script = f'echo "$({MANAGER})"; echo {python}; {list_missing}'
-    manager, python_path, *missing = _output(script).splitlines()
     if not missing:
         return 0
 
-    python_name = _name_in_packages(python_path)
+    manager = _output(MANAGER).strip()
+    python_name = _name_in_packages(_output(f"echo {python}").strip())
     if only_packages and manager:  # package names are only known for a known package manager
         print(" ".join(packages(manager, missing, python_name)))
         return 1

@@ -1,4 +1,4 @@
-# Helpers for installing system packages and creating .venv. Sourced by the other scripts.
+# Helpers for installing programs and creating .venv. Sourced by the other scripts.
 # shellcheck shell=bash
 
 # Remember the caller's working directory before changing to the project root.
@@ -8,6 +8,22 @@ cd "$project" || exit 1
 
 say() { printf '\n==> %s\n' "$*"; }
 die() { printf '%s\n' "$*" >&2; exit 2; }
+
+case $(uname -s) in
+    Linux) ;;
+    Darwin) die "This script requires Linux. On a Mac, open faultline in its dev container, as" \
+        "described in docs/how-to/laptops.md." ;;
+    *) die "This script requires Linux. On Windows, run \`wsl --install\` and clone faultline" \
+        "there, or use its dev container. See docs/how-to/laptops.md." ;;
+esac
+
+# The directory for programs from conda-forge. See conda_folder() in provision/system_programs.py.
+conda_folder=$(realpath -ms "${XDG_DATA_HOME:-$HOME/.local/share}/faultline-programs")
+[ ! -O / ] || conda_folder=/usr/local/lib/faultline-programs
+PATH=$PATH:$conda_folder/bin
+# Install packages into our own environments, wherever the user normally has pip put them.
+export PIP_USER=0
+unset PIP_TARGET PIP_PREFIX PIP_ROOT
 
 # as_root COMMAND...: Run a command as root, using sudo if necessary. May prompt for a password.
 as_root() {
@@ -27,24 +43,41 @@ require_debian() {
     as_root true || die "sudo denied access to $(id -un). Run this script as root."
 }
 
-# install_programs PROGRAM...: Install the given programs and everything else that hosts need. If
-# the user cannot install packages, list what is missing, and exit if any of it is essential.
+# install_programs PROGRAM...: Install the given programs and everything else that hosts need, with
+# apt-get if possible, and otherwise from conda-forge. Exit if an essential one is still missing.
 install_programs() {
-    local missing=python3
-    ! command -v python3 >/dev/null || ! missing=$(check_programs --packages "$@") || return 0
-    if may_install; then
-        # shellcheck disable=SC2086 # Split the list into package names.
-        install_packages $missing
-        [ "$missing" != python3 ] || install_programs "$@"
-    elif [ "$missing" = python3 ]; then
-        die "python3 was not found. Install Python 3.11 or later."
-    else
-        check_programs "$@" >&2 || exit 2
-    fi
+    local packages
+    install_python
+    packages=$(check_programs --packages "$@") && return
+    # shellcheck disable=SC2086 # Split the list into package names.
+    try_packages $packages
+    # Check again, because apt-get may have installed a Redis that is too old.
+    # shellcheck disable=SC2046
+    install_from_conda_forge $(check_programs --conda-packages "$@") || true
+    check_programs "$@" >&2 || exit 2
 }
 
-# check_programs [--packages] PROGRAM...: Say which of the given programs, and of those that hosts
-# need, are missing. With --packages, print only the packages that provide them.
+# install_python: Make sure that `find_python` succeeds, or exit.
+install_python() {
+    command -v python3 >/dev/null || try_packages python3
+    find_python &>/dev/null || install_from_conda_forge python ||
+        die "faultline requires Python 3.11 or later. Install it, and put it on your PATH."
+}
+
+# install_from_conda_forge PACKAGE...: See provision/software/conda_forge.sh for the packages.
+install_from_conda_forge() {
+    [ $# != 0 ] || return 0
+    say "Using conda-forge for programs that are missing or too old: $*"
+    bash provision/software/conda_forge.sh "$conda_folder" "$@"
+}
+
+# try_packages NAME...: Install the given Debian packages if we can, and carry on if we cannot.
+try_packages() {
+    ! may_install || (install_packages "$@") || true
+}
+
+# check_programs [OPTION] PROGRAM...: Say which of the given programs, and of those that hosts need,
+# are missing. With --packages or --conda-packages, print only the packages that provide them.
 check_programs() {
     python3 -I -S provision/system_programs.py --inventory "${FAULTLINE_INVENTORY:-inventory.toml}" "$@"
 }
@@ -124,18 +157,27 @@ find_raft() {
     raft=("FAULTLINE_RAFT_SERVER=$1/redis-server" "FAULTLINE_RAFT_MODULE=$1/redisraft.so")
 }
 
-# find_python: Print the path to `python3` if it is version 3.11 or later and the cluster's users
-# can run it. Otherwise, print the path to the system Python.
+# find_python: Print the path to a Python 3.11 or later that the cluster's users can run.
 find_python() {
     python3 -I -S provision/system_programs.py --python ||
         die "Python 3.11 or later is required, but found $(python3 --version 2>&1)."
 }
 
+# venv_works: Succeed if .venv has a suitable Python, and is still where it was created. Its scripts
+# contain absolute paths, so they break if the project is moved or copied.
+venv_works() {
+    .venv/bin/python -IS -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || return
+    [ -e .venv/bin/activate ] || return 0 # A conda environment has no such script.
+    # shellcheck source=/dev/null
+    (set +eu; . .venv/bin/activate; [ "$VIRTUAL_ENV" -ef .venv ]) 2>/dev/null
+}
+
 # make_environment GROUP...: Install the project into .venv in editable mode, with the given extras.
 make_environment() {
     local python stamp group missing=no pinned=provision/software/requirements.txt
-    if [ ! -x .venv/bin/python ]; then
+    if ! venv_works; then
         python=$(find_python)
+        [ ! -e .venv/pyvenv.cfg ] || say "Recreating .venv, because it was moved or its Python is unusable"
         "$python" -P -m venv --clear --without-pip .venv
     fi
     stamp="$(.venv/bin/python --version) $(cd .venv && pwd -P) $(cat pyproject.toml "$pinned" | cksum)"
@@ -150,6 +192,18 @@ make_environment() {
     sed -n 's/^\([a-z0-9._-]*==[^ ;]*\).*/\1/p' "$pinned" >.venv/constraints.txt
     install_with_uv "$@" || install_with_pip "$@"
     for group in "$@"; do echo "$stamp" >".venv/made-$group"; done
+}
+
+# install_faultline: Install everything that the six commands and `fab grade` need to start.
+install_faultline() {
+    install_programs venv cc Python.h
+    FAULTLINE_DEFER_C=1 make_environment control labs
+    build_extensions
+}
+
+# build_extensions: Build the C extensions if possible. Without them, faultline counts in Python.
+build_extensions() {
+    .venv/bin/python -m provision.software.extension || true
 }
 
 # install_with_uv GROUP...: Try the faster installer, which is only worth downloading for the tests'
@@ -170,8 +224,10 @@ install_with_pip() {
     # Most of the development tools' modules are never imported, and compiling them would double
     # the installation time.
     local compile=--compile IFS=, output
-    [ "$*" = control ] || compile=--no-compile
+    case $* in control | control,labs) ;; *) compile=--no-compile ;; esac
     # setuptools prints a notice about every editable install, so show output only on failure.
     output=$(.venv/bin/python -P -m pip install --quiet --disable-pip-version-check "$compile" \
         --editable ".[$*]" -c .venv/constraints.txt 2>&1) || { echo "$output" >&2; exit 1; }
+    [ -x .venv/bin/fab ] || die "pip did not install into .venv. Remove the \`target\`, \`prefix\` or" \
+        "\`root\` setting that \`pip config debug\` shows, and try again."
 }

@@ -48,6 +48,7 @@ IRRELEVANT = {
     "quiet",
     "require-virtualenv",
     "root-user-action",
+    "user",  # scripts/setup.sh turns it off
 }
 
 

@@ -116,14 +116,19 @@ def _choose_placement(inventory: Inventory) -> _Placement:
 
 
 def namespace_problem() -> str:
-    """Return the reason why this user cannot use network namespaces, or "" if they work."""
+    """Return the reason why this user's hosts cannot use network namespaces, or "" if they can."""
+    # In rootless mode, an ordinary user appears to be root, but cannot install missing tools.
+    is_real_root = os.geteuid() == 0 and not own_namespaces.is_only_user()
+    return permission_problem() or system_programs.firewall_error(may_install=is_real_root)
+
+
+def permission_problem() -> str:
+    """Return the reason why this user is not allowed to create namespaces, or "" if they are."""
     is_root = os.geteuid() == 0
     if is_root and (missing := missing_capabilities()):
         return f"This container is missing required capabilities ({', '.join(missing)})."
 
-    # In rootless mode, an ordinary user appears to be root, but cannot install missing tools.
-    is_real_root = is_root and not own_namespaces.is_only_user()
-    error = system_programs.namespace_error(may_install=is_real_root)
+    error = system_programs.namespace_error()
     if not error:
         return ""
 

@@ -12,6 +12,7 @@ import filecmp
 import hashlib
 import os
 import platform
+import shlex
 import shutil
 import subprocess
 import sys
@@ -60,13 +61,13 @@ def build() -> Path:
     compiler = _find_compiler()
     target = cache() / "kernel" / _cache_key(compiler)
     if not _has_libraries(target):
-        _compile(target)
+        _compile(compiler, target)
     return target
 
 
 def _find_compiler() -> str:
     """Return the path of the C compiler. Raises CannotBuild if it or the headers are missing."""
-    compiler = shutil.which("cc") or shutil.which("gcc")
+    compiler = system_programs.find("cc") or system_programs.find("gcc")
     if compiler is None:
         raise CannotBuild("No C compiler was found.")
 
@@ -94,19 +95,19 @@ def _has_libraries(folder: Path) -> bool:
     return all((folder / name).exists() for name in LIBRARIES)
 
 
-def _compile(target: Path) -> None:
+def _compile(compiler: str, target: Path) -> None:
     """Build the LIBRARIES in a temporary directory, and then move them into `target`."""
     target.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(dir=target.parent) as scratch:
         output = Path(scratch, "lib")
-        _run_setup_py(output, Path(scratch, "temp"))
+        _run_setup_py(compiler, output, Path(scratch, "temp"))
 
         for name in LIBRARIES:  # Safe even if a concurrent build finished first.
             (target / name).parent.mkdir(parents=True, exist_ok=True)
             (output / name).replace(target / name)
 
 
-def _run_setup_py(output: Path, temporary: Path) -> None:
+def _run_setup_py(compiler: str, output: Path, temporary: Path) -> None:
     """Have setuptools build the LIBRARIES in `output`. Raises CannotBuild if it does not."""
     command = [sys.executable, "-P", "-B", str(DATA / "setup.py"), "--quiet", "build_ext"]
     command += ["--build-lib", str(output), "--build-temp", str(temporary)]
@@ -114,6 +115,8 @@ def _run_setup_py(output: Path, temporary: Path) -> None:
         done = subprocess.run(
             command,
             cwd=PACKAGES,
+            # By default, setuptools runs the compiler that built Python, which may not be here.
+            env={"CC": shlex.quote(compiler), **os.environ},
             capture_output=True,
             text=True,
             timeout=BUILD_SECONDS,

@@ -6,6 +6,7 @@ import os
 import shlex
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -98,3 +99,48 @@ def test_root_is_told_where_the_calling_users_redisraft_is(tmp_path: Path) -> No
         "setup.sh",
     )
     assert done.stdout.split() == ["redis-server", "redisraft.so", "FAULTLINE_RAFT_SERVER=/mine"]
+
+
+#: Runs `make_environment` in a directory, without really installing any packages.
+MAKE_ENVIRONMENT = """
+find_python() {{ echo {python}; }}
+install_with_pip() {{ echo "installing with PIP_USER=$PIP_USER"; install /bin/true .venv/bin/fab; }}
+cd {folder}
+make_environment control
+"""
+
+
+def make_environment(folder):
+    script = MAKE_ENVIRONMENT.format(
+        python=shlex.quote(sys.executable), folder=shlex.quote(str(folder))
+    )
+    done = bash(script, "setup.sh")
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+@pytest.fixture
+def project(tmp_path):
+    folder = tmp_path / "my project"
+    (folder / "provision/software").mkdir(parents=True)
+    (folder / "provision/software/requirements.txt").touch()
+    (folder / "pyproject.toml").touch()
+    return folder
+
+
+def test_packages_go_in_the_virtual_environment_even_if_pip_user_is_set(project, monkeypatch):
+    monkeypatch.setenv("PIP_USER", "yes")
+    assert "PIP_USER=0" in make_environment(project)
+    assert make_environment(project) == ""
+
+
+@pytest.mark.parametrize("command", [["mv"], ["cp", "-a"]], ids=["moved", "copied"])
+def test_the_virtual_environment_is_recreated_in_a_new_location(project, command):
+    make_environment(project)
+    (project / ".venv/bin/outdated").touch()
+    new_place = project.with_name("new place")
+    subprocess.run([*command, project, new_place], check=True)
+
+    assert "Recreating .venv" in make_environment(new_place)
+    assert not (new_place / ".venv/bin/outdated").exists()
+    assert make_environment(new_place) == ""

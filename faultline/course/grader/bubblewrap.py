@@ -12,16 +12,19 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from cgroups import dispositions
 from faultline.course.grader.course_environment import Environment
 from faultline.course.grader.sandbox.sandbox_messages import Outcome, Task
-from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.reporting.exit_codes import CommandError, UsageError
+from provision import system_programs
 from provision.own_namespaces import is_only_user
+from provision.software import conda_forge
 from provision.software.cache import DATA, PACKAGES
 
 #: The code that runs inside the sandbox, and its location there relative to PYTHONPATH.
@@ -77,6 +80,25 @@ def is_rootless() -> bool:
     return os.geteuid() != 0 or is_only_user()
 
 
+def install_programs(report: Callable[[str], None], *, needs_compiler: bool) -> None:
+    """Install bubblewrap from conda-forge if it is missing, and likewise the search's compiler.
+
+    Raises UsageError if bubblewrap cannot be installed. Only the search needs the compiler.
+    """
+    if not system_programs.find("bwrap"):
+        conda_forge.install(["bwrap"], report)
+    if not system_programs.find("bwrap"):
+        raise UsageError(f"Grading requires bwrap. {system_programs.remedy_here(['bwrap'])}")
+
+    if needs_compiler and not shutil.which("cc", path=":".join(_program_folders())):
+        conda_forge.install(["cc"], report)
+
+
+def _program_folders() -> list[str]:
+    """Return the directories in which a sandbox finds this machine's programs."""
+    return ["/usr/sbin", "/usr/bin", *system_programs.conda_path()]
+
+
 def run(submission: Path, data: Path, task: Task, environment: Environment) -> Outcome:
     """Run a submission in a new sandbox, on the files in ``data``.
 
@@ -116,7 +138,8 @@ def _command(submission: Path, data: Path, task: Task, environment: Environment)
         # A preexec_fn would require fork(), which can hang a NumPy call in another thread.
         command += ["env", "--default-signal"]
 
-    command += ["bwrap", *_isolation_options(task), *_system_folder_options(task)]
+    bwrap = system_programs.find("bwrap") or "bwrap"
+    command += [bwrap, *_isolation_options(task), *_system_folder_options(task)]
     for source, target in _read_only_mounts(submission, data, environment).items():
         command += _mount_options(source, target)
     for name, value in _variables(environment).items():
@@ -166,8 +189,11 @@ def _read_only_mounts(submission: Path, data: Path, environment: Environment) ->
     """Map each file or directory that the sandbox can read to its path there."""
     mounts = {"/usr": "/usr"}
 
-    # Both Python environments (the grader's and the submission's) and Redis keep their paths.
-    for path in (sys.prefix, sys.base_prefix, *environment.paths):
+    # The grader's Python, the submission's Python and the other programs keep their paths.
+    paths = [sys.prefix, sys.base_prefix, *environment.paths]
+    if system_programs.conda_path():
+        paths.append(system_programs.conda_folder())
+    for path in paths:
         if not path.startswith("/usr/"):
             mounts[path] = path
 
@@ -212,8 +238,7 @@ def _variables(environment: Environment) -> dict[str, str]:
         f"/grader/{PACKAGE_PATH}/bin",
         str(Path(environment.python).parent),
         str(Path(environment.server).parent),
-        "/usr/sbin",
-        "/usr/bin",
+        *_program_folders(),
         "/run",
     ]
     variables = {

@@ -18,6 +18,7 @@ import msgspec
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
 from provision import system_programs
+from provision.software import conda_forge
 from provision.software.cache import cache
 
 #: The packages that the course uses. pandas 2.0.3 has no wheels for Python 3.12 or later, so we use
@@ -125,7 +126,8 @@ def prepare(
 
     Raises UsageError if the environment cannot be set up or does not include redis-py.
     """
-    server = _find_server()
+    listener = listener or Listener()
+    server = _find_or_install_server(listener)
     interpreter = _probe(python or sys.executable)
 
     is_ready = python and interpreter.redis and not requirements
@@ -134,7 +136,7 @@ def prepare(
             packages = _Packages.from_file(requirements)
         else:
             packages = _Packages.of_course(interpreter)
-        virtualenv = _cached_virtualenv(interpreter, packages, listener or Listener())
+        virtualenv = _cached_virtualenv(interpreter, packages, listener)
         interpreter = _probe(str(virtualenv / "bin/python"))
 
     if not interpreter.redis:
@@ -170,8 +172,16 @@ def with_greenlet(environment: Environment, listener: Listener) -> Environment:
     return replace(environment, greenlet=str(site_packages))
 
 
+def _find_or_install_server(listener: Listener) -> _Server:
+    try:
+        return _find_server()
+    except UsageError:
+        conda_forge.install(["redis-server"], listener.warn)
+    return _find_server()
+
+
 def _find_server() -> _Server:
-    """Return the first Redis or Valkey server on PATH that supports Redis Functions."""
+    """Return the first Redis or Valkey server that has Redis Functions. Raises UsageError."""
     remedy = ""
     for path in _server_executables():
         banner = _run([str(path), "--version"]).stdout
@@ -190,7 +200,7 @@ def _find_server() -> _Server:
 
 
 def _server_executables() -> Iterator[Path]:
-    for folder in (*os.get_exec_path(), f"{sys.base_prefix}/bin"):
+    for folder in (*system_programs.search_path(), f"{sys.base_prefix}/bin"):
         for name in ("redis-server", "valkey-server"):
             path = Path(folder, name)
             if path.is_absolute() and os.access(path, os.X_OK):
@@ -267,7 +277,7 @@ def _create_virtualenv(python: str, folder: Path, packages: _Packages) -> None:
         create = [python, "-Im", "venv", str(folder)]
         pip = [new_python, "-Im", "pip"]
 
-    install = [*pip, "install", "--quiet", "--disable-pip-version-check"]
+    install = [*pip, "install", "--no-user", "--quiet", "--disable-pip-version-check"]
     install += ["--prefer-binary", "--only-binary=pandas,numpy"]
 
     _run(create).check_returncode()

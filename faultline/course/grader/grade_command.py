@@ -11,7 +11,7 @@ from itertools import chain
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from faultline.course.grader.bubblewrap import is_rootless
+from faultline.course.grader.bubblewrap import install_programs, is_rootless
 from faultline.course.grader.course_environment import prepare, with_greenlet
 from faultline.course.grader.grades import gradescope
 from faultline.course.grader.grades.grade_store import (
@@ -181,10 +181,13 @@ class _GradingSession:
         )
 
     def _prepare_grader(self) -> Grader:
-        """Install the submissions' packages and prepare the input files."""
+        """Install any missing programs and packages, and prepare the input files."""
         settings = self._settings
+        has_search = any(LAB_TESTS[fault].is_search for fault in settings.faults)
+
+        install_programs(self._listener.warn, needs_compiler=has_search)
         environment = prepare(settings.python, settings.requirements, self._listener)
-        if any(LAB_TESTS[fault].is_search for fault in settings.faults):
+        if has_search:
             environment = with_greenlet(environment, self._listener)
 
         pattern = settings.data or make_data(self._scratch / "data")
@@ -341,16 +344,15 @@ def default_runs(faults: Sequence[str]) -> int:
 def _check_machine(*, needs_hosts: bool) -> None:
     """Raise UsageError if this machine cannot run submissions."""
     if not system_programs.is_linux():
-        raise UsageError("Grading requires Linux, because submissions run in Linux namespaces.")
+        raise UsageError(f"Grading requires Linux. {system_programs.GET_LINUX}")
 
     _check_namespaces()
 
     if not find_spec("pandas"):
         raise UsageError(f"Grading requires pandas. Install it with `{install_command('labs')}`.")
 
-    if missing := list(_missing_programs(needs_hosts=needs_hosts)):
-        remedy = system_programs.remedy_here(missing)
-        raise UsageError(f"Grading requires {format_list(missing)}. {remedy}")
+    if needs_hosts:
+        _check_network_programs()
 
 
 def _check_namespaces() -> None:
@@ -358,18 +360,17 @@ def _check_namespaces() -> None:
         if missing := placement.missing_capabilities():
             flags = " ".join(f"--cap-add {name}" for name in missing)
             raise UsageError(f"Grading requires namespaces. Start this container with {flags}.")
-    elif reason := placement.namespace_problem():
+    elif reason := placement.permission_problem():
         raise UsageError(
             f"Grading without root requires user namespaces. {sentence(reason)} Alternatively, "
             f"run:\n{sudo_command()}"
         )
 
 
-def _missing_programs(*, needs_hosts: bool) -> Iterator[str]:
-    if not shutil.which("bwrap"):
-        yield "bwrap"
-
-    if needs_hosts:
-        for name in ("ip", "iptables"):
-            if not shutil.which(name, path=system_programs.PATH):
-                yield name
+def _check_network_programs() -> None:
+    """Raise UsageError if lab 5's hosts cannot be created. conda-forge lacks these programs."""
+    path = system_programs.PATH
+    missing = [name for name in ("ip", "iptables") if not shutil.which(name, path=path)]
+    if missing:
+        remedy = system_programs.remedy_here(missing)
+        raise UsageError(f"Grading lab 5 requires {format_list(missing)}. {remedy}")

@@ -27,7 +27,7 @@ def count_files(paths: Iterable[str]) -> dict[str, Counter[str]]:
         try:
             counts[path] = count_file(path)
         except ImportError:
-            command = install_command("control,labs")
+            command = install_command("labs")
             raise UsageError(f"Counting tweets requires pandas. Run `{command}`.") from None
         except (OSError, ValueError, KeyError) as error:
             raise UsageError(

@@ -5,9 +5,12 @@ import os
 import sys
 from pathlib import Path
 
+import pytest
+
 from faultline.course.grader.sandbox.search.simulation.clock import EPOCH, Clock
 
 
+@pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="this Python lacks memfd_create")
 def test_a_second_clock_does_not_empty_the_file_even_for_a_moment():
     """Redis maps the file, and would die of SIGBUS if it read the time at that moment."""
     with open(os.memfd_create("clock", os.MFD_ALLOW_SEALING), "rb") as file:
