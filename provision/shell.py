@@ -11,6 +11,8 @@ from typing import NoReturn, TypedDict
 from cgroups import dispositions
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener, Result
+from provision import system_programs
+from provision.connect import proxies
 from provision.connect.factory import capabilities, connect
 from provision.connect.placement import remapped_address_error
 from provision.host import isolation_prefix
@@ -39,10 +41,13 @@ def run(
 ) -> Result[ExecResult]:
     """Run a shell command. In interactive use, the command replaces this process."""
     words = [*_enter(inventory, host, line), "sh", "-c", line]
+    environment = _environment(inventory)
     if listener.is_person:
-        _replace_this_process(words)
+        _replace_this_process(words, environment)
 
-    done = subprocess.run(words, capture_output=True, text=True, errors="replace", check=False)
+    done = subprocess.run(
+        words, env=environment, capture_output=True, text=True, errors="replace", check=False
+    )
     answer = ExecResult(exit_code=done.returncode, output=done.stdout, errors=done.stderr)
 
     last_errors = done.stderr.strip()[-ERROR_CHARACTERS:]
@@ -58,7 +63,13 @@ def shell(inventory: Inventory, host: Host | None, listener: Listener) -> NoRetu
         raise UsageError(
             "`fab shell` is interactive and does not support --json. Use `fab exec` instead."
         )
-    _replace_this_process(words)
+    _replace_this_process(words, _environment(inventory))
+
+
+def _environment(inventory: Inventory) -> dict[str, str]:
+    """Return the user's environment, adjusted to reach the hosts and to find redis-cli."""
+    path = os.pathsep.join(system_programs.search_path())
+    return {**os.environ, "PATH": path, **proxies.exemptions(inventory)}
 
 
 def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> list[str]:
@@ -76,8 +87,8 @@ def _enter(inventory: Inventory, host: Host | None, command_line: str = "") -> l
     return [*connector.enter(), *isolation_prefix.for_commands(inventory, host)]
 
 
-def _replace_this_process(words: list[str]) -> NoReturn:
+def _replace_this_process(words: list[str], environment: dict[str, str]) -> NoReturn:
     sys.stdout.flush()
     for number in dispositions.IGNORED_BY_PYTHON:  # `nohup fab exec` must keep ignoring SIGHUP
         signal.signal(number, signal.SIG_DFL)
-    os.execvp(words[0], words)  # noqa: S606 - the program is the user's
+    os.execvpe(words[0], words, environment)  # noqa: S606 - the program is the user's

@@ -9,6 +9,7 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch import command_process
 from faultline.testing import host_network
+from provision.connect import proxies
 from provision.connect.factory import capabilities
 from provision.connect.local_connectors import NAMESPACES
 from provision.inventory.schema import Inventory
@@ -23,6 +24,8 @@ def enter_host_network(inventory: Inventory, name: str) -> AbstractContextManage
     """
     __tracebackhide__ = True
     _require_enterable(inventory, name)
+    # This outlasts the block, because an HTTP session that was opened in it remains usable.
+    os.environ.update(proxies.exemptions(inventory))
     if not capabilities(inventory).has_namespace:
         return nullcontext()  # the hosts already share this process's network
 

@@ -15,9 +15,12 @@ from functools import partial
 from pathlib import Path
 
 from faultline_common.files.archive import ArchiveError, pack
+from provision import system_programs
 from provision.agent.programs import prepare
 from provision.agent.programs.ready import NOT_FOUND
+from provision.connect import proxies
 from provision.connect.contract import run_as
+from provision.connect.factory import capabilities
 from provision.host import isolation_prefix, operations, solution_files
 from provision.host.facts import Facts
 from provision.host.layout import ProgramPaths
@@ -186,6 +189,12 @@ class _Installation:
             # The last PATH entry provides python3 on systems that do not have it.
             f"export HOME={work} PYTHONUNBUFFERED=1 PATH=$PATH:{self._folder}/env/bin",
         ]
+        if capabilities(self._inventory).is_local:
+            for folder in system_programs.conda_path():
+                lines.append(f"export PATH=$PATH:{shlex.quote(folder)}")
+        else:  # supervisord may have inherited the settings of an SSH login
+            lines.append(f"unset {' '.join(proxies.VARIABLES)}")
+
         for name, value in self._variables.items():
             lines.append(f"export {name}={shlex.quote(value)}")
 

@@ -28,6 +28,7 @@ from faultline.testing.clients.client_process import (
 from faultline_common.reporting.exit_codes import CommandError
 from provision.agent.faults.program_faults import MARKER
 from provision.agent.programs.capture import Capture, unstamped
+from provision.connect import proxies
 from provision.connect.factory import connect_from_outside
 from provision.connect.unnamed_file import unnamed_file
 from provision.host import isolation_prefix
@@ -172,7 +173,7 @@ def _start_process(
     with os.fdopen(output_pipe, "wb") as output, unnamed_file(pickle.dumps(settings)) as stdin:
         return subprocess.Popen(
             [*_command_prefix(target), sys.executable, "-Puc", PROGRAM, *label],
-            env=_environment_without_proxies(),
+            env=os.environ | proxies.exemptions(target.inventory),
             stdin=stdin,
             stdout=output,
             stderr=output,
@@ -190,10 +191,3 @@ def _command_prefix(target: Target) -> list[str]:
             return [*enter_host, *isolation_prefix.for_commands(target.inventory, target.host)]
     except CommandError as error:
         raise Error(str(error)) from None
-
-
-def _environment_without_proxies() -> dict[str, str]:
-    """Proxies cannot be reached from a host's network, and cannot reach the hosts."""
-    return {
-        name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")
-    }

@@ -1,10 +1,14 @@
 """Provisioning, restarting and diagnosing the user's own programs."""
 
+import os
 import tomllib
+import urllib.request
 from datetime import datetime, timedelta
+from unittest import mock
 
 import pytest
 
+import faultline
 from provision.host import readiness
 from provision.inventory.inventory_file import InventoryError
 from tests.netns import netns_cluster, poll, ssh_cluster
@@ -229,3 +233,36 @@ def test_a_misspelt_command_is_reported(scratch):
     run_only(scratch, NODE | {"command": "pyton3 node.py"})
     output = provision(scratch, failing=["h1"]).output
     assert "Could not bring up node: pyton3: no such program on this host" in output
+
+
+#: Nothing listens on this port.
+PROXY = "http://127.0.0.1:9"
+
+
+def status_of_h2():
+    opener = urllib.request.build_opener()  # it reads the proxy settings now
+    return opener.open("http://h2:7000/", timeout=30).status
+
+
+def test_requests_between_hosts_do_not_go_to_the_users_proxy(nodes):
+    fetch = "from urllib.request import urlopen; print(urlopen('http://h2:7000/').status)"
+    cluster = faultline.Cluster(nodes.path)
+
+    with mock.patch.dict(os.environ, http_proxy=PROXY, no_proxy="example.com"):
+        assert nodes.fab("exec", "--host", "h1", f'python3 -c "{fetch}"').stdout == "200\n"
+        with cluster.inside("h1"):
+            assert status_of_h2() == 200
+
+
+@pytest.mark.needs("openssh-client", "openssh-server")
+def test_a_program_does_not_inherit_the_proxy_of_an_ssh_login(tmp_path):
+    (tmp_path / "node.py").write_text(f"import os; assert 'http_proxy' not in os.environ{SERVER}")
+    with ssh_cluster(tmp_path, hosts=1) as cluster:
+        keys = tmp_path / "login.pub"
+        forced_command = f'command="export http_proxy={PROXY}; eval \\"$SSH_ORIGINAL_COMMAND\\""'
+        keys.write_text(f"{forced_command} {keys.read_text()}")
+        with cluster.connector("h1") as connector:
+            assert connector.run("echo $http_proxy").stdout == f"{PROXY}\n"
+
+        run_only(cluster, NODE)
+        provision(cluster)
