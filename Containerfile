@@ -1,11 +1,17 @@
 # Run a cluster in a container. The hosts use network namespaces if you pass the flags listed in
 # docs/how-to/hosts.md, and run as plain processes otherwise.
-FROM docker.io/library/debian:12-slim
+
+# The dev container uses only this stage, and installs faultline from its workspace.
+FROM docker.io/library/debian:12-slim AS system
+COPY scripts/setup.sh /faultline/scripts/
+RUN bash -ec '. /faultline/scripts/setup.sh; install_packages ca-certificates git procps \
+    python3 python3-venv python3-dev gcc libc6-dev redis-server iptables iproute2 bubblewrap \
+    openssh-client bible-kjv bible-kjv-text'
+
+FROM system
 COPY . /faultline
 WORKDIR /faultline
 ENV PATH=/faultline/.venv/bin:$PATH
-# The last command caches the hosts' Python packages so that the container works offline.
-RUN bash -ec '. scripts/setup.sh; install_programs venv cc Python.h; \
-    install_packages bible-kjv bible-kjv-text iptables iproute2;\
-    make_environment control; fab provision --check'
+# The last command caches the hosts' Python packages so that the cluster works offline.
+RUN bash -ec '. scripts/setup.sh; install_faultline; fab provision --check'
 CMD ["bash", "-c", "scripts/quickstart; exec bash"]

@@ -8,6 +8,8 @@ import os
 import sys
 from importlib import import_module
 
+from faultline import windows
+
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 #: The start of a `python -P -c` program that uses this copy of faultline, installed or not.
 PREAMBLE = (
@@ -61,8 +63,9 @@ def load_packages(names: tuple[str, ...] = ("provision", "cgroups", "wc")) -> No
 
     Every subpackage that a program may import first calls this.
 
-    Raises ImportError if a user's module has already taken one of the names.
+    Raises ImportError if a user's module has already taken one of the names, or on Windows.
     """
+    windows.refuse_import()
     sys.path.insert(0, _ROOT)
     try:
         modules = [import_module(name) for name in names]

@@ -24,6 +24,7 @@ TEST_PARTS = {
     "labs": ("tests/course/grader/*", "tests/course/solution/*", "tests/course/experiments/*"),
     "word-count": ("tests/wc/*",),
     "end-to-end": ("tests/end_to_end/*",),
+    "platforms": ("tests/platforms/*",),
     "other": ("*",),
 }
 #: The parts that run a command with a new seed.

@@ -1,0 +1,115 @@
+"""The README and the dev container work on a machine that has almost nothing installed."""
+
+import json
+import re
+import shutil
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.large import large
+from tests.machine import require_root
+from tests.netns import CHECKOUT
+from tests.platforms.debian_root import DebianRoot
+
+pytestmark = [
+    pytest.mark.needs("debian-archive-keyring", "debootstrap"),
+    pytest.mark.timeout(3600),
+    large,
+]
+
+STUDENT = "50000"
+AS_STUDENT = (
+    *("setpriv", f"--reuid={STUDENT}", f"--regid={STUDENT}", "--clear-groups"),
+    *("env", "HOME=/home/student", "PATH=/usr/bin"),
+)
+GRADE = "fab grade labs/reference --faults crash,search --runs 1 --schedules 1"
+#: The capabilities that Docker gives every container.
+DOCKER_CAPABILITIES = (
+    *("AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD"),
+    *("NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"),
+)
+
+
+@pytest.fixture
+def folder():
+    """A directory for a system of a few gigabytes. It is not kept, unlike `tmp_path`."""
+    require_root()
+    with tempfile.TemporaryDirectory(dir="/var/tmp") as parent:
+        yield Path(parent, "root")
+
+
+def six_commands():
+    """Return a script that runs the README's six commands, and checks the counts afterwards."""
+    readme = (CHECKOUT / "README.md").read_text()
+    *commands, read_repair = re.findall(r"^    (fab .+?) +#", readme, re.MULTILINE)
+    assert len(commands) == 5
+    # The job is still running, so `read-repair` may report that a replica has fallen behind again.
+    return f"""
+        {"; ".join(commands)}
+        {read_repair} || [ $? = 1 ]
+        fab end-stream
+        until fab verify; do fab read-repair || [ $? = 1 ]; done
+    """
+
+
+def test_an_ordinary_user_can_follow_the_readme(folder):
+    machine = DebianRoot.create(folder, ["python3", "python3-venv", "git"])
+    machine.run(f"useradd --create-home --uid {STUDENT} student")
+    machine.clone_project("/home/student/faultline")
+    machine.run("chown -R student: /home/student")
+
+    script = f"""
+        cd ~/faultline
+        scripts/quickstart
+        . .venv/bin/activate
+        {six_commands()}
+        fab status --json | grep -q '"kernel": "c"'
+        fab destroy --yes
+        scripts/test
+        {GRADE}
+    """
+    printed = machine.run(script, prefix=AS_STUDENT)
+
+    assert "valid: sample-1" in printed
+    assert "`rm -r /home/student/.local/share/faultline-programs`" in printed
+    installed = re.findall(r"^Installing (\w+) .* from conda-forge", printed, re.MULTILINE)
+    assert sorted(installed) == ["GCC", "Python", "Redis", "bubblewrap"]
+
+
+def test_the_dev_container_can_partition_hosts_and_grade(folder):
+    """This runs the container's steps without an engine, and so without seccomp or AppArmor."""
+    settings = json.loads((CHECKOUT / ".devcontainer/devcontainer.json").read_text())
+    containerfile = (CHECKOUT / "Containerfile").read_text().replace("\\\n", "")
+    first_step = re.search(r"^RUN (.*)", containerfile, re.MULTILINE)[1]
+
+    machine = DebianRoot.create(folder)
+    (folder / "faultline/scripts").mkdir(parents=True)
+    shutil.copy(CHECKOUT / "scripts/setup.sh", folder / "faultline/scripts")
+    machine.run(first_step, prefix=with_capabilities(DOCKER_CAPABILITIES))
+
+    machine.clone_project("/workspaces/faultline")
+    script = f"""
+        cd /workspaces/faultline
+        mkdir .venv
+        {settings["postCreateCommand"]}
+        PATH=$PWD/.venv/bin:$PATH
+        trap 'fab destroy --yes' EXIT
+        {six_commands()}
+        fab exec --host h1 iptables -S
+        {GRADE}
+        fab grade labs/lab5/reference --faults partition --runs 1 --output lab5-grades
+    """
+    capabilities = [*DOCKER_CAPABILITIES, *settings["capAdd"]]
+    printed = machine.run(script, prefix=with_capabilities(capabilities))
+
+    assert "valid: sample-1" in printed
+    assert "plain processes" not in printed
+    assert "conda-forge" not in printed
+
+
+def with_capabilities(names):
+    """Return a command prefix that leaves root with only the given capabilities."""
+    kept = ",".join(f"+{name.lower()}" for name in names)
+    return ("setpriv", f"--bounding-set=-all,{kept}")
