@@ -12,7 +12,7 @@ record and check client operations. A command that fails raises `Error`. For exa
 # pytest imports this package in every project, so importing it must not affect other imports.
 from importlib import import_module
 
-from faultline import windows
+from faultline import windows_advice
 from faultline.imports import InstalledFirst
 from faultline_common import old_names
 
@@ -36,7 +36,7 @@ old_names.keep_working()
 def __getattr__(name: str) -> object:
     """Import public names lazily, to keep `import faultline` fast."""
     if name == "program":  # imported by every fabfile, whose directory is first on sys.path
-        windows.refuse_command()
+        windows_advice.refuse_command()
         with InstalledFirst():
             return import_module("faultline.program")
 

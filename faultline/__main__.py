@@ -2,13 +2,13 @@
 
 import sys
 
-from faultline import windows
+from faultline import windows_advice
 from faultline.imports import installed_first, load_packages
 
 
 def main() -> None:
     """Protect our imports from the files in the working directory, and then run the program."""
-    windows.refuse_command()
+    windows_advice.refuse_command()
     sys.path[:] = installed_first()
     load_packages()
     from provision.software.extras import install_command  # noqa: PLC0415 - needs the new path

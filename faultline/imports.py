@@ -8,7 +8,7 @@ import os
 import sys
 from importlib import import_module
 
-from faultline import windows
+from faultline import windows_advice
 
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 #: The start of a `python -P -c` program that uses this copy of faultline, installed or not.
@@ -65,7 +65,7 @@ def load_packages(names: tuple[str, ...] = ("provision", "cgroups", "wc")) -> No
 
     Raises ImportError if a user's module has already taken one of the names, or on Windows.
     """
-    windows.refuse_import()
+    windows_advice.refuse_import()
     sys.path.insert(0, _ROOT)
     try:
         modules = [import_module(name) for name in names]

@@ -60,7 +60,7 @@ install_programs() {
 # install_python: Make sure that `find_python` succeeds, or exit.
 install_python() {
     command -v python3 >/dev/null || try_packages python3
-    find_python &>/dev/null || install_from_conda_forge python ||
+    (find_python) &>/dev/null || install_from_conda_forge python ||
         die "faultline requires Python 3.11 or later. Install it, and put it on your PATH."
 }
 

@@ -74,12 +74,25 @@ adapt_gcc() {
     ln -sf "$(uname -m)-conda-linux-gnu-gcc" "$1/bin/cc" && rm -f "$1"/lib/gcc/*/*/specs
 }
 
+# adapt_python PREFIX: conda pastes PREFIX into Python's build settings without quoting it, so a
+# space or an apostrophe breaks them. Python and setuptools work without that path.
+adapt_python() {
+    [[ $1 = *[!A-Za-z0-9/._-]* ]] || return 0
+    local file settings
+    for file in "$1"/lib/python3.*/_sysconfigdata*.py; do
+        settings=$(<"$file") && printf '%s\n' "${settings//"$1"//nonexistent}" >"$file" || return
+    done
+}
+
 install_package() {
     local prefix=$directory/$1 program
     choose "$1"
     rm -rf "$prefix"
     create_environment "$prefix" "${specs[@]}" || return
-    [ "$1" != gcc ] || adapt_gcc "$prefix" || return
+    case $1 in
+        gcc) adapt_gcc "$prefix" ;;
+        python) adapt_python "$prefix" ;;
+    esac || return
     chmod -R go-w "$prefix" || return # Some packages have group-writable files.
 
     mkdir -p "$directory/bin"

@@ -83,6 +83,7 @@ print(*sorted(sys.modules.keys() - modules))
         "faultline",
         "faultline.imports",
         "faultline.pytest_plugin",
+        "faultline.windows_advice",
         "faultline_common",
         "faultline_common.old_names",
     ]

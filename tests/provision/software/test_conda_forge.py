@@ -26,6 +26,7 @@ while [ "$1" != --prefix ]; do shift; done
 mkdir -p "$2/bin"
 case $3 in
     redis*) cp "$here"/packages/redis-* "$2/bin" ;;
+    python*) cp "$here/packages/python3" "$2/bin" ;;
     bubblewrap) cp "$here/packages/bwrap" "$2/bin" ;;
     *) echo "nothing provides $3"; exit 1 ;;
 esac
@@ -115,6 +116,7 @@ def machine():
         folder.chmod(0o755)
         (folder / "lib").mkdir(mode=0o755)
         write_conda(folder, "conda")
+        shutil.copy("/usr/bin/python3", folder / "packages")
         yield folder
 
 
@@ -140,6 +142,13 @@ def test_the_scripts_continue_if_no_compiler_can_be_installed(machine):
     done = install_programs(without("apt-get cc", machine))
     assert done.returncode == 0
     assert "Continuing without optional dependencies. Cannot find cc." in done.stderr
+
+
+@pytest.mark.cluster
+def test_the_scripts_install_python_if_the_machine_has_none(machine):
+    assert install_programs(without("apt-get /usr/bin/python3", machine)).returncode == 0
+    (call,) = calls(machine)
+    assert call.endswith("/usr/local/lib/faultline-programs/python python=3.11")
 
 
 @pytest.mark.cluster

@@ -15,6 +15,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from provision import system_programs
 from provision.software import extension, wheels
 from provision.software.cache import DATA
 from provision.software.installer import main
@@ -51,7 +52,7 @@ def no_dependencies(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_the_bundle_omits_the_c_kernel_if_there_is_no_compiler(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setenv("PATH", "/nowhere")
+    monkeypatch.setattr(system_programs, "search_path", lambda: ["/nowhere"])
     with pytest.raises(extension.CannotBuild, match="No C compiler"):
         extension.build()
     assert "wc/counts/_kernel.abi3.so" not in project_files(bundle(this_machine()).content)
