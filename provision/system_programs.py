@@ -11,6 +11,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+from fnmatch import fnmatch
 from functools import lru_cache
 
 TYPE_CHECKING = False
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 #: Shell globs that match the system's Python interpreters.
 PYTHONS = " ".join(f"{bin}/python3 {bin}/python3.1[1-9]" for bin in ("/usr/bin", "/usr/local/bin"))
+#: A shell pattern that matches `redis-server --version` if that server is too old.
+OLD_REDIS = "*v=[1-6].*"
 #: The prefix that runs a command as an unprivileged user.
 NOBODY = "setpriv --reuid=65534 --regid=65534 --clear-groups"
 #: Tests namespace support using whichever tools are installed, and leaves nothing behind.
@@ -164,7 +167,7 @@ def redis_word(last: "Iterable[str]" = ()) -> str:
     )
     return (
         f'"$(found=; for p in {paths}; do [ -x "$p" ] || continue; found=$p;'
-        ' case $("$p" --version 2>&1) in *v=[1-6].*) ;; *) break ;; esac; done; echo "$found")"'
+        f' case $("$p" --version 2>&1) in {OLD_REDIS}) ;; *) break ;; esac; done; echo "$found")"'
     )
 
 
@@ -369,6 +372,8 @@ def main() -> int:
     names = _programs_to_check(options.program, options.inventory, one_user)
     missing = _find_missing(names, python_expression, one_user)
     if options.conda_packages:
+        if "redis-server" in names and _is_redis_too_old(one_user):
+            missing.append("redis-server")
         print(" ".join(conda_packages(missing)))
         return 0
     return _report_missing(missing, python_expression, only_packages=options.packages)
@@ -423,6 +428,11 @@ def _find_missing(names: "list[str]", python: str, one_user: bool) -> "list[str]
     # Unlike the hosts, the controller can use these programs from anywhere on the search path.
     elsewhere = [name for name in ("cc", "bwrap") if find(name)]
     return [name for name in missing if name not in elsewhere]
+
+
+def _is_redis_too_old(one_user: bool) -> bool:
+    banner = _output(f"{redis_word(own_servers(one_user))} --version")
+    return fnmatch(banner, OLD_REDIS)
 
 
 def _report_missing(missing: "list[str]", python: str, *, only_packages: bool) -> int:

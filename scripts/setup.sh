@@ -48,9 +48,8 @@ require_debian() {
 install_programs() {
     local packages
     install_python
-    packages=$(check_programs --packages "$@") && return
     # shellcheck disable=SC2086 # Split the list into package names.
-    try_packages $packages
+    packages=$(check_programs --packages "$@") || try_packages $packages
     # Check again, because apt-get may have installed a Redis that is too old.
     # shellcheck disable=SC2046
     install_from_conda_forge $(check_programs --conda-packages "$@") || true
@@ -60,7 +59,9 @@ install_programs() {
 # install_python: Make sure that `find_python` succeeds, or exit.
 install_python() {
     command -v python3 >/dev/null || try_packages python3
-    (find_python) &>/dev/null || install_from_conda_forge python ||
+    ! (find_python) &>/dev/null || return 0
+    try_packages python3-venv # Without conda, the old Python has to download the new one.
+    install_from_conda_forge python ||
         die "faultline requires Python 3.11 or later. Install it, and put it on your PATH."
 }
 

@@ -23,7 +23,7 @@ from provision.host.stored_config import StoredConfig
 from tests.disks import give_disks
 from tests.end_to_end.support import admin
 from tests.large import large
-from tests.netns import netns_cluster, poll, write_inventory
+from tests.netns import netns_cluster, poll, unique_name, write_inventory
 
 #: The [redis] settings to test. With durability = "none", `checkpoint_seconds` must be ignored.
 NONE = {"durability": "none", "checkpoint_seconds": 1}
@@ -226,7 +226,7 @@ def test_provision_moves_a_corrupt_append_only_file_aside(cluster):
 
 def test_provision_updates_wc_json_before_converting_redis_data(tmp_path):
     """The conversion needs the local Redis to be in wc.json, but h2's old file lists only h1."""
-    document = {"cluster": {"name": "lab", "connection": "netns", "hosts": 2}}
+    document = {"cluster": {"name": unique_name(), "connection": "netns", "hosts": 2}}
     inventory = write_inventory(tmp_path / "inventory.toml", document).inventory
     site = Site(inventory, inventory.host("h2"), dict.fromkeys(USERS, Key.of(b"password")))
     facts = Facts(

@@ -20,9 +20,11 @@ pytestmark = [
 ]
 
 STUDENT = "50000"
+#: The space and the apostrophe check that every path is quoted.
+HOME = "/home/student's files"
 AS_STUDENT = (
     *("setpriv", f"--reuid={STUDENT}", f"--regid={STUDENT}", "--clear-groups"),
-    *("env", "HOME=/home/student", "PATH=/usr/bin"),
+    *("env", f"HOME={HOME}", "PATH=/usr/bin"),
 )
 GRADE = "fab grade labs/reference --faults crash,search --runs 1 --schedules 1"
 #: The capabilities that Docker gives every container.
@@ -56,9 +58,9 @@ def six_commands():
 
 def test_an_ordinary_user_can_follow_the_readme(folder):
     machine = DebianRoot.create(folder, ["python3", "python3-venv", "git"])
-    machine.run(f"useradd --create-home --uid {STUDENT} student")
-    machine.clone_project("/home/student/faultline")
-    machine.run("chown -R student: /home/student")
+    machine.run(f'useradd --create-home --home-dir "{HOME}" --uid {STUDENT} student')
+    machine.clone_project(f"{HOME}/faultline")
+    machine.run(f'chown -R student: "{HOME}"')
 
     script = f"""
         cd ~/faultline
@@ -66,14 +68,13 @@ def test_an_ordinary_user_can_follow_the_readme(folder):
         . .venv/bin/activate
         {six_commands()}
         fab status --json | grep -q '"kernel": "c"'
-        fab destroy --yes
         scripts/test
         {GRADE}
     """
     printed = machine.run(script, prefix=AS_STUDENT)
 
     assert "valid: sample-1" in printed
-    assert "`rm -r /home/student/.local/share/faultline-programs`" in printed
+    assert f"into {HOME}/.local/share/faultline-programs." in printed
     installed = re.findall(r"^Installing (\w+) .* from conda-forge", printed, re.MULTILINE)
     assert sorted(installed) == ["GCC", "Python", "Redis", "bubblewrap"]
 

@@ -16,7 +16,8 @@ SCRIPTS = Path(__file__).resolve().parents[2] / "scripts"
 
 def bash(script: str, *sources: str) -> subprocess.CompletedProcess[str]:
     """Run a bash script in strict mode, after sourcing the given files from scripts/."""
-    lines = ["set -euo pipefail", *(f". {SCRIPTS}/{name}" for name in sources), script]
+    imports = [f". {shlex.quote(str(SCRIPTS / name))}" for name in sources]
+    lines = ["set -euo pipefail", *imports, script]
     return subprocess.run(
         ["bash", "-c", "\n".join(lines)], capture_output=True, text=True, timeout=60, check=False
     )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -124,7 +125,8 @@ def test_teardown_removes_a_folder_that_the_script_created(proof: str, tmp_path:
 
 def test_an_edited_inventory_is_never_lost(tmp_path: Path) -> None:
     def run(step: str, machines: str = "/machines") -> None:
-        script = f"set -eu; names=(v1); . {VMS}.d/network.sh; . {VMS}.d/inventory.sh; {step}"
+        parts = shlex.quote(f"{VMS}.d")
+        script = f"set -eu; names=(v1); . {parts}/network.sh; . {parts}/inventory.sh; {step}"
         settings = {"project": str(tmp_path), "vms": machines, "default_vms": "/machines"}
         subprocess.run(["bash", "-c", script], env=os.environ | settings, check=True)
 

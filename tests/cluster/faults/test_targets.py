@@ -16,7 +16,7 @@ from faultline.cluster.faults.targets import select
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
 from provision.inventory.schema import Inventory
-from tests.netns import write_inventory
+from tests.netns import unique_name, write_inventory
 from wc.worker.crash_points import NAMES
 
 
@@ -24,7 +24,7 @@ from wc.worker.crash_points import NAMES
 def inventory(tmp_path: Path) -> Inventory:
     """Three hosts with two regular and two extra workers each. h1 runs Redis and h2 runs `node`."""
     document = {
-        "cluster": {"name": "lab", "connection": "netns"},
+        "cluster": {"name": unique_name(), "connection": "netns"},
         "redis": {"replication": "single"},
         "workers": {"max_per_host": 4},
         "hosts": [{"name": f"h{n}", "address": f"198.18.0.{n}"} for n in (1, 2, 3)],
@@ -124,7 +124,7 @@ def test_a_healing_command_is_recognized_whether_or_not_it_uses_an_alias() -> No
 
 def test_only_the_workers_that_a_host_has_can_be_selected(tmp_path: Path) -> None:
     hosts = [{"name": f"h{n}", "address": f"198.18.0.{n}", "workers": n} for n in (1, 2)]
-    document = {"cluster": {"name": "lab", "connection": "netns"}, "hosts": hosts}
+    document = {"cluster": {"name": unique_name(), "connection": "netns"}, "hosts": hosts}
     inventory = write_inventory(tmp_path / "lab.toml", document).inventory
 
     def labels(**options: Any) -> list[str]:

@@ -152,6 +152,17 @@ def test_the_scripts_install_python_if_the_machine_has_none(machine):
 
 
 @pytest.mark.cluster
+def test_the_scripts_install_redis_if_the_machine_has_an_old_one(machine):
+    (machine / "redis-server").write_text("#!/bin/sh\necho Redis server v=6.0.16\n")
+    (machine / "redis-server").chmod(0o755)
+
+    for _ in range(2):
+        assert install_programs(without("apt-get /usr/bin/redis-server", machine)).returncode == 0
+    (call,) = calls(machine)
+    assert call.endswith("redis-server=7.2")
+
+
+@pytest.mark.cluster
 def test_the_hosts_use_the_redis_that_the_scripts_installed(machine, tmp_path):
     prefix = without("apt-get redis-server redis-cli", machine)
     assert install_programs(prefix).returncode == 0

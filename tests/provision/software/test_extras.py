@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -50,4 +51,4 @@ def test_faultline_suggests_installing_the_checkout_if_dependencies_are_missing(
     done = subprocess.run(command, cwd=PACKAGES, capture_output=True, text=True, check=False)
     assert done.returncode == 2
     assert re.search(r"not installed.*\n.*pip install ", done.stderr)
-    assert f"--editable '{PACKAGES}[control]'" in done.stderr
+    assert shlex.join(["--editable", f"{PACKAGES}[control]"]) in done.stderr
