@@ -18,8 +18,11 @@ case $(uname -s) in
 esac
 
 # The directory for programs from conda-forge. See conda_folder() in provision/system_programs.py.
-conda_folder=$(realpath -ms "${XDG_DATA_HOME:-$HOME/.local/share}/faultline-programs")
-[ ! -O / ] || conda_folder=/usr/local/lib/faultline-programs
+if [ -O / ]; then
+    conda_folder=/usr/local/lib/faultline-programs
+else
+    conda_folder=$(realpath -ms "${XDG_DATA_HOME:-$HOME/.local/share}/faultline-programs")
+fi
 PATH=$PATH:$conda_folder/bin
 # Install packages into our own environments, wherever the user normally has pip put them.
 export PIP_USER=0
@@ -229,6 +232,6 @@ install_with_pip() {
     # setuptools prints a notice about every editable install, so show output only on failure.
     output=$(.venv/bin/python -P -m pip install --quiet --disable-pip-version-check "$compile" \
         --editable ".[$*]" -c .venv/constraints.txt 2>&1) || { echo "$output" >&2; exit 1; }
-    [ -x .venv/bin/fab ] || die "pip did not install into .venv. Remove the \`target\`, \`prefix\` or" \
-        "\`root\` setting that \`pip config debug\` shows, and try again."
+    [ -x .venv/bin/fab ] || die "pip did not install into .venv. Remove the target, prefix or root" \
+        "setting that \`pip config debug\` shows, and try again."
 }

@@ -1,1 +1,4 @@
-"""Build the hosts' Python environment. Everything but installer.py runs on the controller."""
+"""Build the hosts' Python environment, and install the programs that this machine lacks.
+
+Everything but installer.py runs on the controller.
+"""

@@ -110,7 +110,8 @@ flock 9 2>/dev/null # Wait for any other installation. NFS cannot lock a directo
 
 # Keep the downloads out of the user's caches, so that removing DIRECTORY removes everything.
 downloads=$directory/downloads
-export CONDA_PKGS_DIRS=$downloads/conda RATTLER_CACHE_DIR=$downloads/conda PIXI_CACHE_DIR=$downloads/pixi
+export CONDA_PKGS_DIRS=$downloads/conda RATTLER_CACHE_DIR=$downloads/conda
+export PIXI_CACHE_DIR=$downloads/pixi
 trap 'rm -rf "$downloads"; rmdir --ignore-fail-on-non-empty "$directory"' EXIT
 rm -rf "$downloads"
 mkdir "$downloads"
