@@ -11,15 +11,16 @@ import asyncio
 import os
 import sys
 
-from rattler import Gateway, VirtualPackage, install, solve  # type: ignore[import-not-found]
-
 
 async def create(prefix: str, specs: list[str]) -> None:
+    # This is not a dependency of faultline. conda_forge.sh installs it temporarily.
+    import rattler  # type: ignore[import-not-found]  # noqa: PLC0415
+
     cache = os.environ["RATTLER_CACHE_DIR"]
-    gateway = Gateway(cache_dir=cache)
-    this_machine = VirtualPackage.detect()  # such as its version of glibc
-    records = await solve(["conda-forge"], specs, gateway, virtual_packages=this_machine)
-    await install(records, prefix, cache_dir=cache, show_progress=False)
+    gateway = rattler.Gateway(cache_dir=cache)
+    this_machine = rattler.VirtualPackage.detect()  # such as its version of glibc
+    records = await rattler.solve(["conda-forge"], specs, gateway, virtual_packages=this_machine)
+    await rattler.install(records, prefix, cache_dir=cache, show_progress=False)
 
 
 if __name__ == "__main__":
