@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from faultline.course.grader.baseline import BaselineChecker
 from faultline.course.grader.grades.grade_store import GradedRun, Settings
 from faultline.course.grader.grading import Grader
@@ -55,6 +57,13 @@ def plant(planted: Planted, target: Path) -> Path:
     for file in planted.deleted:
         (target / file).unlink()
     return target
+
+
+#: The time limit for a search. A search does a fixed amount of work, which takes several times
+#: longer when other tests share the CPU, so a tight limit would make its verdict unknown.
+SEARCH_SECONDS = 1200
+#: A mark that gives a test enough time for such a search.
+search_timeout = pytest.mark.timeout(SEARCH_SECONDS + 300)
 
 
 def grade(folder, data, fault, seed, seconds, *, environment, own=None, **options) -> GradedRun:

@@ -18,10 +18,17 @@ from faultline.course.grader.input_data import Data
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline_common.reporting.exit_codes import UsageError
-from tests.course.grader.planted import NO_PANDAS, REFERENCE, copy_with_edits, grade
+from tests.course.grader.planted import (
+    NO_PANDAS,
+    REFERENCE,
+    SEARCH_SECONDS,
+    copy_with_edits,
+    grade,
+    search_timeout,
+)
 from tests.large import all_but, large
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), search_timeout]
 
 LAB = REFERENCE.parent / "lab5"
 DESIGNS = Path(__file__).with_name("designs")
@@ -210,7 +217,8 @@ def run(environment, files, tmp_path, monkeypatch):
         if not measure_baseline:
             counts = sum(files.expected.values(), Counter())
             baseline.judge(files.expected, "none", Outcome("", 1, counts=counts, complete=True), 0)
-        return grade(submission, files, fault, 1, 120, environment=environment, own=baseline)
+        seconds = SEARCH_SECONDS if LAB_TESTS[fault].is_search else 120
+        return grade(submission, files, fault, 1, seconds, environment=environment, own=baseline)
 
     return run
 

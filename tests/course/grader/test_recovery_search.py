@@ -6,11 +6,19 @@ import re
 
 import pytest
 
-from tests.course.grader.planted import ADD_ONCE, OLDER_LAYOUT, Planted, grade, plant
+from tests.course.grader.planted import (
+    ADD_ONCE,
+    OLDER_LAYOUT,
+    SEARCH_SECONDS,
+    Planted,
+    grade,
+    plant,
+    search_timeout,
+)
 from tests.course.grader.test_search import details, story
 from tests.large import all_but, large
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), search_timeout]
 
 # These lines of the reference solution are replaced in several variants.
 IS_SAVED = "is_saved = self._is_result_saved()"
@@ -163,7 +171,9 @@ def recovery(environment, ten_files, tmp_path):
     def recovery(edits=(), deleted=(), **options):
         planted = Planted("recovery", "", edits=tuple(edits), deleted=deleted)
         folder = plant(planted, tmp_path / "submission")
-        return grade(folder, ten_files, "recovery", 1, 300, environment=environment, **options)
+        return grade(
+            folder, ten_files, "recovery", 1, SEARCH_SECONDS, environment=environment, **options
+        )
 
     return recovery
 

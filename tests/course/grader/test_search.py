@@ -21,14 +21,16 @@ from tests.course.grader.planted import (
     NOT_ATOMIC,
     OLDER_LAYOUT,
     REFERENCE,
+    SEARCH_SECONDS,
     Planted,
     copy_with_edits,
     grade,
     plant,
+    search_timeout,
 )
 from tests.large import all_but, large
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), search_timeout]
 
 LAB = REFERENCE.parent / "lab5"
 # These lines of lab 5's reference solution are replaced in several variants.
@@ -157,7 +159,7 @@ def search(environment, ten_files, tmp_path):
             shutil.rmtree(folder := tmp_path / "submission", ignore_errors=True)
             copy_with_edits(LAB / "reference", folder, [*NO_PANDAS, IMPORTS, *edits])
         options = {"schedules": 20, "environment": environment, **options}
-        return grade(folder, ten_files, "search", 1, 300, **options)
+        return grade(folder, ten_files, "search", 1, SEARCH_SECONDS, **options)
 
     return search
 
