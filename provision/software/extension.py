@@ -14,6 +14,7 @@ import os
 import platform
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 import sysconfig
@@ -78,9 +79,9 @@ def _find_compiler() -> str:
 
 
 def _cache_key(compiler: str) -> str:
-    """Return a hash of the compiler's version and the extensions' source."""
+    """Return a hash of the architecture, the compiler's version and the extensions' source."""
     version = subprocess.run([compiler, "--version"], capture_output=True, check=False).stdout
-    key = hashlib.sha256(version)
+    key = hashlib.sha256(platform.machine().encode() + version)
     for source in kernel_sources():
         key.update(source.read_bytes())
     return key.hexdigest()[:16]
@@ -111,23 +112,27 @@ def _run_setup_py(compiler: str, output: Path, temporary: Path) -> None:
     """Have setuptools build the LIBRARIES in `output`. Raises CannotBuild if it does not."""
     command = [sys.executable, "-P", "-B", str(DATA / "setup.py"), "--quiet", "build_ext"]
     command += ["--build-lib", str(output), "--build-temp", str(temporary)]
-    try:
-        done = subprocess.run(
-            command,
-            cwd=PACKAGES,
-            # By default, setuptools runs the compiler that built Python, which may not be here.
-            env={"CC": shlex.quote(compiler), **os.environ},
-            capture_output=True,
-            text=True,
-            timeout=BUILD_SECONDS,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        raise CannotBuild(f"The build timed out after {BUILD_SECONDS} s.") from None
+    with subprocess.Popen(
+        command,
+        cwd=PACKAGES,
+        # By default, setuptools runs the compiler that built Python, which may not be here.
+        env={"CC": shlex.quote(compiler), **os.environ},
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        process_group=0,
+    ) as process:
+        try:
+            log, _ = process.communicate(timeout=BUILD_SECONDS)
+        except subprocess.TimeoutExpired:
+            raise CannotBuild(f"The build timed out after {BUILD_SECONDS} s.") from None
+        finally:
+            if process.returncode is None:  # stop the compiler too
+                os.killpg(process.pid, signal.SIGKILL)
 
-    if done.returncode != 0 or not _has_libraries(output):
-        log = (done.stderr or done.stdout).strip()
-        raise CannotBuild(f"Compilation failed: {log[-600:]}")
+    if process.returncode != 0 or not _has_libraries(output):
+        raise CannotBuild(f"Compilation failed: {log.strip()[-600:]}")
 
 
 def install() -> None:
