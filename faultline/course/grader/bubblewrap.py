@@ -190,7 +190,7 @@ def _read_only_mounts(submission: Path, data: Path, environment: Environment) ->
     mounts = {"/usr": "/usr"}
 
     # The grader's Python, the submission's Python and the other programs keep their paths.
-    paths = [sys.prefix, sys.base_prefix, *environment.paths]
+    paths = [sys.prefix, sys.base_prefix, *_external_package_folders(), *environment.paths]
     if system_programs.conda_path():
         paths.append(system_programs.conda_folder())
     for path in paths:
@@ -205,6 +205,19 @@ def _read_only_mounts(submission: Path, data: Path, environment: Environment) ->
     if environment.greenlet:
         mounts[environment.greenlet] = "/greenlet"
     return mounts | _bytecode_caches()
+
+
+def _external_package_folders() -> list[str]:
+    """Return the site-packages directories that are outside this Python's own directories.
+
+    After `pip install --user` or `uv run --with`, the grader's dependencies are in one of them.
+    """
+    folders = []
+    for folder in map(Path, sys.path):
+        is_internal = folder.is_relative_to(sys.prefix) or folder.is_relative_to(sys.base_prefix)
+        if folder.name == "site-packages" and folder.is_dir() and not is_internal:
+            folders.append(str(folder.absolute()))
+    return folders
 
 
 def _mount_options(source: str, target: str) -> list[str]:
@@ -244,7 +257,7 @@ def _variables(environment: Environment) -> dict[str, str]:
     variables = {
         "HOME": "/home/student",
         "PATH": ":".join(search_path),
-        "PYTHONPATH": "/grader",
+        "PYTHONPATH": ":".join(["/grader", *_external_package_folders()]),
         "LANG": "C.UTF-8",
         "PYTHONDONTWRITEBYTECODE": "1",
         "PYTHONNODEBUGRANGES": "1",  # shorter tracebacks
