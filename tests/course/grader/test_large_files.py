@@ -9,11 +9,19 @@ import pytest
 
 from faultline.course.grader import bubblewrap
 from faultline.course.grader.sandbox.search.search_files import FILES
-from tests.course.grader.planted import COMMIT, NO_PANDAS, REFERENCE, copy_with_edits, grade
+from tests.course.grader.planted import (
+    COMMIT,
+    NO_PANDAS,
+    REFERENCE,
+    SEARCH_SECONDS,
+    copy_with_edits,
+    grade,
+    search_timeout,
+)
 from tests.course.grader.test_search import COPY, LAB, WRITE, details, story
 from tests.large import large
 
-pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap")]
+pytestmark = [pytest.mark.cluster, pytest.mark.needs("bubblewrap"), search_timeout]
 
 #: Commits 3,000 words together with the acknowledgement, and the rest afterwards.
 COMMITS_THE_REST_LATER = (
@@ -67,7 +75,7 @@ def run(environment, all_files, tmp_path):
     def run(reference, edit, test, **options):
         folder = copy_with_edits(reference, tmp_path / "submission", [*NO_PANDAS, edit])
         options = {"schedules": 0, **options}
-        return grade(folder, all_files, test, 1, 600, environment=environment, **options)
+        return grade(folder, all_files, test, 1, SEARCH_SECONDS, environment=environment, **options)
 
     return run
 
