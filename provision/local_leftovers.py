@@ -8,6 +8,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from glob import glob
 from pathlib import Path
 
 from cgroups.processes import all_pids
@@ -73,10 +74,7 @@ def _namespaces(inventory: Inventory) -> Iterator[Leftover]:
 
 def _data_folders(inventory: Inventory, processes: Sequence[_Process]) -> Iterator[Leftover]:
     host_names = {host.name for host in inventory.hosts}
-    # Provisioning puts a marker file in each <data>/<cluster>/<host> directory.
-    markers = _base_folder(inventory).glob(f"*/*/{placement.MARK}")
-
-    for folder in sorted(marker.parent for marker in markers):
+    for folder in _host_folders(_base_folder(inventory)):
         cluster = folder.parent.name
         if cluster == inventory.cluster.name and folder.name in host_names:
             continue
@@ -86,6 +84,13 @@ def _data_folders(inventory: Inventory, processes: Sequence[_Process]) -> Iterat
             command = f"umount {folder}/disk; {command}"
         is_in_use = any(process.works_in(folder) for process in processes)
         yield Leftover(cluster, f"data directory {folder}", is_in_use, command)
+
+
+def _host_folders(base: Path) -> list[Path]:
+    """Return the <base>/<cluster>/<host> directories that provisioning has marked as ours."""
+    # Path.glob would fail if another cluster were destroyed during the search.
+    markers = glob(f"*/*/{placement.MARK}", root_dir=base)
+    return sorted((base / marker).parent for marker in markers)
 
 
 def _base_folder(inventory: Inventory) -> Path:

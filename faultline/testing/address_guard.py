@@ -17,7 +17,7 @@ from functools import cache
 from typing import Any
 
 from faultline.testing.host_network import socket_network
-from provision.connect.local_connectors import NAMESPACES
+from provision.host import namespaces
 
 #: The audit events whose arguments are a socket and a destination. `connect_ex` raises the first.
 EVENTS = frozenset({"socket.connect", "socket.sendto", "socket.sendmsg"})
@@ -36,10 +36,11 @@ def guarded(
     exceptions, the message is also passed to ``on_refusal``. Even `connect_ex` raises the error,
     because a test could mistake an error code for the effect of a partition.
     """
-    process_network = os.stat("/proc/self/ns/net").st_ino
-    if _is_host_network(process_network):  # this whole program runs on a host
+    if _is_running_on_a_host():
         yield
         return
+
+    process_network = os.stat("/proc/self/ns/net").st_ino
 
     def check(sender: socket.socket, destination: object) -> None:
         for address in _ip_addresses(sender.family, destination):
@@ -56,9 +57,9 @@ def guarded(
         _checks.remove(check)
 
 
-def _is_host_network(inode: int) -> bool:
-    """Return True if a network namespace belongs to a host of any cluster."""
-    return any(path.stat().st_ino == inode for path in NAMESPACES.glob("fl-*"))
+def _is_running_on_a_host() -> bool:
+    """Return True if this whole process is in the network namespace of any cluster's host."""
+    return any(namespaces.contains_this_process(name) for name in namespaces.existing())
 
 
 @cache  # audit hooks cannot be removed, so all guards share one

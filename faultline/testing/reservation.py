@@ -15,6 +15,7 @@ import re
 import secrets
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing, suppress
+from glob import glob
 from ipaddress import IPv4Address
 from pathlib import Path
 from zlib import crc32
@@ -29,11 +30,11 @@ from provision.agent import socket_tables
 from provision.agent.programs.process_tree import descendants
 from provision.connect.factory import capabilities
 from provision.connect.hosts import Hosts
-from provision.connect.local_connectors import NAMESPACES
 from provision.exclusive import PYTEST, exclusive_hosts, file_lock_holder
+from provision.host import namespaces
 from provision.inventory.inventory_file import InventoryError, load
 from provision.inventory.renaming import renamed
-from provision.inventory.schema import Host, Inventory
+from provision.inventory.schema import Inventory
 from provision.named_inventory import open_inventory
 
 #: Absolute paths in the directories where programs usually keep their state.
@@ -178,7 +179,7 @@ def obstacle_to_copying(inventory: Inventory) -> str:
         return f"its addresses are fixed to {inventory.cluster.subnet}"
 
     for host in inventory.hosts:
-        if _is_running_inside(inventory, host):
+        if namespaces.contains_this_process(inventory.namespace(host)):
             return f"pytest is running inside {host.name}"
 
     for program in inventory.programs:
@@ -186,14 +187,6 @@ def obstacle_to_copying(inventory: Inventory) -> str:
             if path := _find_state_path(text):
                 return f"{program.name} uses the fixed path {path}"
     return ""
-
-
-def _is_running_inside(inventory: Inventory, host: Host) -> bool:
-    """Return True if this process is in a host's network namespace."""
-    try:
-        return (NAMESPACES / inventory.namespace(host)).samefile("/proc/self/ns/net")
-    except OSError:
-        return False
 
 
 def _find_state_path(text: str) -> str | None:
@@ -228,8 +221,8 @@ def _uses_shared_ports(inventory: Inventory, pids: Iterable[int]) -> bool:
 def _has_open_file(pid: int, link_targets: set[str]) -> bool:
     """Return True if a descendant of a process has one of these files or sockets open."""
     for process in descendants(pid):
-        for link in Path(f"/proc/{process.pid}/fd").glob("*"):
-            with suppress(FileNotFoundError):  # it has since been closed
+        for link in glob(f"/proc/{process.pid}/fd/*"):  # Path.glob fails if the process exits
+            with suppress(OSError):  # the file has been closed, or the process has exited
                 if os.readlink(link) in link_targets:
                     return True
     return False

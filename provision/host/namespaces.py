@@ -189,6 +189,12 @@ def pids(names: Iterable[str]) -> list[int]:
     return [pid for pid in processes.all_pids() if _inode(f"/proc/{pid}/ns/net") in inodes]
 
 
+def contains_this_process(name: str) -> bool:
+    """Return True if the namespace exists and this process is in it."""
+    inode = _inode(f"{NAMESPACES}/{name}")
+    return inode is not None and inode == _inode("/proc/self/ns/net")
+
+
 def kill_processes(names: Sequence[str]) -> None:
     """Kill all processes in the namespaces and wait for them to exit.
 

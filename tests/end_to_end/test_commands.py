@@ -153,8 +153,8 @@ def test_redis_passwords_appear_only_in_the_secrets_directory(one_host, folder):
         process = start(one_host, "--input", write_texts(folder, a="a b"), "--json")
         held.wait()
         until(lambda: running_commands(one_host, "h1"))
-        assert_no_password_in(Path("/proc").glob("[0-9]*/cmdline"))
-        assert_no_password_in(Path("/proc").glob("[0-9]*/environ"))
+        for directory in Path("/proc").glob("[0-9]*"):
+            assert_no_password_in([directory / "cmdline", directory / "environ"])
 
     # Check the commands' output, the host's files and the repository.
     output = json.dumps([answer_of(process), one_host.call("status"), one_host.json("doctor")])

@@ -62,3 +62,12 @@ def test_the_guard_blocks_every_way_of_sending_to_a_guarded_address() -> None:
     # The program prints each blocked call. Its last line is the error message of a blocked send.
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True)
     assert printed.splitlines() == [*BLOCKED, "blocked"]
+
+
+@needs_namespaces
+def test_the_guard_works_while_another_cluster_is_being_destroyed() -> None:
+    # Like a namespace that is being deleted, a dangling link is listed but cannot be examined.
+    script = 'mount -t tmpfs tmpfs /run; mkdir /run/netns; ln -s gone /run/netns/fl-old-h1; "$@"'
+    command = ["unshare", "--net", "--mount", "sh", "-ec", script, "sh"]
+    command += [sys.executable, "-c", PROGRAM]
+    assert subprocess.check_output(command, cwd=CHECKOUT, text=True) == "blocked\n"

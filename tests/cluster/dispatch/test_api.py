@@ -133,9 +133,9 @@ def test_a_command_that_times_out_is_killed(unprovisioned: TestCluster) -> None:
 def processes_with(text: str) -> list[str]:
     """Return the PIDs of the processes that have this text in their environment."""
     found = []
-    for file in Path("/proc").glob("[0-9]*/environ"):
+    for process in Path("/proc").glob("[0-9]*"):
         try:
-            found += [file.parent.name] if text.encode() in file.read_bytes() else []
+            found += [process.name] if text.encode() in (process / "environ").read_bytes() else []
         except OSError:  # the process has exited
             continue
     return found

@@ -9,6 +9,7 @@ import json
 import signal
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from unittest.mock import Mock, patch
 
@@ -54,6 +55,15 @@ def leftovers(name: str) -> list[Path]:
     return namespaces + list(Path("/var/lib/faultline").glob(name))
 
 
+def temporary_inventory(name: str) -> Path:
+    """Return the inventory file of the temporary cluster with this name."""
+    for path in Path("/var/tmp").glob("faultline-*/inventory.toml"):
+        with suppress(FileNotFoundError):  # another test has just destroyed its cluster
+            if name in path.read_text():
+                return path
+    raise AssertionError(f"There is no temporary cluster named {name}.")
+
+
 @pytest.mark.cluster
 @large
 def test_a_trial_produces_exact_counts_on_a_temporary_cluster(tmp_path: Path) -> None:
@@ -63,8 +73,7 @@ def test_a_trial_produces_exact_counts_on_a_temporary_cluster(tmp_path: Path) ->
     links = "h1:h2,h1:h3,h2:h1,h3:h1"
     process = start("--links", links, "--name", name, "--json", "--report", str(report))
     poll(lambda: leftovers(name))
-    inventories = Path("/var/tmp").glob("faultline-*/inventory.toml")
-    cluster = TestCluster(next(path for path in inventories if name in path.read_text()))
+    cluster = TestCluster(temporary_inventory(name))
     poll(lambda: all((cluster.folder(host) / "jobs").exists() for host in host_names(cluster)))
     # Let each worker commit only one batch, so that the job cannot finish before the partition.
     with holding(cluster, "after-commit") as holds:

@@ -118,9 +118,10 @@ def is_worth_waiting(connection: socket.socket, ready_event: int) -> bool:
     if retransmissions:
         return False  # there is a partition
 
-    for path in Path("/proc").glob("*/stat"):
-        with suppress(OSError):
-            if b"-server) R " in path.read_bytes():  # it is running, or waiting for a CPU
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # the process has exited
+            status = (process / "stat").read_bytes()
+            if b"-server) R " in status:  # it is running, or waiting for a CPU
                 return True
 
     poller = select.poll()
