@@ -9,12 +9,10 @@ from collections.abc import Container, Mapping
 from contextlib import closing, suppress
 from typing import NamedTuple
 
-from faultline.cluster.jobs.progress.job_state import facts_of
+from faultline.cluster.jobs.progress.job_queries import facts_of
 from faultline.cluster.jobs.progress.top_words import read_top_words
 from faultline.cluster.observe.cluster_status import Status, compose, follow_snapshots
-from faultline.cluster.observe.drift_explanation import explain
 from faultline.cluster.wc_client.job_hosts import HostError
-from faultline.cluster.wc_client.replica_drift import latest_repair_text
 from faultline.cluster.wc_client.replica_reader import ReplicaReader
 from faultline.cluster.wc_client.split_rows import SplitRows
 from faultline.dashboard.dashboard_status import (
@@ -206,6 +204,10 @@ class Collector:
         with self._compose_lock:  # requests to /metrics arrive in other threads
             status = compose(self.inventory, answers, self._split_rows, late_hosts)
 
+        status["explanation"] = with_program_name(status["explanation"])
+        if job := status["job"]:
+            job["cause"] = with_program_name(job["cause"])
+
         word = self.word
         snapshots, _ = split_results(answers)
         job_by_host = _job_by_host(status, snapshots)
@@ -220,8 +222,6 @@ class Collector:
             ages=ages,
             word=word,
             pending=self._pending_hosts(received, now),
-            explanation=with_program_name(explain(status)),
-            latest_repair=latest_repair_text(status["job"]["copies"]) if status["job"] else "",
             at=point["at"],
             figures=point,
             log=list(self._log),

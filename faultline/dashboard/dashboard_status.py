@@ -75,9 +75,6 @@ class DashboardStatus(Status):
     word: str
     #: The hosts whose state is unknown, because the dashboard has only just started.
     pending: list[str]
-    #: Sentences about the replicas.
-    explanation: str
-    latest_repair: str
     #: The current Unix time.
     at: float
     #: The newest chart point.

@@ -172,7 +172,7 @@ def _replica_metrics(replicas: Mapping[str, ReplicaStatus]) -> Iterator[Metric]:
     if missing:
         yield _gauge_by_host(
             "faultline_replica_missing_splits",
-            "Number of splits the replica is missing for the latest job, compared with its peers.",
+            "Number of the latest job's splits and retractions that only other replicas have.",
             missing,
         )
 
@@ -182,7 +182,7 @@ def _convergence_gauge(status: DashboardStatus) -> Metric:
         "faultline_replicas_converged", "Whether all replicas are reachable and identical."
     )
     if not status["pending"]:
-        gauge.add_metric([], status["converged"])
+        gauge.add_metric([], status["converged"] and not status["other_differing_jobs"])
     return gauge
 
 

@@ -23,7 +23,8 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from faultline.cluster.jobs.progress.job_state import JobState, ask, job_state
+from faultline.cluster.jobs.progress.job_queries import ask, job_state
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline_common.files import json_lines
 from tests.holding import Hold

@@ -83,6 +83,7 @@ Reading order
 8. state_file.py, state_export.py, file_replica.py: a replica in a file.
 9. lua/removal.lua, damaged_counts.py: recovering from lost or corrupt counts.
 10. metadata_repair.py, lua/metadata.lua, status.py: knowing when the count is complete.
+11. comparison.py, repair_figures.py: who lacks what, for the reports.
 
 The remaining modules are small helpers. Deltas are encoded and added up by wc/counts/. Calls to
 `hold_points.at` do nothing except let a test pause the process.

@@ -80,6 +80,8 @@ def encode(origins: Mapping[str, DotSets]) -> dict[str, str]:
     for origin, dots in origins.items():
         if dots.retracted:
             bitmaps[f"{origin}/retracted"] = dots.retracted
+        if not bitmap.is_subset(dots.retracted, dots.applied):
+            bitmaps[f"{origin}/unapplied"] = bitmap.difference(dots.retracted, dots.applied)
     return {key: base64.b64encode(zlib.compress(bits, 1)).decode() for key, bits in bitmaps.items()}
 
 

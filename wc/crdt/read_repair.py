@@ -54,7 +54,7 @@ class Report:
       split and its retraction are counted separately.
     - ``postponed``: the number of missing splits left for later because of the rate limit.
     - ``bytes``: the number of bytes fetched.
-    - ``lost``: the number of splits that a replica listed even though their counts were gone.
+    - ``lost``: how many splits each replica listed even though their counts were gone.
     - ``disputed``: the splits with conflicting counts, as ORIGIN/seq.
     - ``disputed_bases``: the origins whose bases differ between replicas.
     - ``copies``: the copied splits by (source, replica). A source may be ARCHIVE.
@@ -66,7 +66,7 @@ class Report:
     copied: int = 0
     postponed: int = 0
     bytes: int = 0
-    lost: int = 0
+    lost: Counter[str] = field(default_factory=Counter)
     disputed: list[str] = field(default_factory=list)
     disputed_bases: list[str] = field(default_factory=list)
     copies: Counter[tuple[str, str]] = field(default_factory=Counter)
@@ -393,10 +393,10 @@ class Repairer:
             for origin, lost_count in counts_by_origin.items():
                 if check:
                     # The comparison only notices dropped dots, so count these as missing here.
-                    self._report.lost += lost_count
+                    self._report.lost[target] += lost_count
                     self._report.missing += lost_count
                 elif lost_count:
-                    self._report.lost += self._drop_lost_dots(origin, [target])
+                    self._drop_lost_dots(origin, [target])
 
     def _count_lost(self, store: CounterStore) -> dict[str, int]:
         """Return how many dots from each origin a replica lists without having their counts."""
@@ -406,8 +406,8 @@ class Repairer:
             return {origin: max(lost[origin], store.lost_deltas(origin)) for origin in lost}
         return lost
 
-    def _drop_lost_dots(self, origin: str, replicas: Iterable[str]) -> int:
-        """Make these replicas drop the dots whose counts they have lost, and return how many."""
+    def _drop_lost_dots(self, origin: str, replicas: Iterable[str]) -> None:
+        """Make these replicas drop the dots whose counts they have lost, and report how many."""
         targets = self._targets.intersection(replicas)
         lost = self.counter.ask_all(lambda store: store.recheck(origin), targets)
         for target, count in lost.items():
@@ -415,7 +415,7 @@ class Repairer:
                 job = self._stores[target].job
                 splits = plural(count, "split")
                 log.warning("%s: %s lost the counts for %s from %s", job, target, splits, origin)
-        return sum(lost.values())
+        self._report.lost.update(lost)
 
     def _report_disputes(self, state: _OriginState, check: bool) -> None:
         """Report the dots whose deltas differ between replicas that hold the same dots."""
@@ -424,7 +424,7 @@ class Repairer:
         if disputes.is_unexplained and not check:
             # The deltas agree but the digests differ, so a replica may have lost its digest.
             # Dropping lost dots rebuilds the digests as a side effect.
-            self._report.lost += self._drop_lost_dots(origin, state.dots)
+            self._drop_lost_dots(origin, state.dots)
             disputes = find_disputes(self.counter, origin, state.dots)
 
         self._report.disputed += [f"{origin}/{seq}" for seq in disputes.seqs]

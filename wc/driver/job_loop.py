@@ -45,7 +45,7 @@ from wc.driver.queueing.outbox import Outbox
 from wc.driver.replaced_files import ReplacedFiles
 from wc.errors import Unavailable
 from wc.host import pacing
-from wc.jobs import repair_logs
+from wc.jobs import incident_log, repair_logs
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
 from wc.protocol.replies import Completion, FirstCompletion, Outcome, SplitError
@@ -79,6 +79,7 @@ class JobRun:
         self._adoption = Adoption(job, self._create_outbox)
         self._compaction = self.compaction_class(job)
         self._report = ProgressReport(job)
+        self._incidents = incident_log.IncidentLog(job.folder)
         self._convergence = Convergence(job, self._interval)
         self._saved = SavedResult(job.replicas, job.spec)
         self.publisher = Publisher(job, self._interval, self._report)
@@ -265,6 +266,7 @@ class JobRun:
     def _status(self) -> ReplicaJobStatus:
         status = self.job.store.status(self.job.origins)
         self.publisher.note_recounts(status)
+        self._incidents.update(status.stats)
         return status
 
     def _status_after_restoring(self) -> ReplicaJobStatus:
@@ -485,7 +487,7 @@ class JobRun:
             "dead": dead,
             "mixed": self._replaced.mixed,
             "files": manifest.files,
-            "stats": status.stats,
+            "stats": incident_log.totals(job.folder, status.stats),
             "losses": repair_logs.total_losses(job.folder.path),
             "repairs": repair_logs.totals(job.folder.path),
             "state": status.digest,

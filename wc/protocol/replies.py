@@ -307,10 +307,11 @@ class JobFacts(TypedDict):
     - ``troubles``: why the driver or workers are waiting.
     - ``saved``: whether this host has saved the result on disk. Old hosts send None.
     - ``repairs``, ``copies``: what all repairs on this host copied, and what the latest one copied
-      (wc/jobs/repair_logs.py). The job list leaves these out, as well as the following keys.
+      (wc/jobs/repair_logs.py). The job list leaves these out.
     - ``dots``: for each host, a bitmap of the splits that have been applied or retracted. If any
-      are retracted, they have a second bitmap under "HOST/retracted". The bitmaps are
-      zlib-compressed and Base64-encoded. Left out if Redis is out of memory.
+      are retracted, they have a second bitmap under "HOST/retracted", and those that were never
+      applied are also under "HOST/unapplied". The bitmaps are zlib-compressed and Base64-encoded.
+      Left out if Redis is out of memory, and for the published jobs in the job list.
     - ``earlier_dots``: the same bitmaps, read slightly earlier.
     - ``counts``: the count of the dashboard's word in the splits in ``dots``, or None if that count
       is not known yet.
@@ -469,6 +470,8 @@ class HostState(TypedDict):
     - ``unreadable``: jobs that could not be parsed, as {job: reason}.
     - ``checkpoints``: recent checkpoints, oldest first.
     - ``errors``: errors seen by this host, by replica and kind (wc/backends/error_counts.py).
+    - ``digests``: a short checksum of each job that has any splits on the replica. Left out if
+      there are no other replicas to compare it with, and by old hosts.
     - ``planning``: the number of files scanned so far, if a job is being planned.
     - ``problems``: the latest exception or hang in each of a solution's processes.
     """
@@ -487,6 +490,7 @@ class HostState(TypedDict):
     checkpoints: list[CheckpointFacts]
     errors: dict[str, dict[str, ErrorFacts]]
     planning: int | None
+    digests: NotRequired[dict[str, str]]
     problems: NotRequired[dict[str, str]]
 
 
@@ -617,6 +621,8 @@ class Side(TypedDict):
     count: int | None
     #: A checksum of the replica's counts. Replicas with the same counts have the same digest.
     digest: str
+    #: The number of splits that the replica lists although it has lost their counts.
+    lost: int
 
 
 class CopiedSplits(TypedDict):
@@ -630,19 +636,47 @@ class CopiedSplits(TypedDict):
     splits: int
 
 
-class RepairResult(TypedDict):
+class RepairReadings(TypedDict):
+    """What a read repair found on the replicas."""
+
+    #: The replicas before the repair, as `{job: {replica: summary}}`.
+    before: dict[str, dict[str, Side]]
+    #: The replicas after the repair, in the same form as `before`.
+    after: dict[str, dict[str, Side]]
+    #: Which splits each replica in `before` had, as `{job: {replica: {host: bitmap}}}`. Each bitmap
+    #: covers the splits that one host queued, and is zlib-compressed and Base64-encoded. Retracted
+    #: splits have a second bitmap under `HOST/retracted`, and those among them that the replica
+    #: never applied have a third under `HOST/unapplied`.
+    dots_before: dict[str, dict[str, dict[str, str]]]
+    #: Which splits each replica in `after` has, in the same form as `dots_before`.
+    dots_after: dict[str, dict[str, dict[str, str]]]
+    #: How many splits each host has queued, not counting failed ones, as `{job: {host: number}}`.
+    #: A host is left out until it has queued all of its splits.
+    expected: dict[str, dict[str, int]]
+
+
+class RepairCounts(TypedDict):
+    """The figures that follow from the readings (see wc/crdt/repair_figures.py)."""
+
+    #: The number of different splits that were compared, including retracted splits.
+    compared: int
+    #: The number of splits and retractions that were found missing, summed over the replicas.
+    missing: int
+    #: The number of splits and retractions that are still missing from the target replicas.
+    left: int
+    #: The number of splits whose counts a replica had lost.
+    lost: int
+    #: The number of splits that are not on any reachable replica yet.
+    uncounted: int
+
+
+class RepairResult(RepairCounts, RepairReadings):
     """The result of a read repair that one host ran."""
 
     #: The names of the jobs that were compared.
     jobs: list[str]
-    #: The number of splits that were compared.
-    compared: int
-    #: The number of splits that were found missing, summed over the replicas.
-    missing: int
-    #: The number of splits that were copied, summed over the replicas.
+    #: The number of splits and retractions that were copied, summed over the replicas.
     copied: int
-    #: The number of splits that are still missing from the target replicas.
-    left: int
     #: The number of bytes that were fetched from the replicas.
     bytes: int
     #: How many times the replicas were compared, summed over the jobs.
@@ -660,10 +694,8 @@ class RepairResult(TypedDict):
     #: The number of splits that were counted while the command ran and had not reached every
     #: replica yet. They are left out of `after`, `converged` and `agreed`.
     newer: int
-    #: The number of splits whose counts a replica had lost.
-    lost: int
-    #: The number of splits that are not on any replica yet.
-    uncounted: int
+    #: The reason for each replica that could not be read, even if it was not a source or a target.
+    unread: dict[str, str]
     #: The error for each replica that was reached but returned one.
     refused: dict[str, str]
     #: The splits whose counts differ between replicas, each as `JOB HOST/NUMBER`. They are
@@ -672,17 +704,6 @@ class RepairResult(TypedDict):
     #: Differences in splits that were already compacted, which only a new job can fix. Each has the
     #: `job`, its `input`, and the host that queued the splits as `origin`.
     disputed_bases: list[dict[str, str]]
-    #: The replicas before the repair, as `{job: {replica: summary}}`. It covers up to three recent
-    #: jobs whose replicas differed, or else the latest job.
-    before: dict[str, dict[str, Side]]
-    #: The replicas after the repair, in the same form as `before`.
-    after: dict[str, dict[str, Side]]
-    #: Which splits each replica in `before` had, as `{job: {replica: {host: bitmap}}}`. Each bitmap
-    #: covers the splits that one host queued, and is zlib-compressed and Base64-encoded. Retracted
-    #: splits have a second bitmap under `HOST/retracted`.
-    dots_before: dict[str, dict[str, dict[str, str]]]
-    #: Which splits each replica in `after` has, in the same form as `dots_before`.
-    dots_after: dict[str, dict[str, dict[str, str]]]
     #: How many splits were copied between each pair of replicas.
     copies: list[CopiedSplits]
 

@@ -17,7 +17,7 @@ from wc.crdt.status import OriginStatus, ReplicaJobStatus
 from wc.errors import Unavailable
 from wc.host import pacing
 from wc.host.config import Config
-from wc.jobs import job_folder, plan_progress, repair_logs
+from wc.jobs import incident_log, job_folder, plan_progress, repair_logs
 from wc.jobs.job_folder import JobFolder
 from wc.jobs.manifests import manifest_file
 from wc.jobs.manifests.manifest import Manifest, ManifestError
@@ -67,18 +67,17 @@ def status(config: Config, replica: Replica, job: str, word: WordCount | None = 
         state["refuses"] = replica.write_error()
         state["repair"] = replica.registry.repair_stats(config.host)
         state["unreadable"] = replica.registry.unreadable()
-        if spec := _find_job(config, replica, job):
+        registered_jobs = replica.registry.jobs()
+        if len(config.replicas) > 1:
+            state["digests"] = replica.digests(registered_jobs)
+
+        # A job that is requested by name is only reported if this replica has it.
+        jobs = registered_jobs if job else job_folder.current_jobs(config.jobs, registered_jobs)
+        if spec := select_job(jobs, job):
             _add_job(state, config, replica.job(spec.name), spec, word)
     except Unavailable as error:
         state["error"] = str(error)
     return state
-
-
-def _find_job(config: Config, replica: Replica, name: str) -> JobSpec | None:
-    jobs = replica.registry.jobs()
-    if not name:  # a job requested by name is reported only if this replica has it
-        jobs = job_folder.current_jobs(config.jobs, jobs)
-    return select_job(jobs, name)
 
 
 def _add_job(
@@ -166,7 +165,7 @@ def _job_facts(
         "shared": spec.shared,
         "stream": _stream_facts(spec, folder, status),
         "origins": {name: _origin_facts(origin) for name, origin in status.origins.items()},
-        "stats": status.stats,
+        "stats": incident_log.totals(folder, status.stats),
         "losses": repair_logs.total_losses(folder.path),
         "digest": status.digest,
         "published": bool(status.published) and status.published == status.digest,
@@ -266,7 +265,11 @@ def _listed_job(
     store: ResultStore, spec: JobSpec, config: Config, status: ReplicaJobStatus, memory: int
 ) -> ListedJob:
     facts = _job_facts(store, spec, config, status)
-    files, total_bytes = _input(JobFolder(config.jobs / spec.name), facts["outcome"])
+    if not facts["published"]:  # otherwise the replica has every split, which its status shows
+        with suppress(Unavailable):  # Redis may be out of memory
+            facts["dots"] = dot_sets.encode(store.read(spec.origins).dots)
+
+    files, total_bytes = _input(config, store, facts["outcome"])
     former = _former_inputs(config, store, spec)
     return {**facts, "memory": memory, "files": files, "bytes": total_bytes, "former": former}
 
@@ -286,8 +289,12 @@ def _former_inputs(config: Config, store: ResultStore, spec: JobSpec) -> dict[st
 
 
 def _input_size(origin: str, manifest: Manifest, store: ResultStore) -> tuple[int, int]:
-    """Return the number and total size of an origin's inputs, except those that were dropped."""
-    if not isinstance(manifest, StreamManifest):  # only streams drop inputs
+    """Return the number and total size of an origin's inputs.
+
+    A stream's manifest includes inputs that may be dropped or never sent, so for a stream these are
+    the inputs that have been counted.
+    """
+    if not isinstance(manifest, StreamManifest):
         return manifest.files, manifest.total_bytes
 
     progress = ProgressReader(origin, manifest)
@@ -295,12 +302,12 @@ def _input_size(origin: str, manifest: Manifest, store: ResultStore) -> tuple[in
     return progress.inputs, progress.counted
 
 
-def _input(folder: JobFolder, outcome: Outcome | None) -> tuple[int, int]:
+def _input(config: Config, store: ResultStore, outcome: Outcome | None) -> tuple[int, int]:
     """Return the number and total size of this host's input files, or zeros without a manifest."""
     if outcome and "files" in outcome:  # a manifest of a million files takes seconds to read
         return outcome["files"], outcome["bytes"]
     try:
-        manifest = folder.manifest()
+        manifest = JobFolder(config.jobs / store.job).manifest()
     except (FileNotFoundError, ManifestError):
         return 0, 0
-    return manifest.files, manifest.total_bytes
+    return _input_size(config.host, manifest, store)

@@ -15,7 +15,8 @@ from wc.host import pacing
 from wc.host.config import Config
 from wc.jobs import tombstones
 from wc.jobs.job_folder import JobFolder
-from wc.protocol.replies import HostProgress
+from wc.protocol.holdings import saved_path
+from wc.protocol.replies import HostProgress, Outcome
 
 #: How often to read the progress, in seconds.
 POLL_SECONDS = 0.2
@@ -35,6 +36,8 @@ def watch(config: Config, job: str) -> Iterator[HostProgress]:
     while folder.path.exists() and folder.spec() is not None:
         # Read the outcome first, so that the progress is at least as recent.
         if outcome := folder.outcome():
+            if outcome.get("saved") is False:  # A large result is saved after the job finishes.
+                outcome["saved"] = _is_saved(config, outcome)
             yield source.final_progress() | {"phase": "done", "outcome": outcome}
             return
 
@@ -48,6 +51,16 @@ def watch(config: Config, job: str) -> Iterator[HostProgress]:
     if job not in tombstones.read(config.jobs):
         raise FileNotFoundError(f"{folder.path}: No such job.")
     yield {"origin": config.host, "phase": "deleted"}
+
+
+def _is_saved(config: Config, outcome: Outcome) -> bool:
+    if not saved_path(config.jobs, outcome["job"]).exists():
+        return False
+
+    from wc.transfer.saved_result import summary_of
+
+    saved = summary_of(config.jobs, outcome["job"])
+    return saved is not None and saved.state == outcome["state"]
 
 
 def _sleep_unless_ended(folder: JobFolder) -> None:

@@ -9,24 +9,35 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
-from pathlib import Path
+from operator import methodcaller
 
 from faultline_common.files.redaction import without_secrets
 from wc.backends.redis.job_registry import BATCH_JOBS
 from wc.backends.replica_set import ReplicaSet
+from wc.crdt import repair_figures
+from wc.crdt.batching import slices
 from wc.crdt.read_repair import Repairer, Report
 from wc.jobs import repair_logs
 from wc.jobs.spec import JobSpec
-from wc.protocol.replies import CopiedSplits, RepairResult
+from wc.protocol.replies import RepairReadings, RepairResult
 from wc.replication.job_deletion import distinct_jobs, known_jobs
-from wc.replication.side_by_side import Comparison, SideBySide
+from wc.replication.side_by_side import Moment, Readings, SideBySide
 
 #: The maximum number of rounds per job. A running job produces new differences in every round.
 ROUNDS = 5
-#: The maximum number of jobs in the before-and-after comparison.
-SHOWN_JOBS = 3
+
+
+@dataclass(frozen=True)
+class _JobRepair:
+    """What happened to one job."""
+
+    spec: JobSpec
+    rounds: list[Report]
+    seconds: float
+    before: Moment
+    after: Moment
 
 
 def repair_jobs(
@@ -46,248 +57,134 @@ def repair_jobs(
     if not check:
         replicas.ask_all(lambda replica: replica.registry.register(specs))
 
-    shown_jobs = _jobs_to_show(replicas, specs)
-    repairs = [
-        _repair_job(replicas, spec, sources, targets, check=check, is_shown=spec in shown_jobs)
-        for spec in specs
-    ]
+    identical_jobs = _identical_jobs(replicas, specs[:-1])  # the latest job is always shown
+    repairs = {}
+    for spec in specs:
+        counter = replicas.counter(spec.name)
+        repairer = Repairer(counter, spec.origins, sources=sources, targets=targets, audits=True)
+        side_by_side = SideBySide(replicas, spec, with_word=spec.name not in identical_jobs)
+        if check:
+            repairs[spec.name] = _check(spec, repairer, side_by_side)
+        else:
+            repairs[spec.name] = _copy(spec, repairer, side_by_side, replicas)
 
-    outcome = _Outcome(
-        repairs=repairs,
-        all_replicas=set(replicas.by_name),
-        involved=_involved_replicas(replicas, sources, targets),
-        responded=set(jobs_by_replica),
-        errors=replicas.failure_reasons(),
-    )
-    return outcome.reply()
+    return _reply(replicas, repairs, jobs_by_replica.keys(), sources or (), targets or ())
 
 
-def _involved_replicas(
-    replicas: ReplicaSet, sources: Sequence[str] | None, targets: Sequence[str] | None
-) -> set[str]:
-    source_names = set(replicas.by_name if sources is None else sources)
-    target_names = set(replicas.by_name if targets is None else targets)
-    return source_names | target_names
+def _identical_jobs(replicas: ReplicaSet, specs: list[JobSpec]) -> set[str]:
+    """Return the jobs that have the same digest on every replica, and so will not be shown."""
+    identical = set()
+    for batch in slices(specs, BATCH_JOBS):
+        statuses = replicas.ask_all(methodcaller("statuses", batch))
+        for spec in batch:
+            digests = {by_job[spec.name].digest for by_job in statuses.values()}
+            if len(digests) == 1 and len(statuses) == len(replicas.all):
+                identical.add(spec.name)
+    return identical
 
 
-def _jobs_to_show(replicas: ReplicaSet, specs: list[JobSpec]) -> list[JobSpec]:
-    """Choose the most recent jobs whose replicas differ, or else the latest job."""
-    recent_jobs = specs[-BATCH_JOBS:]
-    statuses_by_replica = replicas.ask_all(lambda replica: replica.statuses(recent_jobs))
+def _check(spec: JobSpec, repairer: Repairer, side_by_side: SideBySide) -> _JobRepair:
+    """Find out what a job's replicas are missing, without changing them."""
+    now = side_by_side.compare(earlier=side_by_side.read())
+    started = time.monotonic()
+    dots = {name: reading.dots for name, reading in now.readings.items()}
+    report = repairer.run(check=True, dots=dots)
 
-    differing_jobs = []
-    for spec in recent_jobs:
-        digests = {statuses[spec.name].digest for statuses in statuses_by_replica.values()}
-        if len(digests) > 1:
-            differing_jobs.append(spec)
-
-    if differing_jobs:
-        return differing_jobs[-SHOWN_JOBS:]
-    return specs[-1:]
+    _note_lost_counts(now, [report])
+    return _JobRepair(spec, [report], time.monotonic() - started, before=now, after=now)
 
 
-def _repair_job(
-    replicas: ReplicaSet,
-    spec: JobSpec,
-    sources: Sequence[str] | None,
-    targets: Sequence[str] | None,
-    *,
-    check: bool,
-    is_shown: bool,
+def _copy(
+    spec: JobSpec, repairer: Repairer, side_by_side: SideBySide, replicas: ReplicaSet
 ) -> _JobRepair:
-    counter = replicas.counter(spec.name)
-    repairer = Repairer(counter, spec.origins, sources=sources, targets=targets, audits=True)
-    side_by_side = SideBySide(replicas, spec, is_shown=is_shown)
-
-    if check:
-        before = after = side_by_side.compare(earlier=side_by_side.read())
-        rounds, seconds = _check(repairer, before)
-    else:
-        before = side_by_side.summarize(side_by_side.read())
-        rounds, seconds = _copy(repairer, replicas.jobs / spec.name)
-        after = side_by_side.compare(earlier=before.readings)
-
-    return _JobRepair(spec, rounds, seconds, before, after, was_check=check, is_shown=is_shown)
-
-
-def _copy(repairer: Repairer, job_folder: Path) -> tuple[list[Report], float]:
-    """Repair a job until a round copies nothing. Return the rounds, and the seconds they took."""
+    """Repair a job until a round copies nothing."""
+    before = side_by_side.summarize(side_by_side.read())
     started = time.monotonic()
     rounds = []
     for _ in range(ROUNDS):
         report = repairer.run()
         rounds.append(report)
-        repair_logs.note_repair(job_folder, "read-repair", report.copies)
+        repair_logs.note_repair(replicas.jobs / spec.name, "read-repair", report.copies)
         if not report.copied:
             break
-    return rounds, time.monotonic() - started
+    seconds = time.monotonic() - started
+
+    _note_lost_counts(before, rounds)
+    return _JobRepair(spec, rounds, seconds, before, side_by_side.compare(before.readings))
 
 
-def _check(repairer: Repairer, comparison: Comparison) -> tuple[list[Report], float]:
-    """Like `_copy`, but only find out what the compared replicas are missing."""
-    started = time.monotonic()
-    dots = {name: reading.dots for name, reading in comparison.readings.items()}
-    report = repairer.run(check=True, dots=dots)
-    return [report], time.monotonic() - started
+def _note_lost_counts(moment: Moment, rounds: list[Report]) -> None:
+    """Add the lost counts that the repair has found, which a mere reading does not always show."""
+    for replica, side in moment.summaries.items():
+        side["lost"] = max(side["lost"], sum(report.lost[replica] for report in rounds))
 
 
-@dataclass(frozen=True)
-class _JobRepair:
-    """What happened to one job."""
+def _reply(
+    replicas: ReplicaSet,
+    repairs: dict[str, _JobRepair],
+    responded: Collection[str],
+    sources: Sequence[str],
+    targets: Sequence[str],
+) -> RepairResult:
+    """Describe the repairs of all jobs. ``responded`` has the replicas that listed their jobs."""
+    readings = RepairReadings(
+        before={job: repair.before.summaries for job, repair in repairs.items()},
+        after={job: repair.after.summaries for job, repair in repairs.items()},
+        dots_before={job: repair.before.encoded_dots for job, repair in repairs.items()},
+        dots_after={job: repair.after.encoded_dots for job, repair in repairs.items()},
+        expected={job: _expected_splits(repair.after.readings) for job, repair in repairs.items()},
+    )
+    counts = repair_figures.count([readings], sources, targets)
+    read = set(responded).intersection(*readings["after"].values())
 
-    spec: JobSpec
-    rounds: list[Report]
-    seconds: float
-    before: Comparison
-    after: Comparison
-    was_check: bool
-    is_shown: bool
+    def agree(names: set[str]) -> bool:
+        return names <= read and all(
+            repair_figures.are_identical([sides[name] for name in names])
+            for sides in readings["after"].values()
+        )
 
-    @property
-    def name(self) -> str:
-        return self.spec.name
+    all_replicas = set(replicas.by_name)
+    involved = set(sources or all_replicas) | set(targets or all_replicas)
+    rounds = [report for repair in repairs.values() for report in repair.rounds]
+    reached = {name for report in rounds for name in report.reached} if rounds else read & involved
+    copies = sum((report.copies for report in rounds), Counter[tuple[str, str]]())
+    needs_recount = counts["lost"] > 0 and counts["uncounted"] > 0
+    errors = replicas.failure_reasons()
 
-    @property
-    def last_round(self) -> Report:
-        return self.rounds[-1]
-
-    @property
-    def compared(self) -> int:
-        return max(report.compared for report in self.rounds)
-
-    @property
-    def still_missing(self) -> int:
-        """The number of missing splits that the last round did not copy."""
-        return max(0, self.last_round.missing - self.last_round.copied)
-
-    @property
-    def uncounted(self) -> int:
-        """The number of splits that are not on any replica yet."""
-        readings = self.after.readings.values()
-        return min((reading.status.unsettled for reading in readings), default=0)
-
-    def agree(self, replicas: set[str]) -> bool:
-        """Return True if all of these replicas responded with identical, intact counts."""
-        if not replicas.issubset(self.after.readings):
-            return False
-
-        statuses = [self.after.readings[name].status for name in replicas]
-        # A check leaves lost counts as they are, and the statuses do not always show them.
-        check_found_losses = self.was_check and self.last_round.lost > 0
-        if check_found_losses or any(status.lost for status in statuses):
-            return False
-
-        have_same_splits = len({status.digest for status in statuses}) == 1
-        # Digests do not cover the published totals, which a non-atomic commit can get wrong.
-        sample_counts_differ = len(self._sample_counts(replicas)) > 1
-        return have_same_splits and not sample_counts_differ
-
-    def _sample_counts(self, replicas: set[str]) -> set[int]:
-        """Return the distinct counts that these replicas have for the sample word."""
-        counts = [side["count"] for name, side in self.after.summaries.items() if name in replicas]
-        return {count for count in counts if count is not None}
-
-
-@dataclass(frozen=True)
-class _Outcome:
-    """What happened to all jobs. The properties are described in `RepairResult`."""
-
-    repairs: list[_JobRepair]
-    all_replicas: set[str]
-    #: The replicas that were sources or targets.
-    involved: set[str]
-    #: The replicas that listed their jobs.
-    responded: set[str]
-    #: The latest error from each replica that has failed.
-    errors: dict[str, str]
-
-    def reply(self) -> RepairResult:
-        rounds = self.rounds
-        reached = self.reached
-        shown = [repair for repair in self.repairs if repair.is_shown]
-        return {
-            "jobs": [repair.name for repair in self.repairs],
-            "compared": sum(repair.compared for repair in self.repairs),
-            "missing": sum(report.missing for report in rounds),
-            "copied": sum(report.copied for report in rounds),
-            "left": self.still_missing,
-            "newer": sum(repair.after.newer for repair in self.repairs),
-            "bytes": sum(report.bytes for report in rounds),
-            "lost": self.lost,
-            "rounds": len(rounds),
-            "seconds": sum(repair.seconds for repair in self.repairs),
-            "before": {repair.name: repair.before.summaries for repair in shown},
-            "after": {repair.name: repair.after.summaries for repair in shown},
-            "dots_before": {repair.name: repair.before.encoded_dots for repair in shown},
-            "dots_after": {repair.name: repair.after.encoded_dots for repair in shown},
-            "copies": self.copies,
-            "uncounted": self.uncounted,
-            "converged": self.converged,
-            "agreed": self._agree(self.involved),
-            "reached": sorted(reached),
-            "unreachable": sorted(self.involved - reached),
-            "refused": self.refused,
-            "disputed": self.disputed,
-            "disputed_bases": self.disputed_bases,
-        }
-
-    @property
-    def rounds(self) -> list[Report]:
-        return [report for repair in self.repairs for report in repair.rounds]
-
-    @property
-    def reached(self) -> set[str]:
-        if not self.repairs:
-            return self.responded & self.involved
-        return {name for report in self.rounds for name in report.reached}
-
-    @property
-    def refused(self) -> dict[str, str]:
-        reached = self.reached
-        return {name: error for name, error in self.errors.items() if name in reached}
-
-    @property
-    def lost(self) -> int:
-        return sum(report.lost for report in self.rounds)
-
-    @property
-    def uncounted(self) -> int:
-        return sum(repair.uncounted for repair in self.repairs)
-
-    @property
-    def still_missing(self) -> int:
-        differing = [repair for repair in self.repairs if not repair.agree(self.involved)]
-        return sum(repair.still_missing for repair in differing)
-
-    @property
-    def converged(self) -> bool:
-        needs_recount = self.lost > 0 and self.uncounted > 0
-        return self._agree(self.all_replicas) and not needs_recount
-
-    def _agree(self, replicas: set[str]) -> bool:
-        """Return True if all of these replicas responded, and they agree on every job."""
-        return replicas <= self.responded and all(repair.agree(replicas) for repair in self.repairs)
-
-    @property
-    def copies(self) -> list[CopiedSplits]:
-        totals = Counter[tuple[str, str]]()
-        for report in self.rounds:
-            totals.update(report.copies)
-        return [
+    return {
+        "jobs": list(repairs),
+        **counts,
+        **readings,
+        "missing": max(counts["missing"], copies.total()),  # a running job keeps opening new gaps
+        "copied": copies.total(),
+        "copies": [
             {"source": source, "replica": replica, "splits": splits}
-            for (source, replica), splits in totals.items()
-        ]
+            for (source, replica), splits in copies.items()
+        ],
+        "newer": sum(repair.after.newer for repair in repairs.values()),
+        "bytes": sum(report.bytes for report in rounds),
+        "rounds": len(rounds),
+        "seconds": sum(repair.seconds for repair in repairs.values()),
+        "converged": agree(all_replicas) and not needs_recount,
+        "agreed": agree(involved),
+        "reached": sorted(reached),
+        "unreachable": sorted(involved - reached),
+        "unread": {name: errors.get(name, "no answer") for name in sorted(all_replicas - read)},
+        "refused": {name: error for name, error in errors.items() if name in reached},
+        "disputed": [
+            f"{job} {dot}" for job, repair in repairs.items() for dot in repair.rounds[-1].disputed
+        ],
+        "disputed_bases": [
+            {"job": job, "origin": origin, "input": without_secrets(repair.spec.input)}
+            for job, repair in repairs.items()
+            for origin in repair.rounds[-1].disputed_bases
+        ],
+    }
 
-    @property
-    def disputed(self) -> list[str]:
-        return [
-            f"{repair.name} {dot}" for repair in self.repairs for dot in repair.last_round.disputed
-        ]
 
-    @property
-    def disputed_bases(self) -> list[dict[str, str]]:
-        return [
-            {"job": repair.name, "origin": origin, "input": without_secrets(repair.spec.input)}
-            for repair in self.repairs
-            for origin in repair.last_round.disputed_bases
-        ]
+def _expected_splits(readings: Readings) -> dict[str, int]:
+    """Return how many splits each origin has queued, less those that have failed."""
+    origins = [item for reading in readings.values() for item in reading.status.origins.items()]
+    # The latest revision comes last, and so takes precedence.
+    origins.sort(key=lambda item: (item[1].sealed_revision, item[1].dead))
+    return {name: origin.total - origin.dead for name, origin in origins if origin.total}

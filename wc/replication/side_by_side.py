@@ -37,7 +37,7 @@ Readings = Mapping[str, ReplicaReading]
 
 
 @dataclass(frozen=True)
-class Comparison:
+class Moment:
     """A job's replicas at one point of a repair.
 
     The summaries are made from the readings, so a verdict that is based on the readings cannot
@@ -58,19 +58,19 @@ class Comparison:
 class SideBySide:
     """Reads a job's replicas for comparison, using the same sample word for all of them.
 
-    Unless ``is_shown`` is true, no word is chosen and the comparisons have no summaries.
+    Unless ``with_word`` is true, no word is chosen, which saves several round trips.
     """
 
-    def __init__(self, replicas: ReplicaSet, spec: JobSpec, *, is_shown: bool) -> None:
+    def __init__(self, replicas: ReplicaSet, spec: JobSpec, *, with_word: bool) -> None:
         self._replicas = replicas
         self._spec = spec
-        self._is_shown = is_shown
+        self._with_word = with_word
         self._word: str | None = None  # the empty word is a valid sample
         self._word_counts: dict[str, WordCount] = {}  # by replica
 
     def read(self) -> Readings:
         """Read each reachable replica as it is now."""
-        if self._is_shown and self._word is None:
+        if self._with_word and self._word is None:
             self._word = self._choose_word()
 
         words = [] if self._word is None else [self._word]
@@ -78,14 +78,12 @@ class SideBySide:
             lambda replica: self._store(replica).read(self._spec.origins, words)
         )
 
-    def summarize(self, readings: Readings, newer: int = 0) -> Comparison:
-        """Turn readings into a comparison, by counting the sample word in each of them."""
-        summaries = {}
-        if self._is_shown:
-            summaries = {name: self._summary(name, reading) for name, reading in readings.items()}
-        return Comparison(readings, summaries, newer)
+    def summarize(self, readings: Readings, newer: int = 0) -> Moment:
+        """Summarize each reading, which includes counting the sample word in it."""
+        summaries = {name: self._summary(name, reading) for name, reading in readings.items()}
+        return Moment(readings, summaries, newer)
 
-    def compare(self, earlier: Readings) -> Comparison:
+    def compare(self, earlier: Readings) -> Moment:
         """Read the replicas again, to find out whether they have caught up with ``earlier``.
 
         A commit reaches the replicas at slightly different times, so this waits briefly for them to
@@ -105,7 +103,7 @@ class SideBySide:
 
     # Leaving out the splits that are still on their way to some replicas.
 
-    def _without_newer(self, readings: Readings, earlier: Readings) -> Comparison | None:
+    def _without_newer(self, readings: Readings, earlier: Readings) -> Moment | None:
         """Compare the replicas, ignoring new splits that have not reached all of them yet.
 
         A split is new if no replica had it in ``earlier``. Returns None if the replicas also differ
@@ -144,6 +142,7 @@ class SideBySide:
             "word": self._word,
             "count": self._count_word(replica, reading),
             "digest": reading.status.digest,
+            "lost": reading.status.lost,
         }
 
     def _count_word(self, replica: str, reading: ReplicaReading) -> int | None:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from faultline.cluster.counts.export_formats import BY_EXTENSION, CSV, SPREADSHEET_ROWS, TSV, Format
-from faultline.cluster.counts.words import Counts, heading, host_states, with_job_state
+from faultline.cluster.counts.words import Counts, current_state, heading, with_job_state
 from faultline.cluster.jobs.input_guard import require_not_input
-from faultline.cluster.jobs.progress.job_state import facts_of, job_state
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.top_words import WordStream, tsv_stream, word_stream
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
 from faultline.cluster.wc_client.replica_reader import ReplicaReader
@@ -21,7 +21,6 @@ from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural, sentence
 from provision import user_files
 from provision.inventory.schema import Host, Inventory
-from wc.protocol.replies import HostState
 from wc.requests.job_requests import ReadSpec
 from wc.requests.word_requests import StreamTop, StreamTsv
 
@@ -51,7 +50,7 @@ def export(
     with ReplicaReader(inventory) as cluster, ExitStack() as cleanup:
         report = cleanup.enter_context(_progress_display(output, listener))
         report("adding up the counts")
-        name, states = host_states(cluster, job)
+        name, state = current_state(cluster, job)
         _require_word_count(cluster, hosts, name)
         if output != STDOUT:
             require_not_input(cluster, hosts, [name], Path(output))
@@ -61,10 +60,10 @@ def export(
             lambda host: _open_rows(cluster, host, request, file_format, cleanup), hosts
         )
         if repair:
-            _, states = host_states(cluster, name)
+            _, state = current_state(cluster, name)
         _write(output, _file_content(stream, file_format, report))
 
-    answer = _summarize(name, states, stream, output)
+    answer = _summarize(state, stream, output)
     _announce(answer, file_format, listener)
 
     reason = _why_not_final(answer)
@@ -172,19 +171,17 @@ def _explaining_errors(name: str, consequence: str) -> Iterator[None]:
         ) from error
 
 
-def _summarize(
-    job: str, states: Mapping[str, HostState], stream: WordStream[bytes], output: str
-) -> Counts:
+def _summarize(state: JobState | None, stream: WordStream[bytes], output: str) -> Counts:
     """Return the `--json` data of an export.
 
-    ``states`` holds the job's state on each host. It was read separately from the words, so the
-    export only counts as complete if the words have the same digest as one of those states.
+    The job's ``state`` was read separately from the words, so the export only counts as complete if
+    the words have a digest that one of the replicas had then.
     """
-    answer = with_job_state(stream.header, job_state(job, states))
+    answer = with_job_state(stream.header, state)
     answer["output"] = output
     answer["rows"] = stream.rows
 
-    digests_in_states = {facts["digest"] for facts in facts_of(job, states).values()}
+    digests_in_states = {facts["digest"] for facts in state.reports.values()} if state else set()
     exported_digest = stream.header["digest"]
     if exported_digest not in digests_in_states:  # the job was updated, or the replica rolled back
         answer["complete"] = False

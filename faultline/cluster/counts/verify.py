@@ -34,13 +34,9 @@ from faultline.cluster.jobs import revise_job, sample_job
 from faultline.cluster.jobs.job_lookup import JobError, all_origins, require
 from faultline.cluster.jobs.mapreduce import job_output
 from faultline.cluster.jobs.progress import run_recording
-from faultline.cluster.jobs.progress.job_state import (
-    JobState,
-    ask,
-    facts_of,
-    format_wait,
-    job_state,
-)
+from faultline.cluster.jobs.progress.explanations import main_cause
+from faultline.cluster.jobs.progress.job_queries import ask, diagnose, job_state
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, OutdatedHost
 from faultline.history.verdict import INVALID, UNKNOWN, VALID
 from faultline_common.reporting.exit_codes import CommandError
@@ -97,10 +93,13 @@ def verify_job(
     spec = require(cluster, name)
     replicas = [host for host in cluster.inventory.replicas if host.name not in without]
     host_states = _wait_for_convergence(cluster, spec.name, replicas, report)
-    outcomes = _outcomes(spec.name, host_states)
+    job = diagnose(cluster, spec.name, host_states)
 
-    answer = _undecided(spec, outcomes, without)
-    if reason := _why_not_ready(spec.name, host_states):
+    answer = _undecided(spec, job.revision if job else None, without)
+    if job is None:
+        errors = {name: host.get("error", "Job not found.") for name, host in host_states.items()}
+        return answer | {"reason": reasons(errors)}
+    if reason := _why_not_ready(job):
         return answer | {"reason": reason}
 
     readers = _choose_readers(cluster.inventory, spec, replicas, without)
@@ -108,7 +107,7 @@ def verify_job(
     if spec.tasks:
         answer = checks.compare_map_reduce_output(answer)
     else:
-        answer = checks.compare_counts(answer, _input_bytes(spec, outcomes), limit)
+        answer = checks.compare_counts(answer, _input_bytes(spec, job.outcomes), limit)
 
     if answer["verdict"] == VALID:
         answer = checks.require_all_files(answer)
@@ -155,59 +154,29 @@ def _is_about_to_finish(job: str, host_states: Mapping[str, HostState]) -> bool:
     return state.state in ("converging", "publishing")
 
 
-def _why_not_ready(job: str, host_states: Mapping[str, HostState]) -> str:
+def _why_not_ready(job: JobState) -> str:
     """Return the reason why a job cannot be verified yet, or an empty string if it is ready."""
-    state = job_state(job, host_states)
-    if state is None:
-        errors = {name: host.get("error", "Job not found.") for name, host in host_states.items()}
-        return reasons(errors)
+    if job.ended and job.dead:
+        first_split = min(job.dead)
+        return (
+            f"The job is incomplete because {plural(len(job.dead), 'split')} failed. "
+            f"Split {first_split}: {job.dead[first_split]['error']}"
+        )
 
-    has_failed_splits = bool(state.dead)
-    has_unreachable_hosts = bool(state.silent)
-    if state.ended and has_failed_splits:
-        return _explain_failed_splits(state)
-    if has_unreachable_hosts:
-        return _explain_unreachable_hosts(state)
-    if not state.ended:
-        return _explain_remaining_steps(state)
-    return ""
-
-
-def _explain_failed_splits(state: JobState) -> str:
-    first_split = min(state.dead)
-    return (
-        f"The job is incomplete because {plural(len(state.dead), 'split')} failed. "
-        f"Split {first_split}: {state.dead[first_split]['error']}"
-    )
-
-
-def _explain_unreachable_hosts(state: JobState) -> str:
-    errors = [f"{host} is unreachable: {sentence(error)}" for host, error in state.silent.items()]
-    return (
-        f"{' '.join(errors)} To skip hosts that are permanently lost, run "
-        f"`fab verify --without {','.join(state.silent)}`."
-    )
-
-
-def _explain_remaining_steps(state: JobState) -> str:
-    steps = "; ".join(format_wait(step).removesuffix(".") for step in state.waits_for)
-    return sentence(f"The job has not finished yet ({state.headline}). It is {steps}")
+    if job.silent:
+        errors = [f"{host} is unreachable: {sentence(error)}" for host, error in job.silent.items()]
+        return (
+            f"{' '.join(errors)} To skip hosts that are permanently lost, run "
+            f"`fab verify --without {','.join(job.silent)}`."
+        )
+    return "" if job.ended else f"The job has not finished yet ({job.headline}). {main_cause(job)}"
 
 
 # Prepare the checks.
 
 
-def _outcomes(job: str, host_states: Mapping[str, HostState]) -> dict[str, Outcome]:
-    """Return a job's outcome on each host where it has finished."""
-    facts_by_host = facts_of(job, host_states)
-    return {host: facts["outcome"] for host, facts in facts_by_host.items() if facts["outcome"]}
-
-
-def _undecided(
-    spec: JobSpec, outcomes: Mapping[str, Outcome], without: Sequence[str]
-) -> Verification:
+def _undecided(spec: JobSpec, revision: int | None, without: Sequence[str]) -> Verification:
     """Return the result for a job of which nothing has been compared yet."""
-    revisions = [outcome["revision"] for outcome in outcomes.values()]
     return Verification(
         verdict=UNKNOWN,
         job=spec.name,
@@ -218,7 +187,7 @@ def _undecided(
         reason="",
         without=sorted(without),
         created=spec.created,
-        revision=max(revisions, default=None),
+        revision=revision,
     )
 
 

@@ -10,14 +10,9 @@ from operator import eq, itemgetter
 from typing import NotRequired, TypedDict, cast
 
 from faultline.cluster.jobs import job_lookup
-from faultline.cluster.jobs.progress.job_state import (
-    JobState,
-    ask,
-    facts_of,
-    format_wait,
-    job_state,
-    latest,
-)
+from faultline.cluster.jobs.progress.explanations import main_cause
+from faultline.cluster.jobs.progress.job_queries import ask, diagnose, facts_of, latest
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.top_words import (
     ask_top,
     counts_of,
@@ -32,7 +27,7 @@ from faultline_common.reporting.formats import format_list, quote_word
 from faultline_common.reporting.result import Result, reasons
 from faultline_common.wording import plural
 from provision.inventory.schema import Host, Inventory
-from wc.protocol.replies import HostState, Words
+from wc.protocol.replies import Words
 from wc.requests.word_requests import CountWords
 
 
@@ -50,9 +45,9 @@ class ReplicaWords(TypedDict, total=False):
 class Counts(Words):
     """Word counts from one replica, and the state of the job across all replicas.
 
-    `ended`, `headline`, `needs_repair` and `saved` are absent if `state` is `unknown`. With
-    `output`, the words are written to that file and `words` is empty. For a solution, each file is
-    a split.
+    `ended`, `headline`, `cause`, `needs_repair` and `saved` are absent if `state` is `unknown`.
+    With `output`, the words are written to that file and `words` is empty. For a solution, each
+    file is a split.
     """
 
     #: `enqueueing`, `counting`, `converging` or `publishing` while the job runs, and then
@@ -66,6 +61,8 @@ class Counts(Words):
     ended: NotRequired[bool]
     #: The state as it is shown to people, such as `counting` or `streaming for 5 of 60 s`.
     headline: NotRequired[str]
+    #: The main reason why the job has not finished, and its remedy. Empty once it has finished.
+    cause: NotRequired[str]
     #: True if the job cannot finish until you run `fab read-repair`.
     needs_repair: NotRequired[bool]
     #: True if the result is saved on a host's disk, or None if the hosts do not report this.
@@ -86,12 +83,12 @@ def top(
     If ``each`` is true, show every host's counts side by side. A limit of 0 returns all words.
     """
     with ReplicaReader(inventory) as cluster:
-        name, states = host_states(cluster, job)
+        name, state = current_state(cluster, job)
         words = ask_top(cluster, name, limit, hosts, repair=repair)
         if repair:
-            _, states = host_states(cluster, name)
+            _, state = current_state(cluster, name)
 
-        answer = with_job_state(words, job_state(name, states))
+        answer = with_job_state(words, state)
         if each:
             answer["replicas"] = _top_of_each(cluster, name, limit, hosts)
     return _result(answer)
@@ -102,11 +99,11 @@ def count(
 ) -> Result[Counts]:
     """Look up the counts of specific words. ``hosts`` and ``each`` work as in `top`."""
     with ReplicaReader(inventory) as cluster:
-        name, states = host_states(cluster, job)
+        name, state = current_state(cluster, job)
         request = CountWords(job=name, words=list(words))
         reply = cluster.call_first(hosts, request)
 
-        answer = with_job_state(reply, job_state(name, states))
+        answer = with_job_state(reply, state)
         if each:
             answer["replicas"] = _by_replica(cluster.call_each(hosts, request))
     return _result(answer)
@@ -152,8 +149,8 @@ def _by_replica(replies: Mapping[str, Words | HostError]) -> dict[str, ReplicaWo
     return replicas
 
 
-def host_states(cluster: JobHosts, job: str) -> tuple[str, dict[str, HostState]]:
-    """Return the name of a job and its state on each host, defaulting to the latest job.
+def current_state(cluster: JobHosts, job: str) -> tuple[str, JobState | None]:
+    """Return the name of a job and its state, defaulting to the latest job.
 
     Call this before reading counts from a replica, so that the counts are never older than the
     state.
@@ -162,12 +159,11 @@ def host_states(cluster: JobHosts, job: str) -> tuple[str, dict[str, HostState]]
     """
     states = ask(cluster, job)
     name = job or latest(states.values())
-    if facts_of(name, states).keys() == states.keys():
-        return name, states
-
-    # The job is missing from at least one replica. It is new, deleted or nonexistent.
-    name = job_lookup.require(cluster, job).name
-    return name, ask(cluster, name)
+    if facts_of(name, states).keys() != states.keys():
+        # The job is missing from at least one replica. It is new, deleted or nonexistent.
+        name = job_lookup.require(cluster, job).name
+        states = ask(cluster, name)
+    return name, diagnose(cluster, name, states)
 
 
 def with_job_state(words: Words, state: JobState | None) -> Counts:
@@ -185,9 +181,8 @@ def _state_fields(words: Words, state: JobState | None) -> Mapping[str, object]:
     has_fallen_behind = state.complete and not words["complete"]
     if has_fallen_behind:
         pending_step = f"{words['host']} to catch up"
-        converging = replace(state, state="converging", waits_for=(pending_step,))
-        return converging.figures()
-    return state.figures()
+        state = replace(state, state="converging", waits_for=(pending_step,))
+    return {**state.figures(), "cause": main_cause(state)}
 
 
 def _result(answer: Counts) -> Result[Counts]:
@@ -219,22 +214,26 @@ def _text(answer: Counts) -> Iterator[object]:
 
 
 def title(answer: Counts) -> Iterator[str]:
-    """Yield header lines that show the job's state and what it is waiting for."""
+    """Yield header lines that show the job's state, and why it has not finished."""
     state = answer.get("headline", answer["state"])
     shows_each_replica = "replicas" in answer
     if shows_each_replica:
         yield f"{answer['job']}: {state}"
     else:
-        total = "? splits" if answer["total"] is None else plural(answer["total"], "split")
-        yield f"{answer['job']} on {answer['host']}: {state}, {answer['applied']}/{total}"
+        applied = answer["applied"]
+        total = answer["total"]
+        splits = (
+            f"{applied:,}/{plural(total, 'split')}"
+            if total is not None
+            else plural(applied, "split")
+        )
+        yield f"{answer['job']} on {answer['host']}: {state}, {splits}"
 
-    for step in answer["waits_for"]:
-        yield f"  {format_wait(step)}"
-
-    # The pending steps and the per-replica table already mention unreachable hosts.
-    if not answer["waits_for"] and not shows_each_replica:
+    if cause := answer.get("cause"):
+        yield cause
+    elif not shows_each_replica:  # that table mentions the unreachable hosts
         for host, error in answer["unreachable"].items():
-            yield f"  {host} is unreachable: {error}"
+            yield f"{host} is unreachable: {error}"
 
 
 def absence_lines(answer: Words) -> list[str]:

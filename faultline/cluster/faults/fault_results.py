@@ -213,8 +213,8 @@ class HealResult(Answer):
     """The result of healing partitions or other faults.
 
     `reachability` and `reachable` are absent if you use `only` to heal faults other than
-    partitions. `job`, `missing` and `needs_repair` are present if `reachable` is True and the
-    cluster has a job and several replicas.
+    partitions. `job` and the keys that follow it are present if `reachable` is True and the cluster
+    has a job and several replicas.
     """
 
     #: The faults that were healed, one for each host that they were on.
@@ -226,14 +226,16 @@ class HealResult(Answer):
     #: Whether each host could connect to each host afterward, as `{source: {destination: bool}}`. A
     #: destination on a port other than Redis's is written like `h1:7000`.
     reachability: NotRequired[dict[str, dict[str, bool]]]
-    #: True if all hosts can reach each other.
+    #: True if all hosts can reach each other, and every Redis server is running.
     reachable: NotRequired[bool]
     #: The name of the latest job.
     job: NotRequired[str]
-    #: How many of that job's splits each replica is missing, by host.
+    #: How many of that job's splits and retractions each replica is missing, by host.
     missing: NotRequired[dict[str, int]]
     #: True if the job cannot finish until you run `fab read-repair`.
     needs_repair: NotRequired[bool]
+    #: The other jobs whose replicas are not identical.
+    other_differing_jobs: NotRequired[list[str]]
 
 
 Healed = HealResult  # the name in earlier releases

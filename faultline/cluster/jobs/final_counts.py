@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from faultline.cluster.jobs.progress.job_progress import RETRY_SECONDS, Progress
+from faultline.cluster.jobs.progress.job_progress import RETRY_SECONDS
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.top_words import read_top_words
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline_common.reporting.result import Listener
@@ -14,8 +15,8 @@ from wc.protocol.replies import TopWords
 
 
 def wait_for_final_counts(
-    cluster: JobHosts, job: str, follow_to_end: Callable[[], Progress], top: int, listener: Listener
-) -> tuple[Progress, TopWords]:
+    cluster: JobHosts, job: str, follow_to_end: Callable[[], JobState], top: int, listener: Listener
+) -> tuple[JobState, TopWords]:
     """Follow a job until it finishes, and return its progress and most frequent words.
 
     A crash or power cut can roll Redis back after the job has finished, and the driver takes a
@@ -35,7 +36,7 @@ def wait_for_final_counts(
         time.sleep(RETRY_SECONDS)
 
 
-def _are_stale(words: TopWords, progress: Progress) -> bool:
+def _are_stale(words: TopWords, progress: JobState) -> bool:
     """Return True if the replica's counts are known to differ from the job's final counts."""
     final_digests = {outcome["state"] for outcome in progress.outcomes.values()}
     if not final_digests or words["digest"] is None:  # Older hosts do not send a digest.
@@ -43,7 +44,7 @@ def _are_stale(words: TopWords, progress: Progress) -> bool:
     return words["digest"] not in final_digests
 
 
-def why_incomplete(job: str, progress: Progress) -> str:
+def why_incomplete(job: str, progress: JobState) -> str:
     """Return the reason a finished job is incomplete, or an empty string if it is complete."""
     if progress.complete:
         return ""
@@ -51,5 +52,6 @@ def why_incomplete(job: str, progress: Progress) -> str:
         return f"Job {job} is incomplete because some files were dropped."
 
     failed_splits = plural(len(progress.dead), "split")
-    first_split, error = min(progress.dead.items())
+    first_split = min(progress.dead)
+    error = progress.dead[first_split]["error"]
     return f"Job {job} is incomplete because {failed_splits} failed. Split {first_split}: {error}"

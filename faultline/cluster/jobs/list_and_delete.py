@@ -8,17 +8,12 @@ from dataclasses import dataclass
 from typing import NamedTuple, TypedDict
 
 from faultline.cluster.jobs.job_lookup import JobError, require
-from faultline.cluster.jobs.progress.job_state import (
-    ENDED,
-    JobState,
-    job_state,
-    state_label,
-    unanswered,
-)
+from faultline.cluster.jobs.progress.job_queries import job_state, unanswered
+from faultline.cluster.jobs.progress.job_state import ENDED, JobState
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline.cluster.wc_client.replica_reader import ReplicaReader
-from faultline_common.reporting.formats import format_age, format_size
-from faultline_common.reporting.result import Result, reasons
+from faultline_common.reporting.formats import columns, format_age, format_size
+from faultline_common.reporting.result import Result, Verbatim, reasons
 from faultline_common.wording import plural
 from provision.connect.hosts import split_results
 from provision.inventory.schema import Inventory
@@ -34,6 +29,8 @@ class JobListEntry(TypedDict):
     #: `enqueueing`, `counting`, `converging` or `publishing` while the job runs, and then
     #: `complete` or `incomplete`.
     state: str
+    #: The state as it is shown to people, such as `counting` or `streaming for 5 of 60 s`.
+    headline: str
     #: True if the result is saved on a host's disk, and would survive a crash of every host. None
     #: if the hosts run a version that does not report this.
     saved: bool | None
@@ -41,11 +38,11 @@ class JobListEntry(TypedDict):
     created: float
     #: The number of seconds since the job was created.
     age: float
-    #: The number of input files.
+    #: The number of input files. For a stream, these are the files that have been counted.
     files: int
-    #: The size of the input in bytes.
+    #: The size of those files in bytes.
     bytes: int
-    #: The number of distinct words, or None until the results are published.
+    #: The number of distinct words, or None until the results for those files are published.
     words: int | None
     #: How many bytes of Redis memory the job uses, by host.
     memory: dict[str, int]
@@ -140,17 +137,19 @@ def _host_state(reply: JobsReply | HostError, report: ListedJob | None) -> HostS
 
 def _list_entry(job: JobState, reports: Mapping[str, ListedJob], now: float) -> JobListEntry:
     """Return a job's state as `fab jobs` reports it, with the sizes from the hosts' lists."""
+    created = next(iter(reports.values()))["created"]
     inputs = _input_sizes(job, reports)
     unknown_inputs = [host for host in job.origins if host not in inputs]
     return {
         "name": job.name,
         "state": job.state,
+        "headline": job.headline,
         "saved": job.saved,
-        "created": job.created,
-        "age": now - job.created,
+        "created": created,
+        "age": now - created,
         "files": sum(size.files for size in inputs.values()),
         "bytes": sum(size.bytes for size in inputs.values()),
-        "words": job.distinct_words,
+        "words": job.extent["distinct"] if job.extent else None,
         "memory": {host: report["memory"] for host, report in reports.items()},
         "without": unknown_inputs,
     }
@@ -165,14 +164,14 @@ def _input_sizes(job: JobState, reports: Mapping[str, ListedJob]) -> dict[str, _
             sizes[former_origin] = _InputSize(*size)
 
     for host, report in reports.items():
-        if host in job.origins and host not in job.cut_off:
+        if host in job.origins and host not in job.substitutes:
             sizes[host] = _InputSize(report["files"], report["bytes"])
     return sizes
 
 
-def _format_listing(listing: Listing) -> Iterator[object]:
+def _format_listing(listing: Listing) -> Iterator[str]:
     if listing.jobs:
-        yield _job_table(listing)
+        yield from _job_table(listing)
     elif listing.unreachable:
         yield "There are no jobs on the reachable hosts."
     else:
@@ -182,29 +181,23 @@ def _format_listing(listing: Listing) -> Iterator[object]:
         yield f"{host} is unreachable, so its files are left out of these totals: {reason}"
 
 
-def _job_table(listing: Listing) -> object:
-    # rich is slow to import, and only text output needs it.
-    from rich import box  # noqa: PLC0415
-    from rich.table import Table  # noqa: PLC0415
-
-    table = Table(box=box.SIMPLE_HEAD, padding=(0, 1, 0, 0), pad_edge=False, show_edge=False)
-    table.add_column("job", no_wrap=True, overflow="ignore")
-    table.add_column("state", no_wrap=True)
-    for column in ("files", "bytes", "words", "age", "memory"):
-        table.add_column(column, justify="right", no_wrap=True)
-
+def _job_table(listing: Listing) -> list[str]:
+    """Format a line for each job. Nothing is cut off, however long a name is."""
+    table = [["job", "state", "files", "bytes", "words", "age", "memory"]]
     for job in listing.jobs:
         unknown_part = " + ?" if job["without"] else ""
-        table.add_row(
-            job["name"],
-            state_label(job["state"], job["saved"]),
-            f"{job['files']:,}{unknown_part}",
-            f"{format_size(job['bytes'])}{unknown_part}",
-            "-" if job["words"] is None else f"{job['words']:,}",
-            format_age(job["age"]),
-            format_size(max(job["memory"].values())),
+        table.append(
+            [
+                job["name"],
+                job["headline"],
+                f"{job['files']:,}{unknown_part}",
+                f"{format_size(job['bytes'])}{unknown_part}",
+                "-" if job["words"] is None else f"{job['words']:,}",
+                format_age(job["age"]),
+                format_size(max(job["memory"].values())),
+            ]
         )
-    return table
+    return [Verbatim(line) for line in columns(table, "<<>>>>>")]
 
 
 def delete_job(

@@ -17,7 +17,8 @@ from faultline.cluster.jobs import list_and_delete
 from faultline.cluster.jobs.job_lookup import JobError
 from faultline.cluster.jobs.job_request import JobRequest
 from faultline.cluster.jobs.progress import stream_results
-from faultline.cluster.jobs.progress.job_progress import Progress, follow
+from faultline.cluster.jobs.progress.job_progress import follow
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.stream_options import TRIAL_SECONDS
 from faultline.cluster.jobs.submit_job import submit_stream
 from faultline.cluster.runs import host_measurements
@@ -116,11 +117,8 @@ def _start_stream(cluster: JobHosts, request: JobRequest, rate: float) -> JobSpe
     return submit_stream(cluster, replace(request, name="", stream=stream)).spec
 
 
-def _require_no_failed_splits(progress: Progress) -> None:
-    errors: list[str] = []
-    for outcome in progress.outcomes.values():
-        errors += [failure["error"] for failure in outcome["dead"].values()]
-
+def _require_no_failed_splits(progress: JobState) -> None:
+    errors = [failure["error"] for failure in progress.dead.values()]
     if errors:
         splits = plural(len(errors), "split")
         raise JobError(f"Cannot measure --rate max because {splits} failed. {errors[0]}")

@@ -11,7 +11,8 @@ from faultline.cluster.jobs.final_counts import wait_for_final_counts, why_incom
 from faultline.cluster.jobs.job_lookup import JobError
 from faultline.cluster.jobs.job_request import JobRequest
 from faultline.cluster.jobs.progress import stream_results, worker_statistics
-from faultline.cluster.jobs.progress.job_progress import Progress, follow
+from faultline.cluster.jobs.progress.job_progress import follow
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.run_recording import try_to_record
 from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.rate_search import Trial
@@ -20,8 +21,8 @@ from faultline.cluster.jobs.stream_windows import Windows as Windows  # noqa: PL
 from faultline.cluster.jobs.submit_job import SubmittedJob, submit_stream
 from faultline.cluster.runs import host_measurements
 from faultline.cluster.runs.run_folders import SHED
-from faultline.cluster.wc_client import replica_drift
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
+from faultline.cluster.wc_client.repair_records import HostRepair
 from faultline_common.reporting.exit_codes import Interrupted
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
@@ -50,7 +51,7 @@ class StreamResult(stream_results.StreamFigures, input_notes.InputNotes, total=F
     #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
     #: `copied` a number of `splits` to `replica`, or `adopted` the splits of the host named in
     #: `replica`.
-    repairs: list[replica_drift.HostRepair]
+    repairs: list[HostRepair]
     #: The directory in which the run was recorded, or None if it could not be recorded.
     run: str | None
     #: The rates that were tried, in order. Only present with `rate="max"`.
@@ -100,13 +101,13 @@ def stream(
     return Result(answer, word_table, failed=failure)
 
 
-def _follow_until_stopped(cluster: JobHosts, spec: JobSpec, listener: Listener) -> Progress:
+def _follow_until_stopped(cluster: JobHosts, spec: JobSpec, listener: Listener) -> JobState:
     """Show a stream's progress until it finishes.
 
     Pressing Ctrl-C once stops the stream from sending files. Pressing it again raises Interrupted.
     """
 
-    def follow_to_end() -> Progress:
+    def follow_to_end() -> JobState:
         display = partial(stream_results.reporter, cluster, spec)
         with listener.live(display) as show_progress:
             return follow(cluster, spec, show_progress)
@@ -131,7 +132,7 @@ def _report_final_notes(
     cluster: JobHosts,
     job: SubmittedJob,
     initial_notes: input_notes.InputNotes,
-    progress: Progress,
+    progress: JobState,
     listener: Listener,
 ) -> input_notes.InputNotes:
     """Report what a finished stream revealed about its input, and return all notes about it."""
@@ -162,7 +163,7 @@ def _examine_watched_files(cluster: JobHosts, spec: JobSpec) -> Findings:
 def _summarize_and_record(
     cluster: JobHosts,
     spec: JobSpec,
-    progress: Progress,
+    progress: JobState,
     words: list[tuple[str, int]],
     listener: Listener,
 ) -> StreamResult:
@@ -184,7 +185,7 @@ def _summarize_and_record(
         **figures,
         "workers": workers,
         "words": words,
-        "repairs": replica_drift.host_repairs(progress.outcomes),
+        "repairs": progress.repairs,
         "run": run_folder,
     }
     return cast(StreamResult, answer)

@@ -19,20 +19,21 @@ from faultline.cluster.jobs.job_lookup import JobError
 from faultline.cluster.jobs.job_request import JobRequest
 from faultline.cluster.jobs.option_conflicts import warn_of_ignored
 from faultline.cluster.jobs.progress import worker_statistics
-from faultline.cluster.jobs.progress.job_progress import Progress, follow, progress_bar
+from faultline.cluster.jobs.progress.job_progress import current_progress, follow, progress_bar
 from faultline.cluster.jobs.progress.job_results import (
     JobStatistics,
     dead_lines,
     figures,
     summary_lines,
 )
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.top_words import table
 from faultline.cluster.jobs.replace_job import replace_job
 from faultline.cluster.jobs.revise_job import RevisedJob
 from faultline.cluster.jobs.submit_job import SubmittedJob, submit
 from faultline.cluster.runs import host_measurements
-from faultline.cluster.wc_client import replica_drift
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
+from faultline.cluster.wc_client.repair_records import HostRepair
 from faultline_common.reporting.exit_codes import Detached
 from faultline_common.reporting.result import Listener, Result
 from provision.inventory.schema import Inventory
@@ -101,7 +102,7 @@ class JobResult(JobStatistics, input_notes.InputNotes, total=False):
     #: What was repaired. Each entry has the `host` and `process` that acted, and the `action`: it
     #: `copied` a number of `splits` to `replica`, or `adopted` the splits of the host named in
     #: `replica`.
-    repairs: list[replica_drift.HostRepair]
+    repairs: list[HostRepair]
     #: How the workers wrote their counts to Redis, as chosen with the `commit` option.
     commit: str
     #: The directory in which the run was recorded, or None if it could not be recorded.
@@ -151,8 +152,14 @@ def start_job(
                 file_check = _check_for_changed_files(cluster, job, request, listener)
                 return Result(answer | file_check.answer, failed=file_check.failed)
 
+            if _may_expect_recount(job, request) and current_progress(cluster, job.spec).ended:
+                listener.say(
+                    f"Job {job.name} had already finished, so nothing was counted. Add --replace "
+                    "to recount from scratch."
+                )
+
             _import_reporting_modules_in_background()
-            progress, counts = _wait(cluster, job.spec, top, listener, is_new=not job.attached)
+            progress, counts = _wait(cluster, job.spec, top, listener)
 
         summary = _summarize_and_record(cluster, job, request, progress, listener)
 
@@ -198,7 +205,7 @@ def revise(
         if not wait:
             return Result(answer)
 
-        progress, counts = _wait(cluster, spec, top, listener, is_new=False)
+        progress, counts = _wait(cluster, spec, top, listener)
         answer |= counts
 
         state = "up to date" if progress.complete else "incomplete"
@@ -266,11 +273,11 @@ def _import_reporting_modules_in_background() -> None:
 
 
 def _wait(
-    cluster: JobHosts, spec: JobSpec, top: int, listener: Listener, *, is_new: bool
-) -> tuple[Progress, JobResult]:
+    cluster: JobHosts, spec: JobSpec, top: int, listener: Listener
+) -> tuple[JobState, JobResult]:
     """Show a progress bar until a job finishes, and return its progress and final counts."""
     with listener.live(progress_bar) as show_progress:
-        follow_to_end = partial(follow, cluster, spec, show_progress, is_new=is_new)
+        follow_to_end = partial(follow, cluster, spec, show_progress)
         progress, top_words = wait_for_final_counts(
             cluster, spec.name, follow_to_end, top, listener
         )
@@ -291,7 +298,7 @@ def _summarize_and_record(
     cluster: JobHosts,
     job: SubmittedJob,
     request: JobRequest,
-    progress: Progress,
+    progress: JobState,
     listener: Listener,
 ) -> Result[JobResult]:
     """Show a finished job's statistics, record the run, and return the rest of the job's result."""
@@ -301,20 +308,14 @@ def _summarize_and_record(
     if progress.complete:
         record_notes = input_notes.latest_record_notes(progress.outcomes.values())
         input_notes.require_field(spec.reading, job.findings, record_notes)
-    if _may_expect_recount(job, request) and progress.had_ended:
-        listener.say(
-            f"Job {job.name} had already finished, so nothing was counted. Add --replace to "
-            "recount from scratch."
-        )
 
     measurements = host_measurements.fetch_run_data(cluster, job.name, spec.created)
     workers = worker_statistics.of_run(measurements)
     for line in worker_statistics.lines(workers, listener.out) + summary_lines(spec, progress):
         listener.say(line)
 
-    repairs = replica_drift.host_repairs(progress.outcomes)
     statistics = _statistics(spec, progress)
-    answer = statistics | JobResult(workers=workers, repairs=repairs, commit=spec.commit)
+    answer = statistics | JobResult(workers=workers, repairs=progress.repairs, commit=spec.commit)
 
     file_check = _check_for_changed_files(cluster, job, request, listener)
     answer |= file_check.answer
@@ -323,7 +324,7 @@ def _summarize_and_record(
 
 
 def _record_revision(
-    cluster: JobHosts, job: RevisedJob, progress: Progress, started_at: float, listener: Listener
+    cluster: JobHosts, job: RevisedJob, progress: JobState, started_at: float, listener: Listener
 ) -> str | None:
     """Record a revision as a separate run. Return its directory, or None if recording fails."""
     from faultline.cluster.jobs.progress.run_recording import try_to_record  # noqa: PLC0415 - slow
@@ -335,7 +336,7 @@ def _record_revision(
     )
 
 
-def _statistics(spec: JobSpec, progress: Progress) -> JobResult:
+def _statistics(spec: JobSpec, progress: JobState) -> JobResult:
     """Return the part of a finished job's result that is also recorded with the run."""
     return cast(JobResult, {"complete": progress.complete, **figures(spec, progress)})
 

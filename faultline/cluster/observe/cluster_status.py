@@ -13,13 +13,16 @@ from typing import NotRequired, TypedDict, cast
 
 from faultline.cluster.faults.network import reachability
 from faultline.cluster.jobs.progress import worker_statistics
-from faultline.cluster.jobs.progress.job_state import job_state, latest, recheck, unanswered
+from faultline.cluster.jobs.progress.explanations import explain, other_differing_jobs
+from faultline.cluster.jobs.progress.job_queries import job_state, latest, recheck, unanswered
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.observe.job_details import JobDetails, job_details
-from faultline.cluster.wc_client import old_hosts, replica_drift, solution_state
+from faultline.cluster.wc_client import old_hosts, solution_state
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
+from faultline.cluster.wc_client.repair_records import latest_repair_text
 from faultline.cluster.wc_client.replica_reader import best_reader
 from faultline.cluster.wc_client.split_rows import SplitRows
-from faultline_common.reporting.formats import short_digest
+from faultline_common.reporting.formats import format_list, short_digest
 from provision.agent.faults.engine import ActiveFault
 from provision.agent.programs.ready import AwaitReady
 from provision.agent.snapshot import RawSnapshot, TakeSnapshots
@@ -89,8 +92,10 @@ class ReplicaStatus(TypedDict):
     #: With Raft or Sentinel, the host that read the replica. Only present if the first host, after
     #: which the replica is named, is down or cannot reach the majority.
     read_by: NotRequired[str]
-    #: The number of the job's splits that this replica has.
+    #: The number of the job's splits that this replica has, including retracted ones.
     applied: int
+    #: The number of splits that the replica's counts include, or None if that is unknown.
+    splits: int | None
     #: A checksum of the job's counts on this replica, or an empty string if it lacks the job.
     digest: str
     #: True if the replica has published its current counts in the sorted set.
@@ -106,7 +111,7 @@ class ReplicaStatus(TypedDict):
     refuses: str
     #: The abbreviated digest that `fab status` prints, or `-` if there is none.
     short_digest: str
-    #: The number of splits that only other replicas have, or None if that is unknown.
+    #: How many splits and retractions only other replicas have, or None if that is unknown.
     missing: int | None
     #: The number of files that a solution has counted more than once, or None if that is unknown.
     twice: int | None
@@ -142,6 +147,8 @@ class Status(TypedDict):
     job: JobDetails | None
     #: Each worker's statistics for that job.
     workers: list[worker_statistics.Worker]
+    #: A sentence about each worker that a fault has made slower than the others.
+    stragglers: list[str]
     #: The status of each replica, by host.
     replicas: dict[str, ReplicaStatus]
     #: The Redis servers of a cluster that uses Sentinel, as seen by the host that reaches the most
@@ -157,6 +164,12 @@ class Status(TypedDict):
     in_step: bool
     #: True if all replicas responded and have the same counts for the job.
     converged: bool
+    #: The other jobs whose replicas are not identical.
+    other_differing_jobs: list[str]
+    #: How the replicas compare and why, in a few sentences.
+    explanation: str
+    #: A sentence about what the job's latest repair copied, or an empty string.
+    latest_repair: str
     #: The reason for each job whose definition could not be read.
     unreadable: dict[str, str]
     #: The number of files scanned so far for a job that is being planned, or None.
@@ -169,7 +182,7 @@ class Status(TypedDict):
     #: The faults that should be active but have disappeared.
     vanished: list[VanishedFault]
     #: Whether each reachable host can connect to each host, as `{source: {destination: bool}}`. It
-    #: is measured as the user that the workers run as.
+    #: is measured as the user that the workers run as. A link works even if Redis is not running.
     reachability: dict[str, dict[str, bool]]
 
 
@@ -351,10 +364,13 @@ def compose(
     trusted_states = replica_states if inventory.has_shared_replica else host_states
     job_name = latest(trusted_states.values())
 
-    job = None
-    if progress := job_state(job_name, replica_states):
-        job = job_details(progress, split_rows or SplitRows(), links)
-    replicas = _replica_statuses(replica_states, readers, job_name, job)
+    state = job_state(job_name, replica_states, links)
+    job = job_details(state, split_rows or SplitRows()) if state else None
+    replicas = {name: replica_status(name, replica_states[name], state) for name in readers}
+    for name, reader in readers.items():
+        if reader != name:
+            replicas[name]["read_by"] = reader
+    workers = _workers(snapshots, job_name, job) if inventory.replicas else []
 
     return {
         "cluster": inventory.cluster.name,
@@ -363,13 +379,21 @@ def compose(
         "problems": problems(host_states.values()),
         "hosts": _host_statuses(inventory, answers),
         "job": job,
-        "workers": _workers(snapshots, job_name, job) if inventory.replicas else [],
+        "workers": workers,
+        "stragglers": worker_statistics.stragglers(workers),
         "replicas": replicas,
         "servers": _sentinel_servers(host_states.values()),
         "repair": _background_repairs(inventory, host_states),
         "checkpoints": _checkpoints(inventory, host_states),
         "in_step": _are_in_step(replicas.values(), job),
         "converged": _have_converged(replicas.values(), job),
+        "other_differing_jobs": other_differing_jobs(state) if state else [],
+        "explanation": explain(state) if state else _why_no_job(replicas),
+        "latest_repair": (
+            latest_repair_text(state.reports, has_retractions=state.has_retractions)
+            if state
+            else ""
+        ),
         "unreadable": _unreadable_jobs(host_states.values()),
         "planning": _planning_progress(host_states.values()),
         "errors": _total_errors(host_states.values()),
@@ -403,27 +427,12 @@ def _replica_readers(
     return {host.name: host.name for host in replica_hosts}
 
 
-def _replica_statuses(
-    states: Mapping[str, HostState],
-    readers: Mapping[str, str],
-    job_name: str,
-    job: JobDetails | None,
-) -> dict[str, ReplicaStatus]:
-    """Return each replica's status, noting which host read it if that was not its own."""
-    missing = job["missing"] if job else {}
-    replicas = {}
-    for name, state in states.items():
-        replicas[name] = replica_status(state, job_name, missing.get(name))
-        if readers[name] != name:
-            replicas[name]["read_by"] = readers[name]
-    return replicas
-
-
-def replica_status(state: HostState, job_name: str, missing: int | None) -> ReplicaStatus:
-    """Return the status of a replica, and of the named job if the replica has it."""
+def replica_status(name: str, state: HostState, job: JobState | None) -> ReplicaStatus:
+    """Return the status of a replica, and of the job on that replica."""
     status: ReplicaStatus = {
         "reachable": state["reachable"],
         "applied": 0,
+        "splits": None,
         "digest": "",
         "published": False,
         "extent": None,
@@ -431,21 +440,28 @@ def replica_status(state: HostState, job_name: str, missing: int | None) -> Repl
         "error": state.get("error", ""),
         "refuses": state["refuses"],
         "short_digest": short_digest(""),
-        "missing": missing,
+        "missing": None,
         "twice": None,
     }
-    report = state["job"]
-    if not report or report["name"] != job_name:
-        return status
+    if job and (report := job.reports.get(name)):
+        status["applied"] = sum(origin["applied"] for origin in report["origins"].values())
+        status["digest"] = report["digest"]
+        status["short_digest"] = short_digest(report["digest"])
+        status["published"] = bool(report["published"])
+        status["extent"] = report["extent"]
 
-    status["applied"] = sum(origin["applied"] for origin in report["origins"].values())
-    status["digest"] = report["digest"]
-    status["short_digest"] = short_digest(report["digest"])
-    status["published"] = bool(report["published"])
-    status["extent"] = report["extent"]
-    if "dots" in report:
-        status["twice"] = replica_drift.count_duplicates(report)
+    if job and (reading := job.comparison.readings.get(name)):
+        status["splits"] = len(reading.holding.live)
+        status["missing"] = len(job.comparison.missing[name])
+        status["twice"] = len(reading.twice)
     return status
+
+
+def _why_no_job(replicas: Mapping[str, ReplicaStatus]) -> str:
+    unreachable = format_list(name for name in replicas if not replicas[name]["reachable"])
+    if unreachable:
+        return f"{unreachable} could not be read, so it is not known whether there is a job."
+    return ""
 
 
 def _are_in_step(replicas: Iterable[ReplicaStatus], job: JobDetails | None) -> bool:

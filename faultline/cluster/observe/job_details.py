@@ -2,15 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from typing import TypedDict
 
-from faultline.cluster.jobs.progress.job_state import JobState, OriginCounts, StateSummary
-from faultline.cluster.wc_client.replica_drift import Dots, HostRepair
-from faultline.cluster.wc_client.split_rows import Rows, SplitRows, count_holes
+from faultline.cluster.jobs.progress import explanations
+from faultline.cluster.jobs.progress.job_state import JobState, StateSummary
+from faultline.cluster.wc_client.repair_records import HostRepair, latest_copies
+from faultline.cluster.wc_client.split_rows import Rows, SplitRows
 from wc.protocol.replies import RecentCopy, SplitError, StreamFacts
 
-#: Whether each host can connect to each host, as {source: {destination: is reached}}.
-Links = Mapping[str, Mapping[str, bool]]
+
+class OriginCounts(TypedDict):
+    """The progress of the splits that one host queues, not counting retracted splits."""
+
+    #: The number of splits, or None until the host has queued all of them.
+    total: int | None
+    #: The number of splits that have been counted.
+    applied: int
+    #: The number of splits that have failed.
+    dead: int
 
 
 class JobDetails(StateSummary):
@@ -18,6 +27,8 @@ class JobDetails(StateSummary):
 
     #: The name of the job.
     name: str
+    #: The main reason why the job has not finished, and its remedy. Empty once it has finished.
+    cause: str
     #: The number of splits in the job, or None until every host has queued all of its splits.
     total: int | None
     #: The number of splits that have been counted.
@@ -34,8 +45,10 @@ class JobDetails(StateSummary):
     losses: dict[str, int]
     #: The progress of a stream, or None if the job is not a stream.
     stream: StreamFacts | None
-    #: How many splits each reachable replica is missing, by host.
+    #: How many splits and retractions each reachable replica is missing, by host.
     missing: dict[str, int]
+    #: The number of splits that have been retracted.
+    retracted: int
     #: How many files a solution has acknowledged although no replica has their counts.
     lost: int
     #: The replicas of a solution whose counts are not the sum of the files that they have.
@@ -54,47 +67,36 @@ class JobDetails(StateSummary):
     copies: list[RecentCopy]
 
 
-def job_details(job: JobState, layout: SplitRows, links: Links) -> JobDetails:
+def job_details(job: JobState, layout: SplitRows) -> JobDetails:
     """Return a job's state as `fab status` reports it."""
-    rows = _replica_rows(job, layout, links)
+    # Retracted splits keep their place in a row, so these totals include them. An origin that is
+    # still queuing splits has no total yet, which the layout takes as 0.
+    row_lengths = {
+        origin: max(report["origins"][origin]["total"] or 0 for report in job.reports.values())
+        for origin in job.origins
+    }
     return {
         "name": job.name,
         **job.figures(),
+        "cause": explanations.main_cause(job),
         "total": job.total,
         "applied": job.applied,
         "dead": job.dead,
-        "origins": job.origins,
+        "origins": {
+            name: OriginCounts(total=share.total, applied=share.applied, dead=share.dead)
+            for name, share in job.origins.items()
+        },
         "stats": job.stats,
         "losses": job.losses,
         "stream": job.stream,
-        "missing": {host: count_holes(row) for host, row in rows["replicas"].items()},
+        "missing": job.comparison.missing_counts,
+        "retracted": len(job.comparison.union.retracted),
         "lost": job.lost_files,
         "miscounted": job.miscounted_replicas,
         "repair": "manual" if job.manual_repair else "auto",
         "repairs": job.repairs,
-        "rows": rows,
-        "disputed": job.is_disputed,
-        "restarted": job.restarted_replicas,
-        "copies": job.latest_copies,
+        "rows": layout.of(job.name, row_lengths, job.comparison),
+        "disputed": bool(job.comparison.disputed_origins),
+        "restarted": explanations.restarted_replicas(job),
+        "copies": latest_copies(job.reports),
     }
-
-
-def hosts_cut_off_from(destination: str, links: Links) -> list[str]:
-    """Return the hosts that tried to connect to ``destination`` and failed."""
-    return [source for source, reached in links.items() if reached.get(destination) is False]
-
-
-def _replica_rows(job: JobState, layout: SplitRows, links: Links) -> Rows:
-    """Lay out each replica's splits as a row of boxes."""
-    # Retracted splits keep their place in a row, so these totals include them. An origin that is
-    # still queuing splits has no total yet, which the layout takes as 0.
-    reports = job.reports.values()
-    totals = {}
-    for origin in job.origins:
-        totals[origin] = max(report["origins"][origin]["total"] or 0 for report in reports)
-
-    replicas: dict[str, Dots] = {
-        host: {**splits, "cut_off_from": hosts_cut_off_from(host, links)}
-        for host, splits in job.splits_by_replica.items()
-    }
-    return layout.of(job.name, totals, replicas)

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from rich.text import Text
 
 from faultline.cluster.observe.cluster_status import ReplicaStatus, Status
-from faultline.cluster.observe.job_details import hosts_cut_off_from
 from faultline.cluster.observe.status_screen import blocked_links, role_label, screen_line
-from faultline.cluster.wc_client.replica_drift import repair_texts
+from faultline.cluster.wc_client.repair_records import repair_texts
+from faultline.cluster.wc_client.replica_drift import hosts_cut_off_from
 from faultline_common.reporting.formats import columns, format_age, format_checkpoint, format_size
 from faultline_common.wording import plural
 from wc.protocol.replies import CheckpointFacts, RepairStats
@@ -55,8 +55,8 @@ def _origin_table(status: Status) -> list[Text]:
         rows.append([name, total, f"{origin['applied']:,}", f"{origin['dead']:,}"])
 
     heading = ["queued by", f"{status['unit']}s", "applied", "failed"]
-    repairs = [screen_line(text) for text in repair_texts(job["repairs"])]
-    return _table(heading, rows, "<>>>") + repairs
+    repairs = repair_texts(job["repairs"], has_retractions=job["retracted"] > 0)
+    return [*_table(heading, rows, "<>>>"), *map(screen_line, repairs)]
 
 
 def _link_table(status: Status) -> list[Text]:

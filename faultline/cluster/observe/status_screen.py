@@ -18,8 +18,7 @@ from rich.text import Text
 
 from faultline.cluster.jobs.progress import worker_statistics
 from faultline.cluster.jobs.progress.incidents import format_incidents
-from faultline.cluster.jobs.progress.job_state import format_wait
-from faultline.cluster.jobs.progress.pending_steps import STREAM_END, is_wait_for_replica
+from faultline.cluster.jobs.progress.job_state import STREAM_END, format_wait
 from faultline.cluster.observe.cluster_status import (
     HostStatus,
     ReplicaStatus,
@@ -27,10 +26,9 @@ from faultline.cluster.observe.cluster_status import (
     is_down,
     unreachable_replicas,
 )
-from faultline.cluster.observe.drift_explanation import explain
 from faultline.cluster.observe.job_details import JobDetails
 from faultline.cluster.wc_client import split_rows
-from faultline.cluster.wc_client.replica_drift import latest_repair_text, repair_texts
+from faultline.cluster.wc_client.repair_records import repair_texts
 from faultline_common.reporting.formats import columns, format_list, format_not_ready, format_times
 from faultline_common.reporting.output import folded, with_program_name
 from faultline_common.wording import plural
@@ -176,7 +174,8 @@ def _incident_lines(job: JobDetails) -> list[Text]:
     if adoptions:
         lines.append(screen_line(f"  {'; '.join(repair_texts(adoptions))}"))
     if incidents := format_incidents(job["stats"], job["losses"]):
-        lines.append(screen_line(f"  {incidents}"))
+        unknown = f" (not counting {format_list(job['unreachable'])})" if job["unreachable"] else ""
+        lines.append(screen_line(f"  {incidents}{unknown}"))
     return lines
 
 
@@ -194,7 +193,7 @@ def _unexplained_steps(status: Status, job: JobDetails) -> list[str]:
 
     # The section on faults lists the blocked links, which explain the wait for their destinations.
     for link in blocked_links(status):
-        steps = [step for step in steps if not is_wait_for_replica(step, link.destination)]
+        steps = [step for step in steps if not step.startswith(f"replica {link.destination}: ")]
     return steps
 
 
@@ -236,13 +235,13 @@ def _replica_health(status: Status, job: JobDetails) -> Text:
 
     is_keeping_up = status["in_step"]  # only true while the job is still counting
     have_same_counts = status["converged"]
-    if is_keeping_up and have_same_counts:
-        return Text("replicas in sync", "green")
-    if is_keeping_up:
-        return Text("replicas keeping up", "green")
-    if have_same_counts:
+    if not is_keeping_up and not have_same_counts:
+        return Text(_why_not_converged(status), "yellow")
+    if status["other_differing_jobs"]:
+        return Text("but the replicas of other jobs differ", "yellow")
+    if not is_keeping_up:
         return Text("replicas converged", "green")
-    return Text(_why_not_converged(status), "yellow")
+    return Text("replicas in sync" if have_same_counts else "replicas keeping up", "green")
 
 
 def _why_not_converged(status: Status) -> str:
@@ -363,7 +362,7 @@ def _replica_cells(status: Status, name: str) -> list[str]:
     is_unreadable = replica["error"] and not replica["digest"]
 
     if row is not None:
-        splits = f"{split_rows.count_present(row):,}"
+        splits = f"{replica['splits']:,}"
         missing = f"{replica['missing']:,}"
         digest = replica["short_digest"]
     elif not replica["reachable"] or is_unreadable:
@@ -431,10 +430,9 @@ def _raft_line(raft: RaftFacts) -> Text:
 
 def _explanation_section(status: Status) -> list[Text]:
     """Explain how the replicas compare, and what the latest repair copied."""
-    job = status["job"]
-    if not job:
+    if not status["job"]:
         return []
-    return _paragraph(f"{explain(status)} {latest_repair_text(job['copies'])}")
+    return _paragraph(f"{status['explanation']} {status['latest_repair']}")
 
 
 # The workers and other processes.
@@ -451,9 +449,10 @@ def _worker_table(status: Status, *, is_short: bool) -> list[Text]:
     if not table:
         return []
 
-    heading, *rows = table
+    caption, heading, *rows = table
     faulty_prefixes = tuple(f"{worker['host']} {worker['name']} " for worker in faulty)
-    lines = [screen_line(heading, "bold")]
+    lines = [screen_line(straggler, "bold yellow") for straggler in status["stragglers"]]
+    lines += [screen_line(caption, "bold"), screen_line(heading, "bold")]
     for row in rows:
         is_faulty_worker = row.startswith(faulty_prefixes)
         is_rest_of_wrapped_fault = row.startswith(" ")

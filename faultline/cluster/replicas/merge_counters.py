@@ -11,8 +11,9 @@ from typing import TypedDict, cast
 
 from faultline.cluster.jobs import input_guard, job_lookup
 from faultline.cluster.replicas.read_repair_command import repair_replicas
-from faultline.cluster.replicas.repair_report import Repair, unreachable_lines
+from faultline.cluster.replicas.repair_report import Repair, has_retractions, unreachable_lines
 from faultline.cluster.wc_client.job_hosts import HostError, JobHosts, host_file
+from faultline.cluster.wc_client.repair_records import format_copied
 from faultline.history.verdict import INVALID, UNKNOWN, VALID, Verdict
 from faultline_common.reporting.exit_codes import CommandError, UsageError
 from faultline_common.reporting.formats import format_list, format_size
@@ -105,14 +106,15 @@ def _merge_lines(repair: Repair, sources: Sequence[str], targets: Sequence[str])
     source_names = format_list(sources)
     target_names = format_list(targets)
     jobs = _describe_jobs(repair["jobs"]) or "no job yet"
-    copied = plural(repair["copied"], "split")
+    copied = format_copied(repair["copied"], has_retractions(repair))
     size = format_size(repair["bytes"])
     lines = [f"{jobs}: copied {copied} from {source_names} to {target_names} ({size})"]
 
     if repair["unreachable"]:
         lines += unreachable_lines(repair, "merge")
     elif repair["left"]:
-        lines.append(f"{plural(repair['left'], 'split')} could not be copied. Run the merge again.")
+        left = format_copied(repair["left"], has_retractions(repair))
+        lines.append(f"{left} could not be copied. Run the merge again.")
     else:
         lines.append(f"Every split on {source_names} is now also on {target_names}.")
 

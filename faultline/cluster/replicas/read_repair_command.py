@@ -14,6 +14,7 @@ from faultline.cluster.wc_client.job_hosts import HostError, JobHosts
 from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import sentence
 from provision.inventory.schema import Host, Inventory
+from wc.crdt import repair_figures
 from wc.protocol.replies import RepairResult
 from wc.requests.replica_requests import AllowAdoption, ReadRepair
 
@@ -58,7 +59,7 @@ def repair_replicas(
     """
     request = ReadRepair(job=job, source=list(sources), target=list(targets), check=check)
     replies = _ask_until_complete(cluster, request)
-    repair = _combine(list(replies.values()))
+    repair = combine(list(replies.values()), sources, targets)
 
     # Only the splits of hosts that nobody reached may be adopted. A host that is merely behind a
     # partition still counts its own.
@@ -111,33 +112,58 @@ def _allow_adoption(cluster: JobHosts, hosts: Sequence[Host], repair: Repair) ->
     return sorted(jobs)
 
 
-def _combine(replies: list[RepairResult]) -> Repair:
+def combine(
+    replies: list[RepairResult], sources: Sequence[str] = (), targets: Sequence[str] = ()
+) -> Repair:
     """Combine the replies of several hosts, which are listed in the order that the hosts ran."""
-    best = _best_reply(replies)
+    # The host that reached the most replicas gives the verdict. In a tie, that is the latest one.
+    best = min(reversed(replies), key=lambda reply: len(reply["unreachable"]))
     repair = cast(Repair, best.copy())
 
-    for total in ("missing", "copied", "bytes", "rounds", "lost"):
+    # The hosts' work adds up, but what they saw overlaps.
+    for total in ("copied", "bytes", "rounds"):
         repair[total] = sum(reply[total] for reply in replies)
     repair["seconds"] = sum(reply["seconds"] for reply in replies)
     repair["copies"] = [copy for reply in replies for copy in reply["copies"]]
 
-    # For a replica's state before the repair, the earliest reply overrides the others.
+    # An old host only sends the readings of a few jobs, so its own figures have to do.
+    if len(replies) > 1 and all(reply["expected"] for reply in replies if reply["jobs"]):
+        repair |= cast(Repair, repair_figures.count(replies, sources, targets))
+    repair["missing"] = max(repair["missing"], repair["copied"])
+    repair["jobs"] = list(dict.fromkeys(job for reply in replies for job in reply["jobs"]))
+
+    # Show the first reading of each replica, and then the last one or that behind the verdict.
     repair["before"] = _overlay(reply["before"] for reply in reversed(replies))
     repair["dots_before"] = _overlay(reply["dots_before"] for reply in reversed(replies))
-
-    # For its state afterwards, the best reply overrides the others, to agree with the verdict.
     repair["after"] = _overlay(reply["after"] for reply in [*replies, best])
     repair["dots_after"] = _overlay(reply["dots_after"] for reply in [*replies, best])
+    _drop_identical_jobs(repair)
 
     reached_by_any_host = {name for reply in replies for name in reply["reached"]}
     repair["sides"] = _partition_sides(replies)
     repair["silent"] = sorted(set(best["unreachable"]) - reached_by_any_host)
+    repair["unread"] = {
+        name: reason
+        for name, reason in best["unread"].items()
+        if all(name in reply["unread"] for reply in replies)
+    }
     return repair
 
 
-def _best_reply(replies: list[RepairResult]) -> RepairResult:
-    """Return the reply with the fewest unreachable replicas. In a tie, the latest reply wins."""
-    return min(reversed(replies), key=lambda reply: len(reply["unreachable"]))
+def _drop_identical_jobs(repair: Repair) -> None:
+    """Keep only the readings of the jobs whose replicas differed, or else of the latest job."""
+    identical_jobs = [
+        job
+        for job, sides in repair["before"].items()
+        if repair_figures.are_identical(sides.values())
+        and repair_figures.are_identical(repair["after"][job].values())
+    ]
+    if len(identical_jobs) == len(repair["before"]):
+        identical_jobs = identical_jobs[:-1]
+
+    for key in ("before", "after", "dots_before", "dots_after"):
+        for job in identical_jobs:
+            repair[key].pop(job, None)
 
 
 def _overlay(readings: Iterable[dict[str, dict[str, T]]]) -> dict[str, dict[str, T]]:

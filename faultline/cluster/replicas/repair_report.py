@@ -3,7 +3,7 @@
 from typing import NotRequired
 
 from faultline.cluster.replicas.repair_table import table_lines
-from faultline.cluster.wc_client.replica_drift import copies_text
+from faultline.cluster.wc_client.repair_records import copies_text
 from faultline_common.reporting.formats import (
     format_duration,
     format_inputs,
@@ -11,15 +11,19 @@ from faultline_common.reporting.formats import (
     format_size,
 )
 from faultline_common.wording import plural
+from wc.crdt.repair_figures import are_identical, compare
 from wc.protocol.replies import RepairResult
 
 
 class Repair(RepairResult):
     """The result of a read repair, or of a merge between replicas.
 
-    During a partition, several hosts each repair the replicas that they can reach. The totals are
-    then summed over those hosts, and the other keys come from the host that reached the most
-    replicas.
+    `before`, `after` and their bitmaps cover the jobs whose replicas differed, or else the latest
+    job.
+
+    During a partition, several hosts each repair the replicas that they can reach, and the figures
+    cover all of those replicas. `converged`, `agreed`, `reached` and `unreachable` then come from
+    the host that reached the most replicas.
 
     For a solution, each file is a split, and `converged` is also False if any file was counted
     twice. Only the effect of a solution's repair is visible, so `bytes`, `newer` and `uncounted`
@@ -40,58 +44,56 @@ def repair_lines(repair: Repair, *, check: bool) -> list[str]:
     lines = []
     for job in repair["before"]:
         lines += table_lines(repair, job, check=check)
+
+    hidden_jobs = len(repair["jobs"]) - len(repair["before"])
+    if hidden_jobs and repair["expected"]:  # An old host also leaves out jobs that differ.
+        lines.append(f"Not shown: {plural(hidden_jobs, 'other job')} with identical replicas.")
     return lines + summary_lines(repair, check=check)
+
+
+def has_retractions(repair: Repair) -> bool:
+    """Return True if any of the jobs whose replicas differed has retracted splits."""
+    return any(compare([repair], "dots_after", job).union.retracted for job in repair["after"])
 
 
 def summary_lines(repair: Repair, *, check: bool) -> list[str]:
     """Say what a repair did, what it could not fix, and whether the replicas are identical."""
     lines = []
     if repair["copies"]:
-        lines.append(f"Copied {copies_text(repair['copies'])}.")
+        copies = copies_text(repair["copies"], has_retractions=has_retractions(repair))
+        lines.append(f"Copied {copies}.")
     lines.append(_totals_line(repair, check=check))
 
     lines += unreachable_lines(repair, "repair")
     lines += [f"replica {name}: {error}" for name, error in repair["refused"].items()]
     lines += _damaged_split_lines(repair)
-
-    if verdict := _verdict(repair):
-        lines.append(verdict)
-    return lines
+    if repair["converged"]:
+        return [*lines, _describe_convergence(repair)]
+    return lines + _describe_differences(repair)
 
 
 def _totals_line(repair: Repair, *, check: bool) -> str:
     """Say how many splits were compared, found missing and copied."""
+    jobs = repair["jobs"]
+    subject = f"{plural(len(jobs), 'job')} in total" if len(jobs) > 1 else "".join(jobs)
     compared = plural(repair["compared"], "split")
-    if len(repair.get("sides", ())) > 1:
-        compared += " (each side separately)"
+    if has_retractions(repair):
+        compared += " (including retracted ones)"
 
     seconds = repair["seconds"]
     duration = format_duration(seconds) if seconds >= 1 else f"{1000 * seconds:.0f} ms"
-    action = _describe_needed_copies(repair) if check else _describe_copies(repair)
-    return (
-        f"{_describe_jobs(repair['jobs'])}: compared {compared} in {duration},"
-        f" found {repair['missing']:,} missing, {action}"
+    line = (
+        f"{subject or 'no jobs yet'}: compared {compared} in {duration},"
+        f" found {repair['missing']:,} missing"
     )
+    if check:
+        return line
 
-
-def _describe_jobs(jobs: list[str]) -> str:
-    if not jobs:
-        return "no jobs yet"
-    return jobs[0] if len(jobs) == 1 else plural(len(jobs), "job")
-
-
-def _describe_needed_copies(repair: Repair) -> str:
-    if repair["lost"]:  # splits that every replica has lost cannot be copied
-        return f"would copy up to {repair['missing']:,}"
-    return f"would copy {repair['missing']:,}"
-
-
-def _describe_copies(repair: Repair) -> str:
-    text = f"copied {repair['copied']:,} ({format_size(repair['bytes'])})"
+    line += f", copied {repair['copied']:,} ({format_size(repair['bytes'])})"
     not_copied = repair["missing"] - repair["copied"]
     if repair["converged"] and not_copied > 0:
-        text += f", and {not_copied:,} arrived in the meantime"
-    return text
+        line += f", and {not_copied:,} arrived in the meantime"
+    return line
 
 
 def unreachable_lines(repair: Repair, action: str) -> list[str]:
@@ -142,15 +144,8 @@ def _damaged_split_lines(repair: Repair) -> list[str]:
     return lines
 
 
-def _verdict(repair: Repair) -> str:
-    """Say whether the replicas are identical, or return "" if there is no way to tell."""
-    if not repair["converged"]:
-        if repair["unreachable"]:
-            return ""
-        return _explain_difference(repair)
-
-    tables_show_difference = _digests_differ(repair) or _sample_counts_differ(repair)
-    if tables_show_difference:
+def _describe_convergence(repair: Repair) -> str:
+    if not all(are_identical(sides.values()) for sides in repair["after"].values()):
         return (
             "The replicas were identical when they were compared, but the hosts run an older"
             " version that reads the table at other moments. Run `fab provision` to upgrade them."
@@ -163,30 +158,26 @@ def _verdict(repair: Repair) -> str:
     return "All replicas are identical."
 
 
-def _explain_difference(repair: Repair) -> str:
-    if _sample_counts_differ(repair) and not _digests_differ(repair):
-        return (
+def _describe_differences(repair: Repair) -> list[str]:
+    """Say how the replicas that could be read compare, given that the repair has not converged."""
+    tables = [sides.values() for sides in repair["after"].values()]
+    if any(len({side["digest"] for side in sides}) > 1 for sides in tables):
+        return ["The replicas differ."]
+    if repair["lost"] and repair["uncounted"]:
+        return ["The replicas are incomplete."]
+    if any(side["lost"] for sides in tables for side in sides):
+        return ["The replicas differ."]
+    if not all(map(are_identical, tables)):
+        return [
             "The replicas have the same splits, but their published counts differ. Run"
             " `fab verify` to find out which are wrong."
-        )
-    if repair["uncounted"]:
-        return "The replicas are incomplete."
-    return "The replicas differ."
+        ]
 
-
-def _digests_differ(repair: Repair) -> bool:
-    """Return True if any job's table shows different digests after the repair."""
-    for replicas in repair["after"].values():
-        digests = {replica["digest"] for replica in replicas.values()}
-        if len(digests) > 1:
-            return True
-    return False
-
-
-def _sample_counts_differ(repair: Repair) -> bool:
-    """Return True if any job's table shows different counts of its sample word after the repair."""
-    for replicas in repair["after"].values():
-        counts = {replica["count"] for replica in replicas.values() if replica["count"] is not None}
-        if len(counts) > 1:
-            return True
-    return False
+    lines = []
+    read = {name for sides in repair["after"].values() for name in sides} - repair["unread"].keys()
+    if len(read) > 1 and repair["expected"]:
+        lines.append(f"The replicas on {format_list(sorted(read))} are identical.")
+    for name, reason in repair["unread"].items():
+        if name not in repair["unreachable"] and name not in repair["refused"]:  # not yet reported
+            lines.append(f"{name} could not be read, so it was not compared: {reason}")
+    return lines

@@ -4,12 +4,15 @@ Each row has a replica's number of splits, its count of a sample word, its diges
 its splits (see wc_client/split_rows.py).
 """
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from faultline.cluster.wc_client import split_rows
 from faultline_common.reporting.formats import columns, printable, short_digest
 from faultline_common.reporting.result import Verbatim
 from faultline_common.wording import plural
+from wc.crdt import bitmap
+from wc.crdt.comparison import Comparison, merged
+from wc.crdt.repair_figures import compare
 from wc.protocol.replies import RepairResult, Side
 
 #: The width of the table, in characters.
@@ -22,15 +25,11 @@ FIGURES_ALIGNMENT = "<<>><"
 
 @dataclass(frozen=True)
 class _Moment:
-    """A job's replicas at one point in time, such as before the repair.
-
-    - ``summaries``: the figures for each replica.
-    - ``bitmaps``: which splits each replica has, as {replica: {origin: bitmap}}.
-    """
+    """A job's replicas at one point in time, such as before the repair."""
 
     label: str
     summaries: dict[str, Side]
-    bitmaps: dict[str, dict[str, str]]
+    comparison: Comparison
 
     @property
     def replicas(self) -> list[str]:
@@ -39,56 +38,47 @@ class _Moment:
 
 
 def table_lines(repair: RepairResult, job: str, *, check: bool) -> list[str]:
-    """Format one job's table. If ``check`` is true, the table shows only the current state."""
+    """Format one job's table. It only shows the current state unless the repair has changed it."""
     moments = _moments_to_show(repair, job, check=check)
-    visible_moments = [moment for moment in moments if moment.replicas]
-    if not visible_moments:
+    if not moments:
         return []
 
-    figures = _figures(job, visible_moments)
+    figures = _figures(job, moments)
     figures_width = max(len(line) for line in columns(figures, FIGURES_ALIGNMENT))
-    boxes_by_moment = _divide_into_boxes(job, moments, WIDTH - figures_width)
-    lines = _lines_with_pictures(figures, visible_moments, boxes_by_moment)
-
-    first_boxes = boxes_by_moment[visible_moments[0].label]
-    last_boxes = boxes_by_moment[visible_moments[-1].label]
-    return lines + _new_split_lines(first_boxes, last_boxes)
-
-
-def _lines_with_pictures(
-    figures: list[list[str]], moments: list[_Moment], boxes_by_moment: dict[str, split_rows.Rows]
-) -> list[str]:
-    """Format each row of figures with a picture of the replica's splits, and add a legend.
-
-    ``figures`` has a heading row, followed by a row for each replica of each moment.
-    """
-    box_rows = []
-    for moment in moments:
-        boxes_by_replica = boxes_by_moment[moment.label]["replicas"]
-        box_rows += [boxes_by_replica.get(replica, {}) for replica in moment.replicas]
+    layouts = _divide_into_boxes(job, moments, WIDTH - figures_width)
+    box_rows = [
+        layout["replicas"].get(replica, {})
+        for moment, layout in zip(moments, layouts, strict=True)
+        for replica in moment.replicas
+    ]
 
     # All moments have the same scale, so the first one provides the heading and the legend's unit.
-    first_boxes = boxes_by_moment[moments[0].label]
-    pictures = [split_rows.heading(first_boxes)]
-    pictures += [split_rows.draw_row(row) for row in box_rows]
+    pictures = [split_rows.heading(layouts[0]), *map(split_rows.draw_row, box_rows)]
     table = [[*cells, picture] for cells, picture in zip(figures, pictures, strict=True)]
-
     lines: list[str] = [Verbatim(line) for line in columns(table, FIGURES_ALIGNMENT + "<")]
-    if legend := split_rows.legend(box_rows, first_boxes["per_box"]):
+    if legend := split_rows.legend(box_rows, layouts[0]["per_box"]):
         lines.append(legend)
+
+    # Splits that only appear after the repair would look like double counts.
+    before = moments[0].comparison.union.settled
+    new_splits = moments[-1].comparison.union.settled - before
+    if before and new_splits:
+        counted = plural(len(new_splits), "split")
+        lines.append(f'"after" includes {counted} counted during the repair.')
     return lines
 
 
 def _moments_to_show(repair: RepairResult, job: str, *, check: bool) -> list[_Moment]:
     """Return the moments before and after a repair, or a single moment that is labeled "now"."""
-    before = _Moment("before", repair["before"][job], repair["dots_before"].get(job, {}))
-    after = _Moment("after", repair["after"][job], repair["dots_after"].get(job, {}))
+    before = _Moment("before", repair["before"][job], compare([repair], "dots_before", job))
+    after = _Moment("after", repair["after"][job], compare([repair], "dots_after", job))
 
-    if check:
-        return [replace(after, label="now")]
-    if not after.replicas:
-        return [replace(before, label="now")]
-    return [before, after]
+    has_changed = not check and repair["copied"] > 0 and before.summaries != after.summaries
+    if has_changed and before.replicas and after.replicas:
+        return [before, after]
+
+    now = after if after.replicas else before
+    return [_Moment("now", now.summaries, now.comparison)] if now.replicas else []
 
 
 def _figures(job: str, moments: list[_Moment]) -> list[list[str]]:
@@ -130,39 +120,13 @@ def _format_count(summary: Side, word: str | None) -> str:
     return f"{summary['count']:,}"
 
 
-def _divide_into_boxes(job: str, moments: list[_Moment], width: int) -> dict[str, split_rows.Rows]:
-    """Return each moment's rows of boxes by its label, sized to fit in ``width`` characters.
+def _divide_into_boxes(job: str, moments: list[_Moment], width: int) -> list[split_rows.Rows]:
+    """Return each moment's rows of boxes, sized to fit in ``width`` characters.
 
     All moments use the same scale, so that a hole lines up with the splits that fill it.
     """
-    totals = _splits_per_origin(moments)
+    known = merged(moment.comparison.union for moment in moments).settled
+    totals = {origin: bitmap.last(known.of(origin)) for origin in sorted(known.bitmaps)}
     gaps = len(totals) + 1  # two spaces before the picture, and one between origins
     layout = split_rows.SplitRows(max(FEWEST_BOXES, width - gaps))
-
-    boxes = {}
-    for moment in moments:
-        replicas = {replica: {"dots": bitmaps} for replica, bitmaps in moment.bitmaps.items()}
-        boxes[moment.label] = layout.of(job, totals, replicas)
-    return boxes
-
-
-def _splits_per_origin(moments: list[_Moment]) -> dict[str, int]:
-    """Return the number of the last split from each origin that any replica had at any moment."""
-    readings = {}
-    origins: set[str] = set()
-    for moment in moments:
-        for replica, bitmaps in moment.bitmaps.items():
-            readings[f"{moment.label} {replica}"] = {"dots": bitmaps}
-            origins.update(key for key in bitmaps if "/" not in key)  # skip "h1/retracted"
-
-    return split_rows.highest(sorted(origins), readings)
-
-
-def _new_split_lines(before: split_rows.Rows, after: split_rows.Rows) -> list[str]:
-    """Explain any splits that only appear after the repair, which would look like double counts."""
-    splits_before = split_rows.totals_of(before["union"]).total()
-    splits_after = split_rows.totals_of(after["union"]).total()
-    new_splits = splits_after - splits_before
-    if splits_before > 0 and new_splits > 0:
-        return [f'"after" includes {plural(new_splits, "split")} counted during the repair.']
-    return []
+    return [layout.of(job, totals, moment.comparison) for moment in moments]

@@ -7,7 +7,7 @@ from itertools import groupby, pairwise
 from typing import Any, NamedTuple, NotRequired, TypedDict
 
 from faultline.cluster.runs.per_second import Row
-from faultline.cluster.wc_client.replica_drift import HostRepair, repair_texts
+from faultline.cluster.wc_client.repair_records import HostRepair, repair_texts
 from faultline_common.reporting.formats import format_checkpoint
 from faultline_common.wording import plural
 

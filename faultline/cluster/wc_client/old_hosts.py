@@ -41,6 +41,7 @@ REPLY_DEFAULTS: dict[str, RawRecord] = {
         "after": {},
         "dots_before": {},
         "dots_after": {},
+        "expected": {},
     },
 }
 
@@ -94,6 +95,8 @@ def upgrade(command: str, reply: RawRecord) -> Any:
     """Add the keys that an old host leaves out of its reply to a command."""
     if command == "top" and "repair" in reply:
         reply["repair"] = upgrade("repair", reply["repair"])
+    elif command == "repair":
+        reply = _upgrade_repair(reply)
     elif command == "state" and reply["job"]:
         reply["job"] = _upgrade_job(reply["job"])
     elif command == "jobs":
@@ -102,6 +105,13 @@ def upgrade(command: str, reply: RawRecord) -> Any:
         reply["outcome"] = _upgrade_outcome(reply["outcome"])
 
     return _with_defaults(reply, REPLY_DEFAULTS.get(command, {}))
+
+
+def _upgrade_repair(reply: RawRecord) -> RawRecord:
+    for sides in [*reply.get("before", {}).values(), *reply.get("after", {}).values()]:
+        for side in sides.values():
+            side.setdefault("lost", 0)
+    return {"unread": dict.fromkeys(reply["unreachable"], "no answer")} | reply
 
 
 def _upgrade_job(job: RawRecord) -> RawRecord:

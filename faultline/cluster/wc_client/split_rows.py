@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import math
 import sys
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, TypedDict
 
-from faultline.cluster.wc_client.replica_drift import Comparison, Dots, SplitsByState, compare
 from faultline_common.wording import plural
 from wc.crdt import bitmap
+from wc.crdt.comparison import Comparison, Splits
 
 #: How many boxes fit in an 80-column terminal, next to the other columns.
 TERMINAL_BOXES = 36
@@ -45,8 +45,7 @@ SYMBOLS = {
     "empty": Symbol("·", ".", "not counted"),
 }
 
-#: How many of a box's splits are in each state (see `replica_drift.compare`), leaving out zeros.
-#: Splits that are present now but were missing earlier are "filled" rather than "held".
+#: How many of a box's splits are in each state (see `Rows`), leaving out zeros.
 Box = dict[str, int]
 #: The boxes for each origin. The first covers splits 1 to ``per_box``, and so on.
 Row = dict[str, list[Box]]
@@ -79,41 +78,34 @@ class SplitRows:
         self._max_boxes = boxes
         self._job = ""
         self._had_holes = False
-        #: A bitmap of the splits that have been missing, by replica and origin.
-        self._holes: dict[tuple[str, str], bytes] = defaultdict(bytes)
+        #: The splits that each replica has been missing.
+        self._holes: dict[str, Splits] = defaultdict(Splits)
 
-    def of(self, job: str, totals: Mapping[str, int], replicas: Mapping[str, Dots]) -> Rows:
+    def of(self, job: str, totals: Mapping[str, int], comparison: Comparison) -> Rows:
         """Return a row of boxes for each replica of a job, and one for the union of the replicas.
 
         ``totals`` has each origin's number of splits, or 0 if that is unknown.
         """
-        comparisons = {origin: compare(origin, replicas) for origin in totals}
-        self._forget_old_holes(job, comparisons.values())
-
-        split_counts = {
-            origin: max(totals[origin], _last_split(comparisons[origin])) for origin in totals
-        }
-        per_box = self._splits_per_box(split_counts)
-
-        rows = Rows(per_box=per_box, replicas={name: {} for name in replicas}, union={})
-        for origin, comparison in comparisons.items():
-            split_count = split_counts[origin]
-            rows["union"][origin] = _boxes(comparison.union, split_count, per_box)
-
-            for replica, splits in comparison.replicas.items():
-                marked_splits = self._mark_filled_holes(replica, origin, splits)
-                rows["replicas"][replica][origin] = _boxes(marked_splits, split_count, per_box)
-        return rows
-
-    def _forget_old_holes(self, job: str, comparisons: Iterable[Comparison]) -> None:
-        """Start afresh for another job, or if replicas that had caught up fall behind again."""
-        has_holes = any(map(_has_holes, comparisons))
-        has_diverged = has_holes and not self._had_holes
-        if job != self._job or has_diverged:
+        # Start afresh for another job, or if replicas that had caught up fall behind again.
+        has_holes = any(comparison.missing.values())
+        if job != self._job or (has_holes and not self._had_holes):
             self._holes.clear()
-
         self._job = job
         self._had_holes = has_holes
+
+        everything = comparison.union | comparison.due
+        known = everything.settled
+        lengths = {name: max(totals[name], bitmap.last(known.of(name))) for name in totals}
+        per_box = self._splits_per_box(lengths)
+
+        def row(states: Mapping[str, Splits]) -> Row:
+            return {origin: _boxes(states, origin, lengths[origin], per_box) for origin in lengths}
+
+        return Rows(
+            per_box=per_box,
+            replicas={name: row(self._states(comparison, name)) for name in comparison.readings},
+            union=row({"held": everything.live, "retracted": everything.retracted}),
+        )
 
     def _splits_per_box(self, splits_by_origin: Mapping[str, int]) -> int:
         """Return how many splits a box must stand for, so that a row fits."""
@@ -122,60 +114,37 @@ class SplitRows:
         usable_boxes = max(1, self._max_boxes - spare_boxes)
         return max(1, math.ceil(sum(splits_by_origin.values()) / usable_boxes))
 
-    def _mark_filled_holes(self, replica: str, origin: str, splits: SplitsByState) -> SplitsByState:
-        """Remember a replica's holes, and mark the splits that fill earlier holes as "filled"."""
-        holes = bitmap.union([self._holes[replica, origin], splits["missing"]])
-        self._holes[replica, origin] = holes
-        return splits | {
-            "held": bitmap.difference(splits["held"], holes),
-            "filled": bitmap.intersection([holes, splits["held"]]),
+    def _states(self, comparison: Comparison, replica: str) -> dict[str, Splits]:
+        """Put each split in exactly one state on a replica, and remember the replica's holes."""
+        reading = comparison.readings[replica]
+        holding = reading.holding
+        missing = comparison.missing[replica]
+
+        holes = missing.settled - holding.settled
+        self._holes[replica] |= holes
+        rightly_counted = holding.live - missing.retracted - reading.twice
+        return {
+            "held": rightly_counted - self._holes[replica],
+            "filled": rightly_counted & self._holes[replica],
+            "twice": reading.twice,
+            "retracted": holding.retracted,
+            "missing": holes,
+            "missing_retraction": holding.live & missing.retracted,
+            "arriving": comparison.union.settled - holding.settled - holes,
         }
 
 
-def _has_holes(comparison: Comparison) -> bool:
-    return any(bitmap.count(splits["missing"]) for splits in comparison.replicas.values())
-
-
-def _last_split(comparison: Comparison) -> int:
-    return max(bitmap.last(splits) for splits in comparison.union.values())
-
-
-def highest(origins: Iterable[str], replicas: Mapping[str, Dots]) -> dict[str, int]:
-    """Return the number of the last split from each origin that any of the replicas has."""
-    return {origin: _last_split(compare(origin, replicas)) for origin in origins}
-
-
-def _boxes(splits: SplitsByState, last_split: int, per_box: int) -> list[Box]:
-    """Divide splits 1 to ``last_split`` into boxes, and count each box's splits by state."""
+def _boxes(states: Mapping[str, Splits], origin: str, last_split: int, per_box: int) -> list[Box]:
+    """Divide an origin's splits into boxes, and count each box's splits by state."""
+    bitmaps = {state: splits.of(origin) for state, splits in states.items()}
     boxes = []
     for first_split in range(1, last_split + 1, per_box):
         box = {}
-        for state, bits in splits.items():
+        for state, bits in bitmaps.items():
             if count := bitmap.count(bits, first_split, first_split + per_box):
                 box[state] = count
         boxes.append(box)
     return boxes
-
-
-def totals_of(row: Row) -> Counter[str]:
-    """Return how many of a row's splits are in each state."""
-    totals: Counter[str] = Counter()
-    for boxes in row.values():
-        for box in boxes:
-            totals.update(box)
-    return totals
-
-
-def count_holes(row: Row) -> int:
-    """Return how many splits or retractions a row is missing."""
-    totals = totals_of(row)
-    return totals["missing"] + totals["missing_retraction"]
-
-
-def count_present(row: Row) -> int:
-    """Return how many splits a row includes in its counts."""
-    totals = totals_of(row)
-    return totals["held"] + totals["filled"] + totals["missing_retraction"] + totals["twice"]
 
 
 def heading(rows: Rows) -> str:

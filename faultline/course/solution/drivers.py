@@ -7,9 +7,11 @@ from contextlib import contextmanager
 from functools import cached_property
 from typing import TypeVar
 
+from faultline.cluster.jobs.progress.job_queries import job_state, latest
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.wc_client.job_hosts import JobHosts
 from faultline.course.lab_contract import PATIENCE_SECONDS, SETTLE_SECONDS
-from faultline.course.solution.driver_requests import DriverRequest
+from faultline.course.solution.driver_requests import DriverRequest, ReadReplica
 from faultline.course.solution.host.records import END, Plan, read_plan
 from faultline_common.files import file_locks
 from faultline_common.reporting.exit_codes import CommandError
@@ -56,6 +58,11 @@ class Drivers(JobHosts):
     def ask(self, host: Host, request: DriverRequest[R]) -> R:
         """Like `ask_all`, but for the driver on one host."""
         return self._ask([host], request)[host.name]
+
+    def read_job(self) -> JobState | None:
+        """Return the state of the current job, or None if no driver can describe it."""
+        answers = self.ask_all(ReadReplica())
+        return job_state(latest(answers.values()), answers)
 
     def _ask(self, hosts: Iterable[Host], request: DriverRequest[R]) -> dict[str, R]:
         message = AskDriver(

@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Literal
 
-from faultline.cluster.jobs.progress.job_state import facts_of
+from faultline.cluster.jobs.progress.job_queries import job_state
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.observe import cluster_status
 from faultline.course.lab_contract import PATIENCE_SECONDS, SETTLE_SECONDS
 from faultline.course.solution.driver_requests import ReadProgress, ReadReplica
@@ -39,67 +40,28 @@ class Ending:
     is_exact: bool = False
 
 
-@dataclass(frozen=True)
-class _Progress:
-    """One reading of a job's progress on all drivers."""
+def _read_progress(
+    drivers: Drivers, plan: Plan, wait_seconds: float = 0.0
+) -> tuple[JobState, list[str]]:
+    """Return a job's state and the solution's problems, after up to ``wait_seconds`` if it runs."""
+    answers = drivers.ask_all(ReadProgress(wait_seconds))
+    job = job_state(plan.name, answers) or JobState(plan.name, "waiting", {}, answers=answers)
 
-    #: The reports of the drivers that could describe the job.
-    reports: list[SolutionFacts]
-    is_from_every_driver: bool
-    #: The solution's exceptions and hangs, followed by the drivers' errors.
-    problems: list[str]
-
-    @property
-    def acknowledged(self) -> int:
-        return sum(report["acknowledged"] for report in self.reports)
-
-    @property
-    def stalled_seconds(self) -> float:
-        return max((report["stalled"] for report in self.reports), default=0.0)
-
-    @property
-    def patience_seconds(self) -> float:
-        """How long the job may go without progress before it counts as stuck."""
-        # Any other exception may be transient, for example if Redis was killed.
-        has_unwritten_code = any("NotImplementedError" in problem for problem in self.problems)
-        if has_unwritten_code and not self.acknowledged:
-            return SETTLE_SECONDS
-        return PATIENCE_SECONDS
-
-    def has_reached(self, goal: Goal) -> bool:
-        if not self.is_from_every_driver:
-            return False
-
-        unfinished = [report for report in self.reports if not report["finished"]]
-        if goal == "drained":
-            return not any(report["has_work"] for report in unfinished)
-        return not unfinished
-
-
-def _read_progress(drivers: Drivers, plan: Plan, wait_seconds: float = 0.0) -> _Progress:
-    """Ask the drivers about a job. They first wait up to ``wait_seconds`` for it to finish."""
-    states = drivers.ask_all(ReadProgress(wait_seconds))
-    reports = [job["solution"] for job in facts_of(plan.name, states).values()]
-
-    problems = cluster_status.problems(states.values())
-    for host, state in states.items():
-        if error := state.get("error"):
-            problems.append(f"{host}: {error}")
-
-    return _Progress(reports, is_from_every_driver=len(reports) == len(states), problems=problems)
+    errors = [f"{host}: {answer['error']}" for host, answer in answers.items() if "error" in answer]
+    return job, cluster_status.problems(answers.values()) + errors
 
 
 def first_problems(drivers: Drivers, plan: Plan) -> list[str]:
     """Wait for a job to begin, and for the sample's first files. Return any problems."""
     for _ in attempts(PATIENCE_SECONDS, POLL_SECONDS):
-        progress = _read_progress(drivers, plan)
-        if progress.problems:
-            return progress.problems
+        job, problems = _read_progress(drivers, plan)
+        if problems:
+            return problems
 
         if plan.kind == "sample":
-            is_under_way = all(report["acknowledged"] for report in progress.reports)
+            is_under_way = all(report["acknowledged"] for report in job.solutions.values())
         else:
-            is_under_way = all(report["began"] for report in progress.reports)
+            is_under_way = all(report["began"] for report in job.solutions.values())
         if is_under_way:
             break
     return []
@@ -108,40 +70,44 @@ def first_problems(drivers: Drivers, plan: Plan) -> list[str]:
 def wait(drivers: Drivers, plan: Plan, goal: Goal = "finished") -> str:
     """Wait until a job reaches a goal. Return why it is stuck, or "" if it got there."""
     wait_seconds = LONG_POLL_SECONDS if goal == "finished" else 0.0
+    all_files = plural(sum(len(files) for files in plan.files.values()), "file")
     began_waiting = time.monotonic()
     heard_from_all = began_waiting
 
     with drivers.listener.activity() as show:
         while True:
-            progress = _read_progress(drivers, plan, wait_seconds)
+            job, problems = _read_progress(drivers, plan, wait_seconds)
             if drivers.require_plan().created != plan.created:
                 raise SolutionError(f"Another command has replaced {plan.name}.")
 
-            show(_format_progress(plan, progress))
-            if progress.has_reached(goal):
-                return ""
+            reports = job.solutions.values()
+            counted = sum(report["acknowledged"] for report in reports)
+            show(". ".join([f"{plan.name}: {counted:,} of {all_files} counted", *problems[:1]]))
 
             now = time.monotonic()
-            if progress.is_from_every_driver:
+            if len(reports) == len(job.answers):
                 heard_from_all = now
-            stalled_seconds = max(now - heard_from_all, progress.stalled_seconds)
+                if all(_has_reached(goal, report) for report in reports):
+                    return ""
+            stalls = [report["stalled"] for report in reports]
+            stalled_seconds = max([now - heard_from_all, *stalls])
+
+            # Unwritten code never recovers. Other exceptions may, for example if Redis was killed.
+            is_hopeless = not counted and any("NotImplementedError" in text for text in problems)
+            patience_seconds = SETTLE_SECONDS if is_hopeless else PATIENCE_SECONDS
 
             # The cause of an earlier stall may have just been fixed, so only a part of the time
             # before this wait counts against the job.
             countable_seconds = now - began_waiting + PATIENCE_SECONDS / 2
-            if min(stalled_seconds, countable_seconds) > progress.patience_seconds:
+            if min(stalled_seconds, countable_seconds) > patience_seconds:
                 headline = f"No file has been counted for {stalled_seconds:.0f} s."
-                return "\n  ".join([headline, *progress.problems])
+                return "\n  ".join([headline, *problems])
 
             time.sleep(POLL_SECONDS)
 
 
-def _format_progress(plan: Plan, progress: _Progress) -> str:
-    total = sum(len(files) for files in plan.files.values())
-    line = f"{plan.name}: {progress.acknowledged:,} of {plural(total, 'file')} counted"
-    if progress.problems:
-        return f"{line}. {progress.problems[0]}"
-    return line
+def _has_reached(goal: Goal, report: SolutionFacts) -> bool:
+    return report["finished"] or (goal == "drained" and not report["has_work"])
 
 
 def wait_for_counts(drivers: Drivers, plan: Plan, goal: Goal = "finished") -> Ending:

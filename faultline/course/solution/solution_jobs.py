@@ -10,7 +10,6 @@ from faultline.cluster.jobs.progress.stream_results import in_ms
 from faultline.cluster.jobs.run_stream import StreamResult
 from faultline.cluster.jobs.start_job import JobResult
 from faultline.cluster.observe.cluster_status import gather
-from faultline.cluster.observe.drift_explanation import explain
 from faultline.cluster.runs.per_second import PERCENTILES
 from faultline.cluster.runs.stream_recovery import format_recovery
 from faultline.course.solution import job_planning, job_waiting, solution_words
@@ -135,7 +134,7 @@ def _summary_lines(plan: Plan, recorded: RecordedJob) -> list[str]:
 
 def _explain_wrong_counts(drivers: Drivers) -> list[str]:
     status = gather(drivers)
-    return [explain(status), *status["problems"]]
+    return [status["explanation"], *status["problems"]]
 
 
 def _as_job_result(result: Result[RunningJob | FollowedJob]) -> Result[JobResult]:

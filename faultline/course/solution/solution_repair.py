@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from faultline.cluster.observe.cluster_status import Status, gather, unreachable_replicas
-from faultline.cluster.observe.drift_explanation import explain
 from faultline.cluster.replicas.repair_report import Repair
 from faultline.course.solution import job_waiting
 from faultline.course.solution.driver_requests import RepairOutcome, RunRepair
@@ -20,7 +19,7 @@ def compare_replicas(drivers: Drivers, plan: Plan) -> Result[Repair]:
         status = gather(drivers)
 
     answer = _describe_repair(plan, status, status, RepairOutcome(seconds=0.0, error=None))
-    findings = [explain(status), *status["problems"]]
+    findings = [status["explanation"], *status["problems"]]
     return _result(answer, _replica_table("now", status), findings)
 
 
@@ -36,7 +35,7 @@ def repair(drivers: Drivers, plan: Plan) -> Result[Repair]:
 
     answer = _describe_repair(plan, before, after, outcome)
     tables = _replica_table("before", before) + _replica_table("after", after)
-    findings = [_format_outcome(host, outcome), explain(after), *after["problems"]]
+    findings = [_format_outcome(host, outcome), after["explanation"], *after["problems"]]
     return _result(answer, tables, findings)
 
 
@@ -61,6 +60,11 @@ def _describe_repair(plan: Plan, before: Status, after: Status, outcome: RepairO
         reached=list(reached),
         unreachable=unreachable_replicas(after),
         refused=errors,
+        unread={
+            host: replica["error"]
+            for host, replica in after["replicas"].items()
+            if replica["error"]
+        },
         # Only the effect of a solution's repair is visible, so the rest is unknown.
         bytes=0,
         newer=0,
@@ -71,6 +75,7 @@ def _describe_repair(plan: Plan, before: Status, after: Status, outcome: RepairO
         after={},
         dots_before={},
         dots_after={},
+        expected={},
         copies=[],
     )
 

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import time
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 from math import ceil
-from pathlib import Path
 from typing import Any, TypedDict
 
 from faultline.cluster.faults import past_faults
-from faultline.cluster.jobs.progress.job_state import job_state
+from faultline.cluster.jobs.progress.run_recording import save_run
 from faultline.cluster.runs import events, stream_recovery
 from faultline.cluster.runs.events import Event
 from faultline.cluster.runs.per_second import (
@@ -23,13 +21,12 @@ from faultline.cluster.runs.per_second import (
     per_second_table,
 )
 from faultline.cluster.runs.run_folders import VERDICT, RunFolders
-from faultline.course.solution.driver_requests import JournalSummary, ReadJournal, ReadReplica
+from faultline.course.solution.driver_requests import JournalSummary, ReadJournal
 from faultline.course.solution.drivers import Drivers
 from faultline.course.solution.host.records import Plan
 from faultline.history.verdict import VALID
 from provision.connect.hosts import results_or_raise
 from provision.inventory.schema import Host
-from provision.software.cache import version
 
 MICROSECONDS_PER_SECOND = 1e6
 
@@ -114,7 +111,7 @@ class _Timings:
 
 def record_so_far(drivers: Drivers, plan: Plan) -> str:
     """Record a job that may still be running, and return the path of its run."""
-    state = job_state(plan.name, drivers.ask_all(ReadReplica()))
+    state = drivers.read_job()
     is_complete = state is not None and state.complete
     return record(drivers, plan, is_complete=is_complete)["run"]
 
@@ -136,11 +133,26 @@ def record(drivers: Drivers, plan: Plan, *, is_complete: bool) -> RecordedJob:
     if plan.kind != "job":
         figures["recoveries"] = stream_recovery.recoveries(table, faults, timings.start)
 
-    files = {
-        "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in faults),
-        "samples.csv": csv_text(table),
+    facts = {
+        "name": plan.name,
+        "kind": "job" if plan.kind == "job" else "stream",
+        "unit": "file",
+        "start": timings.start,
+        "end": timings.end,
+        "ended": timings.has_finished,
+        "inputs": len(timings.due),
+        "figures": figures,
+        "options": {"created": plan.created, "input": plan.pattern},
     }
-    path = _save_run(drivers, plan, timings, figures, files)
+    files = {"samples.csv": csv_text(table)}
+
+    inventory = drivers.inventory
+    runs = RunFolders(inventory.runs.folder)
+    earlier = runs.latest_of(inventory.cluster.name, lambda name: name == plan.name)
+    if earlier and earlier.verdict == VALID and not is_complete:
+        files[VERDICT] = "{}"  # that verdict does not cover what has happened since
+
+    path = save_run(inventory, facts, faults, files, solution=drivers.local_version)
     return {**figures, "job": plan.name, "run": str(path)}
 
 
@@ -158,30 +170,3 @@ def _fault_events(drivers: Drivers, timings: _Timings) -> list[Event]:
                 files_left = timings.files_left(fault["began"])
                 fault_events.append(events.of_fault(fault, timings.end, files_left))
     return sorted(fault_events, key=lambda event: event["at"])
-
-
-def _save_run(
-    drivers: Drivers, plan: Plan, timings: _Timings, figures: SolutionFigures, files: dict[str, str]
-) -> Path:
-    """Write a job's run, over any earlier recording of the same job, and return its path."""
-    inventory = drivers.inventory
-    facts = {
-        "name": plan.name,
-        "kind": "job" if plan.kind == "job" else "stream",
-        "unit": "file",
-        "start": timings.start,
-        "end": timings.end,
-        "ended": timings.has_finished,
-        "inputs": len(timings.due),
-        "figures": figures,
-        "options": {"created": plan.created, "input": plan.pattern},
-        "cluster": inventory.cluster.name,
-        "hosts": {host.name: host.address for host in inventory.hosts},
-        "versions": {"faultline": version(), "solution": drivers.local_version},
-    }
-
-    runs = RunFolders(inventory.runs.folder)
-    earlier = runs.latest_of(inventory.cluster.name, lambda name: name == plan.name)
-    if earlier and earlier.verdict == VALID and not figures["complete"]:
-        files = files | {VERDICT: "{}"}  # that verdict does not cover what has happened since
-    return runs.add(facts, files, inventory.runs.keep)

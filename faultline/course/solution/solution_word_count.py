@@ -32,8 +32,7 @@ from faultline.cluster.jobs.run_stream import EndedStream, StreamResult
 from faultline.cluster.jobs.start_job import JobResult
 from faultline.cluster.jobs.stream_options import DURATION, NO_TIME_LIMIT, RATE
 from faultline.cluster.observe import run_commands
-from faultline.cluster.observe.cluster_status import gather
-from faultline.cluster.observe.drift_explanation import explain
+from faultline.cluster.replicas.after_heal import report_job
 from faultline.cluster.replicas.connect import ConnectionDetails
 from faultline.cluster.replicas.repair_report import Repair
 from faultline.course.lab_contract import REDIS_PORT
@@ -191,10 +190,8 @@ class SolutionWordCount:
     def report_drift(self, report: FaultReport[HealResult]) -> None:
         # If the inventory differs from the hosts, healing has already reported that.
         with suppress(InventoryMismatch), self._drivers() as drivers:
-            status = gather(drivers)
-            if job := status["job"]:
-                report.say(explain(status))
-                report.answer |= {"job": job["name"], "missing": job["missing"]}
+            if job := drivers.read_job():
+                report_job(job, report)
 
     def timeline(
         self, *, run: File, job: Text, show: bool, everything: bool

@@ -117,14 +117,6 @@ function showHelp(status) {
   update("problems", (status.problems ?? []).map((text) => message("p", text)));
 }
 
-// Keep this in sync with format_wait() in faultline/cluster/jobs/progress/job_state.py.
-function formatWait(step) {
-  if (step === "the end of the stream (now: fab end-stream)") {
-    return `waiting for the stream to end (run \`${program} end-stream\` to end it now)`;
-  }
-  return `waiting for ${step}`;
-}
-
 function showJob({job, explanation}) {
   const line = element("job");
   if (job) {
@@ -134,7 +126,7 @@ function showJob({job, explanation}) {
   } else {
     line.textContent = explanation ? "job unknown" : "no jobs yet";
   }
-  line.title = tooltip((job?.waits_for ?? []).map(formatWait).join("\n"));
+  line.title = tooltip(job?.cause ?? "");
   const sent = job?.stream?.seconds ? job.stream.passed / job.stream.seconds : 0;
   element("progress").value = job?.total ? job.applied / job.total : sent;
 }
@@ -177,9 +169,10 @@ function showWorkers(status) {
       figure(one.memory, " MB", 1e6), message("span", one.faults.join("; ")), lane(name, status),
     ], one.faults.length ? "bad" : "");
   });
-  const titles = ["worker", `${unit}s`, "throughput", "CPU", "memory", "fault"];
+  const titles = ["worker", `${unit}s`, "throughput while counting", "CPU while counting", "memory", "fault"];
   const heading = tableRow("th", [...titles, `activity in the last ${LANE_SECONDS} s`]);
   element("workers").replaceChildren(heading, ...rows);
+  element("stragglers").textContent = status.stragglers.join(" ");
 }
 
 // Return the point near the middle of a link that has room for a mark between the other links.
@@ -206,7 +199,6 @@ function showLinks(status) {
     picture.append(node);
   };
   const links = element("links");
-  // Links are tested by connecting to Redis, so a server that is down says nothing about its links.
   // A shared replica spans all hosts, so its state does not tell which servers are down.
   const isRedisDown = (name) => (hasSharedReplica(status)
     ? status.hosts[name].processes.some((one) => one.name === "redis" && one.state !== "RUNNING")
@@ -214,7 +206,7 @@ function showLinks(status) {
   const pairs = names.flatMap((from, first) => names.slice(first + 1).map((to) => [from, to]));
   const ends = pairs.map((pair) => pair.map((name) => place(names.indexOf(name))));
   pairs.forEach(([from, to], index) => {
-    const reached = (a, b) => isRedisDown(b) || (status.reachability[a]?.[b] ?? true);
+    const reached = (a, b) => status.reachability[a]?.[b] ?? true;
     const cut = !reached(from, to) || !reached(to, from);
     const [x, y] = clearPoint(ends[index], ends.toSpliced(index, 1));
     // Draw each half of the link. If it is cut, leave a gap between the halves for the mark.
@@ -331,10 +323,9 @@ function showHost(name, status) {
   if (replica) {
     const missing = replica.missing ? `, ${replica.missing} missing` : "";
     const wrong = missing + (replica.twice ? `, ${replica.twice} counted twice` : "");
-    const row = status.solution && status.job?.rows?.replicas[name];
     const memory = replica.redis ? `, ${(replica.redis.memory / 1e6).toFixed(1)} MB` : "";
     about.replaceChildren(...prose(isRead(replica)
-      ? `replica: ${plural(row ? present(row) : replica.applied, unit)}${wrong}, digest ${replica.short_digest}${memory}`
+      ? `replica: ${plural(replica.splits ?? replica.applied, unit)}${wrong}, digest ${replica.short_digest}${memory}`
       : `replica ${replica.reachable ? "unknown" : "unreachable"}: ${replica.error}`));
     about.className = `replica ${isRead(replica) && !replica.twice ? "" : "bad"}`;
   }
@@ -369,6 +360,7 @@ function nextStep(status, isWell) {
   if (!down.every(isExplained)) return "provision";
   if (!job && hasReplicas(status) && Object.values(status.replicas).every((one) => one.reachable)) return "start-job";
   if (faults.some((one) => FAULTS[one.fault]?.effect === "cuts")) return "heal";
+  if (Object.values(status.replicas).some((one) => !one.reachable)) return null;
   if (!job || down.length || Object.values(status.reachability).flatMap(Object.values).includes(false)) return null;
   if (job.repair === "manual" && Object.values(job.missing).some(Boolean)) return "read-repair";
   return isWell && !job.ended && Object.keys(hosts).length > 1 ? "partition" : null;
@@ -385,7 +377,9 @@ function showState(status) {
   const isLate = hasSharedReplica(status)
     && Object.entries(status.replicas).some(([name, replica]) => age(status, replica.read_by ?? name));
   const isUnread = !isSilent && (isLate || !Object.values(status.replicas).every(isRead));
-  const same = isUnread ? "some replicas could not be read" : status.converged ? "all replicas are identical" : unequal;
+  const othersDiffer = status.other_differing_jobs.length > 0;
+  const equal = othersDiffer ? "the replicas of other jobs differ" : "all replicas are identical";
+  const same = isUnread ? "some replicas could not be read" : status.converged ? equal : unequal;
   const paused = status.faults.some((fault) => FAULTS[fault.fault]?.effect === "freezes");
   const runs = !paused && Object.values(status.hosts).every((host) =>
     host.processes.length && host.processes.every((one) => one.state === "RUNNING"));
@@ -394,7 +388,7 @@ function showState(status) {
   const isWrong = status.job?.miscounted?.length || status.job?.lost;
   const mistakes = twice.length || !isWrong ? twice : ["the counts are wrong"];
   const isLeaderless = status.raft && !leaderOf(status);
-  const agree = (status.converged || status.in_step) && !isUnread && !isLeaderless;
+  const agree = (status.converged || status.in_step) && !othersDiffer && !isUnread && !isLeaderless;
   const good = hasReplicas(status) ? agree && !mistakes.length : runs;
   const own = runs ? "all programs are running" : "some programs are not running";
   const verdict = isLeaderless ? "no Raft leader is answering" : same;

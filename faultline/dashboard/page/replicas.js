@@ -14,7 +14,6 @@ const STATES = {
 const ORIGIN_COLOURS = 6;
 const inState = (row, ...states) =>
   Object.values(row).flat().reduce((sum, box) => states.reduce((n, s) => n + (box[s] ?? 0), sum), 0);
-const present = (row) => inState(row, "held", "filled", "missing_retraction", "twice");
 
 // Build one group for each origin. Groups have the same width in every row, so that boxes line up.
 function groups(row, fill) {
@@ -60,13 +59,12 @@ function replicaRow(name, status) {
     node.appendChild(message("td", `unknown: ${reason}`, "unknown bad")).colSpan = status.solution ? 6 : 5;
     return node;
   }
-  const missing = inState(row, "missing", "missing_retraction");
   const twice = Number.isInteger(replica.twice) ? number(replica.twice) : "unknown";
   const count = replica.digest ? status.counts[name] : 0;
   node.appendChild(make("td")).append(boxesOf(row, rows.per_box));
   node.append(
-    make("td", number(present(row)), "splits"),
-    make("td", number(missing), missing ? "holes bad" : "holes"),
+    make("td", number(replica.splits), "splits"),
+    make("td", number(replica.missing), replica.missing ? "holes bad" : "holes"),
     ...(status.solution ? [make("td", twice, replica.twice ? "doubles bad" : "doubles")] : []),
     countCell(count),
     make("td", replica.short_digest, "digest weak"),

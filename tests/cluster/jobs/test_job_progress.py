@@ -50,14 +50,15 @@ def test_a_host_is_reported_as_lost_if_it_fails_before_confirming_completion(
     hosts: Any = Hosts({"h1": DONE, "h2": DONE})
     progress = job_progress.follow(hosts, SPEC, lambda _: None)
     assert progress.ended
-    assert progress.away == progress.lost_contact == ["h3"]
+    assert progress.away == ["h3"]
 
 
-def test_a_host_is_not_reported_as_lost_if_the_job_finished_without_it() -> None:
+def test_a_host_is_not_waited_for_if_the_job_finished_without_it(monkeypatch) -> None:
+    monkeypatch.setattr(job_progress, "LAST_SECONDS", 3600)
     away = {"phase": "done", "outcome": DONE["outcome"] | {"away": ["h3"]}}
     hosts: Any = Hosts({"h1": away, "h2": away})
     progress = job_progress.follow(hosts, SPEC, lambda _: None)
-    assert (progress.away, progress.lost_contact) == (["h3"], [])
+    assert progress.away == ["h3"]
 
 
 def test_the_totals_include_the_splits_of_a_lost_host() -> None:
@@ -65,12 +66,12 @@ def test_the_totals_include_the_splits_of_a_lost_host() -> None:
     hosts: Any = Hosts({"h1": away, "h2": away})
     followed = job_progress.follow(hosts, SPEC, lambda _: None)
     for progress in (followed, job_progress.current_progress(hosts, SPEC)):
-        assert (progress.settled, progress.splits, progress.bytes) == (6, 6, 90)
-        assert (progress.phase, progress.away) == ("done", ["h3"])
+        assert (progress.settled, progress.total, progress.known_bytes) == (6, 6, 90)
+        assert (progress.state, progress.away) == ("complete", ["h3"])
 
 
-def test_a_job_had_already_ended_only_if_every_host_said_so_at_once() -> None:
+def test_a_job_has_not_ended_while_any_host_is_still_working_on_it() -> None:
     hosts: Any = Hosts(dict.fromkeys(ORIGINS, DONE))
-    assert job_progress.follow(hosts, SPEC, lambda _: None).had_ended
-    hosts.follow = lambda *_: iter([{"phase": "counting"}, DONE])
-    assert not job_progress.follow(hosts, SPEC, lambda _: None).had_ended
+    assert job_progress.current_progress(hosts, SPEC).ended
+    hosts = Hosts({"h1": DONE, "h2": DONE, "h3": {"phase": "publishing"}})
+    assert job_progress.current_progress(hosts, SPEC).state == "publishing"

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from io import StringIO
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,13 +14,15 @@ from rich.text import Text
 from faultline.cluster.counts.verify_report import verdict_lines
 from faultline.cluster.counts.words import absence_lines, title
 from faultline.cluster.jobs.progress import job_progress
-from faultline.cluster.jobs.progress.job_progress import Progress
+from faultline.cluster.jobs.progress.job_progress import ProgressLine, from_drivers
 from faultline.cluster.jobs.progress.job_results import figures, summary_lines
 from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.top_words import word_table
 from faultline.cluster.wc_client.old_hosts import upgrade
 from faultline_common.reporting.formats import format_duration, format_size
 from wc.jobs.spec import JobSpec
+
+SPEC = JobSpec("books", "/in/*", "whitespace", "strict", 1, 1, ("h1",), True, 100.0)
 
 
 @pytest.mark.parametrize(
@@ -65,19 +69,38 @@ def update(phase: str, **figures: Any) -> dict[str, Any]:
     return upgrade("watch", progress)
 
 
-def test_the_progress_line_adds_up_all_hosts() -> None:
-    progress = Progress(
-        {"h1": update("converging", applied=10, counted=1000), "h2": update("counting")}
-    )
-    progress.seconds = 2.0
-    assert job_progress.progress_line(progress) == (
+@pytest.fixture
+def progress_line(monkeypatch):
+    """Format a progress line for each set of updates, two seconds apart, and return the last."""
+    clock = SimpleNamespace(now=0.0)
+    monkeypatch.setattr(job_progress, "time", SimpleNamespace(monotonic=lambda: clock.now))
+
+    def last_line(*readings):
+        line = ProgressLine()
+        for updates in readings:
+            clock.now += 2
+            text = line.of(from_drivers(SPEC, updates))
+        return text
+
+    return last_line
+
+
+def test_the_progress_line_adds_up_all_hosts(progress_line) -> None:
+    now = {"h1": update("converging", applied=10, counted=1000), "h2": update("counting")}
+    assert progress_line({"h1": update("counting", counted=0)}, now) == (
         "counting: 14/20 splits, 1.4 kB of 2.0 kB, 700 B/s, about 0.9 s left"
     )
 
 
-def test_progress_uses_the_singular_for_one_split() -> None:
-    progress = Progress({"h1": update("counting", splits=1, applied=1)})
-    assert job_progress.progress_line(progress).startswith("counting: 1/1 split, ")
+def test_the_progress_line_leaves_the_speed_of_a_finished_job_to_the_summary(progress_line) -> None:
+    done = update("done", applied=10, counted=1000, outcome=outcome())
+    line = progress_line({"h1": update("counting")}, {"h1": done})
+    assert line == "complete: 10/10 splits, 1.0 kB of 1.0 kB"
+
+
+def test_progress_uses_the_singular_for_one_split(progress_line) -> None:
+    line = progress_line({"h1": update("counting", splits=1, applied=1)})
+    assert line.startswith("counting: 1/1 split, ")
     words = {
         "job": "j",
         "host": "h1",
@@ -90,29 +113,26 @@ def test_progress_uses_the_singular_for_one_split() -> None:
     assert [*title(words)] == ["j on h1: complete, 1/1 split"]
 
 
-def test_the_rate_excludes_bytes_that_were_counted_before_the_command_attached() -> None:
-    # 900 bytes had been counted when the command attached, and 1,400 two seconds later.
-    counted = [update("counting", counted=400), update("counting", counted=1000)]
-    progress = Progress(dict(zip(("h1", "h2"), counted, strict=True)), seconds=2.0)
-    progress.counted_before = 900
-    assert "1.4 kB of 2.0 kB, 250 B/s, about 2.4 s left" in job_progress.progress_line(progress)
+def test_the_rate_excludes_bytes_that_were_counted_before_the_command_attached(progress_line):
+    first = {"h1": update("counting"), "h2": update("counting", counted=500)}
+    second = {"h1": update("counting"), "h2": update("counting", counted=1000)}
+    assert "1.4 kB of 2.0 kB, 250 B/s, about 2.4 s left" in progress_line(first, second)
     # If nothing has been counted since attaching, no rate is shown.
-    progress.counted_before = 1400
-    assert job_progress.progress_line(progress) == "counting: 8/20 splits, 1.4 kB of 2.0 kB"
+    assert progress_line(second, second) == "counting: 8/20 splits, 1.4 kB of 2.0 kB"
 
 
 GONE = "The namespace fl-lab-h3 does not exist. Run `fab provision`."
 
 
-def without_h3(*, stalled: bool) -> Progress:
+def without_h3(*, stalled: bool) -> JobState:
     troubles = {"replica h3": "Timeout", "h1/driver": "the disk\nis " + "very " * 30 + "full"}
     origins = {
         "h1": update("counting", troubles=troubles),
         "h3": update("unreachable", error=GONE),
     }
     waits = ("6 splits from h1 to be counted", f"h3 to respond: {GONE}", troubles["h1/driver"])
-    state = JobState("books", "counting", waits, {}, {}, {"h3": GONE})
-    return Progress(origins, seconds=2.0, state=state if stalled else None)
+    job = from_drivers(SPEC, origins)
+    return replace(job, waits_for=waits) if stalled else job
 
 
 @pytest.mark.parametrize("stalled", [False, True])
@@ -133,9 +153,9 @@ def test_progress_says_what_is_wrong_without_long_lines_or_advice_to_provision(
     assert "Timeout" not in text
 
 
-def test_a_job_is_counting_until_the_splits_of_a_lost_host_are_counted() -> None:
-    progress = Progress({"h1": update("converging", applied=10), "h3": update("unreachable")})
-    assert job_progress.progress_line(progress).startswith("counting: 14/20 splits")
+def test_a_job_is_counting_until_the_splits_of_a_lost_host_are_counted(progress_line) -> None:
+    updates = {"h1": update("converging", applied=10), "h3": update("unreachable")}
+    assert progress_line(updates).startswith("counting: 14/20 splits")
 
 
 def test_piped_progress_does_not_repeat_its_notes(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -158,15 +178,13 @@ def outcome(**changes: Any) -> dict[str, Any]:
     } | changes
 
 
-SPEC = JobSpec("books", "/in/*", "whitespace", "strict", 1, 1, ("h1",), True, 100.0)
-
-
 def test_the_summary_of_a_complete_job_is_one_line() -> None:
-    progress = Progress(
+    progress = from_drivers(
+        SPEC,
         {
             "h1": update("done", outcome=outcome()),
             "h2": update("done", outcome=outcome(ended=102.0)),
-        }
+        },
     )
     assert summary_lines(SPEC, progress) == [
         "job books: complete, 20 splits, 2.0 kB in 4.0 s (500 B/s)"
@@ -175,10 +193,12 @@ def test_the_summary_of_a_complete_job_is_one_line() -> None:
 
 def test_the_summary_shows_the_counting_time_if_publishing_was_slow() -> None:
     ends = {"h1": outcome(counted=101.0), "h2": outcome(counted=102.0, ended=106.0)}
-    progress = Progress({name: update("done", outcome=found) for name, found in ends.items()})
+    progress = from_drivers(
+        SPEC, {name: update("done", outcome=found) for name, found in ends.items()}
+    )
     assert summary_lines(SPEC, progress) == [
         "job books: complete, 20 splits, 2.0 kB in 6.0 s (333 B/s)",
-        "Counting took 1.0 s (2.0 kB/s). The rest of the time was spent publishing.",
+        "Counting took 1.0 s. The rest of the time was spent publishing.",
     ]
 
 
@@ -205,10 +225,10 @@ def test_republishing_does_not_change_a_jobs_duration() -> None:
         "h3": republished({}),
         "h4": update("done", outcome=late),
     }
-    found = figures(SPEC, Progress(hosts))
+    found = figures(SPEC, from_drivers(SPEC, hosts))
     assert (found["seconds"], found["later"]) == (1.0, {"h2": 9000.0, "h3": 9000.0, "h4": 400.0})
     assert found["counted"] == pytest.approx(0.8)
-    line, later = summary_lines(SPEC, Progress(hosts))
+    line, later = summary_lines(SPEC, from_drivers(SPEC, hosts))
     assert line == "job books: complete, 40 splits, 4.0 kB in 1.0 s (4.0 kB/s)"
     assert "republished on h2, h3 and h4" in later
 
@@ -216,8 +236,8 @@ def test_republishing_does_not_change_a_jobs_duration() -> None:
 def test_a_revised_job_reports_the_duration_of_its_last_update() -> None:
     first = {"counted": 5000.2, "ended": 5000.5, "away": [], "began": 5000.0}
     hosts = {"h1": republished(first, revision=2)}
-    assert figures(SPEC, Progress(hosts))["seconds"] == 0.5
-    assert summary_lines(SPEC, Progress(hosts))[0] == (
+    assert figures(SPEC, from_drivers(SPEC, hosts))["seconds"] == 0.5
+    assert summary_lines(SPEC, from_drivers(SPEC, hosts))[0] == (
         "job books: complete, 10 splits, 1.0 kB (last update took 0.5 s)"
     )
 
@@ -227,7 +247,7 @@ def test_the_summary_mentions_that_only_the_top_words_are_published(
     words: int, more: list[str]
 ) -> None:
     ended = outcome(published={"words": words, "distinct": 2000, "limit": words})
-    lines = summary_lines(SPEC, Progress({"h1": update("done", outcome=ended)}))
+    lines = summary_lines(SPEC, from_drivers(SPEC, {"h1": update("done", outcome=ended)}))
     assert len(lines) == 1 + len(more)
     for line, begin in zip(lines[1:], more, strict=True):
         assert begin + "of 2,000 words" in line
@@ -269,7 +289,9 @@ def test_the_summary_lists_incidents_and_the_first_five_failed_splits() -> None:
     stats = {"takeovers": 2, "duplicates": 3, "failures": 1}
     lost = {"recounted": 1, "copied": 5}
     ended = outcome(complete=False, dead=dead, stats=stats, losses=lost)
-    lines = summary_lines(SPEC, Progress({n: update("done", outcome=ended) for n in ("h1", "h2")}))
+    lines = summary_lines(
+        SPEC, from_drivers(SPEC, {n: update("done", outcome=ended) for n in ("h1", "h2")})
+    )
     assert lines[0].startswith("job books: incomplete, 20 splits")
     assert lines[1] == (
         "4 splits taken over, 6 duplicates discarded, 2 failures, 2 lost splits recounted, "

@@ -6,11 +6,14 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.counts.words import title
-from faultline.cluster.jobs.progress.job_progress import Progress, progress_line, progress_notes
-from faultline.cluster.jobs.progress.job_state import job_state
-from faultline.cluster.jobs.progress.pending_steps import merge_wait_reasons
+from faultline.cluster.counts.words import title, with_job_state
+from faultline.cluster.jobs.progress.explanations import main_cause
+from faultline.cluster.jobs.progress.job_progress import progress_notes
+from faultline.cluster.jobs.progress.job_queries import job_state
+from faultline.cluster.jobs.progress.job_state import merge_troubles
 from faultline.cluster.wc_client.old_hosts import upgrade
+from wc.crdt import bitmap
+from wc.crdt.dot_sets import DotSets, encode
 
 OUTCOME = {"ended": 2.0, "away": []}
 
@@ -37,6 +40,7 @@ def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> dic
     """Return a host's response. By default, it has all 4 splits from h1 and all 5 from h2."""
     job = {
         "name": "books",
+        "created": 1.0,
         "digest": "d",
         "published": published,
         "dead": {},
@@ -44,7 +48,15 @@ def answer(*, published: bool = True, ended: bool = True, **changes: Any) -> dic
         "origins": {"h1": origin(4, 4), "h2": origin(5, 5)},
     }
     origins = job["origins"] | {name: changes.pop(name) for name in ("h1", "h2") if name in changes}
-    return host_state(job | {"origins": origins} | changes)
+    dots = {name: first_splits(facts) for name, facts in origins.items()}
+    return host_state(job | {"origins": origins, "dots": encode(dots)} | changes)
+
+
+def first_splits(facts: dict[str, Any]) -> DotSets:
+    """Return a replica's splits, assuming that those with the lowest numbers were retracted."""
+    unapplied = bitmap.bits_up_to(facts["retracted_unapplied"])
+    settled = bitmap.bits_up_to(facts["applied"] + facts["retracted_unapplied"])
+    return DotSets(bitmap.difference(settled, unapplied), bitmap.bits_up_to(facts["retracted"]))
 
 
 SILENT = host_state(None, reachable=False, error="timed out")
@@ -79,17 +91,14 @@ DEAD = {"h1/3": {"error": "not UTF-8"}}
             answer(published=False, ended=False, h2=origin(None, 2)),
             answer(published=False, ended=False, h1=origin(None, 1)),
             "converging",
-            [
-                "h1 to receive 3 splits from h2 and the total split count from h2",
-                "h2 to receive 3 splits from h1 and the total split count from h1",
-            ],
+            ["h1 to receive 3 splits", "h2 to receive 3 splits"],
         ),
         # The hosts are partitioned, and h1 has finished the job without h2.
         (
             answer(outcome=OUTCOME | {"away": ["h2"]}),
             answer(published=False, ended=False, h1=origin(4, 0), digest="other"),
             "converging",
-            ["h2 to receive 4 splits from h1 (the other hosts finished without it)"],
+            ["h2 to receive 4 splits (the other hosts finished without it)"],
         ),
         (
             answer(),
@@ -162,21 +171,77 @@ def test_retracted_splits_are_left_out_of_the_totals() -> None:
     found = job_state("books", states)
     assert found is not None
     assert (found.state, found.applied, found.total) == ("converging", 3, 3)
-    assert found.waits_for == ("h2 to receive 1 retraction from h1",)
+    assert found.waits_for == ("h2 to receive 1 retraction",)
+
+
+def test_splits_are_not_called_uncounted_if_the_replicas_have_them_all_between_them() -> None:
+    def holding(*seqs: int) -> Any:
+        dots = encode({"h1": DotSets(bitmap.from_members(seqs))})
+        origins = {"h1": origin(4, len(seqs))}
+        return answer(published=False, ended=False, origins=origins, dots=dots, digest=str(seqs))
+
+    found = job_state("books", {"h1": holding(1, 2), "h2": holding(3, 4)})
+    assert (found.state, found.applied, found.total) == ("converging", 4, 4)
 
 
 def test_fab_top_and_fab_start_job_agree_on_what_a_job_is_waiting_for() -> None:
     found = job_state("books", {"h1": answer(), "h2": UNAWARE})
-    assert found is not None
-    words = {"job": "books", "host": "h1", "applied": 9, "total": 9} | found.figures()
-    assert [*title(words)] == [
+    words = {"job": "books", "host": "h1", "applied": 9, "total": 9, "complete": False}
+    assert [*title(with_job_state(words, found))] == [
         "books on h1: converging, 9/9 splits",
-        "  waiting for h2 to receive the job",
+        "It is waiting for h2 to receive the job.",
     ]
-    # The job's state takes precedence over the outdated phase of a partitioned driver.
-    progress = Progress({"h1": {"phase": "counting"}}, state=found)
-    assert progress_line(progress).startswith("converging: ")
-    assert progress_notes(progress) == ["waiting for h2 to receive the job"]
+    assert progress_notes(found) == ["It is waiting for h2 to receive the job."]
+
+
+CUT = {"h1": {"h1": True, "h2": False}, "h2": {"h1": False, "h2": True}}
+COUNTING = {"published": False, "ended": False, "h1": origin(4, 3), "h2": origin(5, 4)}
+BEHIND = COUNTING | {"h2": origin(5, 2)}
+TIMEOUTS = {"replica h2": "Timeout"}
+
+
+@pytest.mark.parametrize(
+    ("h1", "h2", "links", "cause"),
+    [
+        (answer(), answer(), CUT, ""),
+        (answer(**COUNTING), answer(**COUNTING), {}, "It is waiting for 2 splits to be counted."),
+        (
+            answer(**COUNTING, troubles=TIMEOUTS),
+            answer(**COUNTING),
+            CUT,
+            "The network is partitioned. Run `fab heal` to reconnect the hosts.",
+        ),
+        (
+            answer(**BEHIND, troubles=TIMEOUTS, manual_repair=True),
+            answer(**COUNTING, manual_repair=True),
+            CUT,
+            "h1 is missing 2 splits because it cannot reach h2. Run `fab heal`, and then"
+            " `fab read-repair`.",
+        ),
+        # Just after a heal, the drivers still report their last errors.
+        (
+            answer(**BEHIND, troubles=TIMEOUTS, manual_repair=True),
+            answer(**COUNTING, manual_repair=True),
+            {},
+            "h1 is missing 2 splits. Automatic repair is off, so run `fab read-repair` to copy"
+            " them.",
+        ),
+        (
+            answer(**COUNTING, troubles=TIMEOUTS),
+            SILENT,
+            {},
+            "h2 is unreachable: timed out. Run `fab status` for details.",
+        ),
+        (
+            answer(**COUNTING, troubles=TIMEOUTS),
+            answer(**BEHIND) | {"refuses": "OOM"},
+            {},
+            "h2 rejects writes: OOM.",
+        ),
+    ],
+)
+def test_an_unfinished_job_has_one_main_cause(h1: Any, h2: Any, links: Any, cause: str) -> None:
+    assert main_cause(job_state("books", {"h1": h1, "h2": h2}, links)) == cause
 
 
 def test_an_unknown_job_has_no_state() -> None:
@@ -205,7 +270,7 @@ def test_a_problem_is_listed_once_even_if_several_hosts_report_it() -> None:
 
 def test_a_problem_is_attributed_to_its_observers_unless_the_affected_host_reports_it() -> None:
     """h3 is cut off and reports nothing, whereas h2 knows that its Redis is out of memory."""
-    merged = merge_wait_reasons(
+    merged = merge_troubles(
         {
             "h1": {"replica h2": "OOM", "replica h3": "Timeout"},
             "h2": {"replica h2": "OOM!", "replica h3": "Timeout", "h2/worker-0": "1 of 3"},

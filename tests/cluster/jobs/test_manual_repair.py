@@ -4,11 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from faultline.cluster.jobs.progress.job_state import ask, job_state
+from faultline.cluster.jobs.progress.job_queries import ask, job_state
 from faultline.cluster.replicas import after_heal
 from faultline.cluster.replicas.after_heal import PROBE_SECONDS, settled_job
 from faultline.cluster.replicas.read_repair_command import repair_replicas
-from faultline.cluster.wc_client import replica_drift
+from faultline.cluster.wc_client.repair_records import repair_texts
 from tests.wc.support.texts import write_files
 from wc.backends.redis.keys import JobKeys
 from wc.backends.replica_set import ReplicaSet
@@ -49,7 +49,7 @@ def test_replicas_do_not_converge_after_a_partition_until_read_repair_is_run(
     stepped.run(LONG_WAIT, tick=1.0)
     stepped.network.heal()
     stepped.run(LONG_WAIT, tick=1.0)
-    assert state(controller).missing == {"h1": 1, "h2": 1, "h3": 2}
+    assert state(controller).comparison.missing_counts == {"h1": 1, "h2": 1, "h3": 2}
     assert state(controller).needs_repair
 
     assert read_repair(controller)["copied"] == 4
@@ -108,13 +108,9 @@ def test_the_splits_of_a_lost_host_are_adopted_only_after_read_repair(
     assert "`fab read-repair` to reassign its splits" in waiting.waits_for[0]
 
     assert read_repair(controller)["adopting"] == ["job"]
-    outcomes = {
-        node.name: stepped.wait_until(lambda n=node: stepped.outcome(n, "job"), "the job finishes")
-        for node in stepped.nodes[:2]
-    }
-    assert "h1 driver adopted splits from h3" in replica_drift.repair_texts(
-        replica_drift.host_repairs(outcomes)
-    )
+    for node in stepped.nodes[:2]:
+        stepped.wait_until(lambda n=node: stepped.outcome(n, "job"), "the job finishes")
+    assert "h1 driver adopted splits from h3" in repair_texts(state(controller).repairs)
     assert stepped.counts_of("job", ["h1", "h2"]) == [expected] * 2
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from faultline.cluster.jobs.progress import stream_results
-from faultline.cluster.jobs.progress.job_progress import Progress
+from faultline.cluster.jobs.progress.job_progress import from_drivers
 from faultline.cluster.jobs.progress.stream_results import StreamView, reporter
 from faultline.cluster.runs.host_measurements import RunData
 from faultline.cluster.runs.per_second import rows_since
@@ -23,9 +23,14 @@ SPEC = JobSpec(
 )
 
 
+def job_with(**updates):
+    updates = {host: upgrade("watch", {"phase": "counting"} | one) for host, one in updates.items()}
+    return from_drivers(SPEC, updates)
+
+
 def test_the_summary_shows_throughput_latency_and_problems() -> None:
     rows = {host: rows_since(found, streams.START) for host, found in streams.stream().items()}
-    found = stream_results.figures(SPEC, Progress(), RunData(streams.START, rows, {}, {}))
+    found = stream_results.figures(SPEC, job_with(), RunData(streams.START, rows, {}, {}))
     files = sum(one[-1]["committed"] for one in rows.values())
     assert (found["files"], found["shed"]) == (files, 0)
     assert found["rate"] == pytest.approx(files / 120)
@@ -33,8 +38,10 @@ def test_the_summary_shows_throughput_latency_and_problems() -> None:
     latency = found["latency"]
     assert latency["p50_ms"] < latency["p90_ms"] < latency["p99_ms"] <= latency["max_ms"]
     dead = {"h1/7": {"error": "/in/7.txt has changed"}}
-    progress = Progress({"h1": {"outcome": {"complete": False, "away": [], "dead": dead}}})
-    lines = stream_results.lines("clicks", found | {"shed": 1, "waited": 2.0}, progress)
+    progress = job_with(h1={"outcome": {"ended": 2.0, "away": [], "stats": {}, "dead": dead}})
+    lines = stream_results.lines(
+        "clicks", found | {"complete": True, "shed": 1, "waited": 2.0}, progress
+    )
     assert lines[0].startswith(f"stream clicks: complete, {files:,} files at 126/s, counted in ")
     assert lines[2].startswith("p99 by stage: injection ")
     assert any("blocked for 2.0 s" in line for line in lines)
@@ -47,7 +54,7 @@ def test_the_summary_reports_missing_hosts_and_files_that_were_unsent_or_shed() 
     rows = {host: rows_since(found, streams.START) for host, found in streams.stream().items()}
     del rows["h3"]
     outcome = {"complete": True, "away": [], "dead": {}, "stats": {}, "unsent": 7}
-    progress = Progress({"h1": upgrade("watch", {"outcome": outcome | {"ended": 2.0}})})
+    progress = job_with(h1={"outcome": outcome | {"ended": 2.0}})
     found = stream_results.figures(
         SPEC, progress, RunData(streams.START, rows, {"h3": "no route"}, {})
     )
@@ -73,17 +80,17 @@ def test_the_sending_time_is_not_rounded_up_to_the_next_sample(seconds: float) -
 
 def test_a_stream_has_a_summary_even_if_nothing_was_measured() -> None:
     rows = {"h1": rows_since([], 0.0)}
-    found = stream_results.figures(SPEC, Progress(), RunData(0.0, rows, {}, {}))
+    found = stream_results.figures(SPEC, job_with(), RunData(0.0, rows, {}, {}))
     assert (found["files"], found["rate"], found["latency"]["p99_ms"]) == (0, 0.0, None)
-    assert "latency p50 -" in stream_results.lines("clicks", found, Progress())[1]
+    assert "latency p50 -" in stream_results.lines("clicks", found, job_with())[1]
 
 
 def test_the_live_view_fits_in_80_columns() -> None:
     view, rows = StreamView(SPEC), streams.stream()
     for second in (59, 60):
         origins = {host: {"sample": found[second]} for host, found in rows.items()}
-        assert view.update(Progress(origins=origins))
-        assert not view.update(Progress(origins=origins))
+        assert view.update(job_with(**origins))
+        assert not view.update(job_with(**origins))
     fault = {"id": "a", "target": "worker-0", "text": "limited to 20 % of one core"}
     view.faults = [("h1", fault | {"seconds_left": 17.0})] * 4
     figures = view.figures()
@@ -103,6 +110,6 @@ def test_progress_is_printed_line_by_line_if_the_output_is_not_a_terminal(monkey
     out, rows = io.StringIO(), streams.stream()["h1"]
     with reporter(None, SPEC, out) as report:
         for second in (59, 60, 60):
-            report(Progress(origins={"h1": {"sample": rows[second]}}))
+            report(job_with(h1={"sample": rows[second]}))
     _, line = out.getvalue().splitlines()
     assert f"/s out, {rows[60]['in_flight']} in flight, p50 " in line

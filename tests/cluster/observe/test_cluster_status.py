@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from faultline.cluster.jobs.progress.job_state import job_state, latest
+from faultline.cluster.jobs.progress.job_queries import job_state, latest
 from faultline.cluster.observe import status_details
 from faultline.cluster.observe.cluster_status import replica_status
 from faultline.cluster.observe.job_details import JobDetails, job_details
@@ -36,7 +36,7 @@ def job(
 
 def details_of(name: str, answers: dict[str, Any]) -> JobDetails | None:
     state = job_state(name, answers)
-    return state and job_details(state, SplitRows(), links={})
+    return state and job_details(state, SplitRows())
 
 
 def test_the_progress_of_each_origin_is_taken_from_the_most_advanced_replica() -> None:
@@ -79,11 +79,12 @@ def test_the_latest_job_is_the_newest_one_on_any_replica() -> None:
     found = details_of("new", states)
     assert found is not None
     assert found["applied"] == 0
-    assert replica_status(states["h1"], "new", None)["applied"] == 0
-    assert replica_status(states["h1"], "old", None)["applied"] == 1
-    assert replica_status(states["h3"], "new", None) | {"redis": 0} == {
+    assert replica_status("h1", states["h1"], job_state("new", states))["applied"] == 0
+    assert replica_status("h1", states["h1"], job_state("old", states))["applied"] == 1
+    assert replica_status("h3", states["h3"], job_state("new", states)) | {"redis": 0} == {
         "reachable": False,
         "applied": 0,
+        "splits": None,
         "digest": "",
         "short_digest": short_digest(""),
         "missing": None,

@@ -16,10 +16,9 @@ import pytest
 
 from faultline.cluster.counts.words import with_job_state
 from faultline.cluster.faults.network import reachability
-from faultline.cluster.jobs.progress.job_state import job_state
-from faultline.cluster.jobs.progress.pending_steps import STREAM_END
+from faultline.cluster.jobs.progress.job_queries import job_state
+from faultline.cluster.jobs.progress.job_state import STREAM_END
 from faultline.cluster.observe import cluster_status, show_status, status_screen
-from faultline.cluster.observe.drift_explanation import explain
 from faultline.dashboard import metrics
 from faultline.dashboard.collector import FIRST_SECONDS, Collector
 from faultline_common.reporting.printer import Printer
@@ -58,6 +57,18 @@ def status_of(*snapshots):
     return cluster_status.compose(INVENTORY, dict(zip(HOSTS, snapshots, strict=True)))
 
 
+def explain(status):
+    return status["explanation"]
+
+
+def cut(snapshots, links):
+    """Add the results of a probe in which only these links, such as "h1:h3", were blocked."""
+    for source, one in zip(HOSTS, snapshots, strict=True):
+        blocked = [host for host in HOSTS if f"{source}:{host}" in links]
+        one["reaches"] = dict.fromkeys(HOSTS, "") | dict.fromkeys(blocked, reachability.NO_ANSWER)
+    return snapshots
+
+
 def shown(*snapshots):
     return " ".join(line.plain for line in status_screen.summary(status_of(*snapshots)))
 
@@ -85,20 +96,69 @@ def test_replicas_differ_if_they_have_the_same_splits_but_different_digests():
     ],
 )
 def test_only_links_that_lead_to_a_replica_are_blamed_for_its_missing_splits(cuts, text):
-    status = status_of(snapshot(10), snapshot(10), snapshot(4))
-    status["reachability"] = {a: {b: f"{a}:{b}" not in cuts for b in HOSTS} for a in HOSTS}
+    status = status_of(*cut([snapshot(10), snapshot(10), snapshot(4)], cuts))
     assert explain(status).startswith(text)
 
 
 def test_a_partition_is_not_blamed_for_splits_that_a_restart_may_have_lost():
     wiped = snapshot(0)
     wiped["state"]["redis"] = {"uptime": 5}
-    status = status_of(snapshot(10), snapshot(10), wiped)
-    status["reachability"], status["job"]["repair"] = {"h1": {"h3": False}}, "manual"
-    assert explain(status) == (
-        "h3 is missing 10 splits, and the workers on h1 cannot reach it. Once that is fixed, run"
+    wiped["state"]["job"]["manual_repair"] = True
+    assert explain(status_of(*cut([snapshot(10), snapshot(10), wiped], "h1:h3"))) == (
+        "h3 is missing 10 splits, and the workers on h1 cannot reach it. Run `fab heal`, and then"
         " `fab read-repair`."
     )
+
+
+@pytest.mark.parametrize(
+    ("own_probe", "is_blocked"), [(reachability.REDIS_DOWN, False), ("", True)]
+)
+def test_a_refusal_is_only_a_blocked_link_if_the_host_can_reach_its_redis(own_probe, is_blocked):
+    snapshots = cut([snapshot(10), snapshot(10), snapshot(10)], "")
+    snapshots[0]["reaches"]["h3"] = reachability.REDIS_DOWN
+    snapshots[2]["reaches"]["h3"] = own_probe
+    assert ("blocked" in shown(*snapshots)) == is_blocked
+
+
+def test_the_replicas_are_not_called_converged_while_those_of_another_job_differ():
+    snapshots = [snapshot(10), snapshot(10), snapshot(10)]
+    for one, digest in zip(snapshots, "aab", strict=True):
+        one["state"]["digests"] = {"books": "x", "same": "y", "tweets": digest}
+    assert status_of(*snapshots)["other_differing_jobs"] == ["tweets"]
+    assert "in sync" not in shown(*snapshots)
+    assert "not identical for tweets" in explain(status_of(*snapshots))
+
+
+def with_workers(*, ended, batches):
+    """Return the status of a job in which h1's first worker was slowed down at 50 s."""
+    slow = dict.fromkeys(FaultFacts.__annotations__, "") | {"target": "worker-0", "text": "slow"}
+    snapshots = [snapshot(100), snapshot(100), snapshot(100)]
+    for one in snapshots:
+        one["at"] = 55.0
+        one["processes"] = [{"name": "worker-0", "memory": 1}]
+        one["work"] = {"worker-0": [("books", 54.0, 1.0, 1.0, 1, 100)]}
+        if ended:
+            one["state"] = answer(stats={})
+
+    snapshots[0]["faults"] = [slow]
+    snapshots[0]["past_faults"] = [{"target": "worker-0", "began": 50.0, "ended": None}]
+    snapshots[0]["work"] = {"worker-0": batches}
+    return status_of(*snapshots)
+
+
+FAST_BATCH = ("books", 49.0, 1.0, 1.0, 1, 100)
+SLOW_BATCH = ("books", 52.0, 2.0, 1.0, 1, 100)
+
+
+@pytest.mark.parametrize("ended", [False, True])
+def test_a_slowed_worker_is_named_as_a_straggler(ended):
+    status = with_workers(ended=ended, batches=[FAST_BATCH, FAST_BATCH, SLOW_BATCH])
+    assert status["stragglers"] == ["h1 worker-0 is a straggler, at 50% of the others' speed."]
+
+
+def test_a_limit_is_not_shown_next_to_the_cpu_usage_from_before_it_began():
+    status = with_workers(ended=True, batches=[FAST_BATCH])
+    assert (status["workers"][0]["cpu"], status["stragglers"]) == (None, [])
 
 
 def test_the_explanation_does_not_claim_that_there_is_no_job_if_no_replica_can_be_read():
@@ -132,10 +192,20 @@ def test_the_explanation_names_a_replica_that_could_not_be_read():
     assert text.startswith("h1 and h3 hold the same 10 splits. h2 could not be read")
 
 
-def test_a_missing_retraction_is_reported_as_a_missing_split():
+def test_missing_retractions_are_not_called_missing_splits():
     snapshots = [snapshot(10, retracted=2), snapshot(10), snapshot(1)]
     status = cluster_status.compose(INVENTORY, dict(zip(HOSTS, snapshots, strict=True)))
-    assert status["job"]["missing"] == {"h1": 0, "h2": 2, "h3": 10}
+    assert status["job"]["missing"] == {"h1": 0, "h2": 2, "h3": 11}
+    assert explain(status).startswith(
+        "h3 is missing 9 splits and 2 retractions, and h2 is missing 2 retractions."
+    )
+
+
+def test_replicas_that_differ_in_a_retracted_split_are_not_said_to_disagree_about_counts():
+    snapshots = [snapshot(10, retracted=2) for _ in range(2)]
+    snapshots.append(snapshot(10, retracted=2, digest="without the first split"))
+    snapshots[2]["state"]["job"]["dots"]["h1/unapplied"] = packed(1)
+    assert explain(status_of(*snapshots)).startswith("h3 is missing 1 split.")
 
 
 def test_a_replica_is_not_shown_as_behind_just_because_it_was_read_first(monkeypatch):

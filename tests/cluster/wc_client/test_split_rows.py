@@ -3,25 +3,31 @@
 import io
 import random
 import sys
+from collections import Counter
 
 import pytest
 
-from faultline.cluster.wc_client import replica_drift, split_rows
-from faultline.cluster.wc_client.split_rows import SplitRows, totals_of
+from faultline.cluster.wc_client import repair_records, split_rows
+from faultline.cluster.wc_client.split_rows import SplitRows
 from wc.crdt import bitmap
-from wc.crdt.dot_sets import DotSets, encode
+from wc.crdt.comparison import Comparison, Holding, Reading, Splits
 
 
-def bits(seqs):
-    found = bytearray()
-    for seq in seqs:
-        bitmap.add(found, seq)
-    return bytes(found)
+def holding(applied, retracted=()):
+    """Return a holding of these splits from h1."""
+    return Holding(*(Splits({"h1": bitmap.from_members(seqs)}) for seqs in (applied, retracted)))
 
 
-def replica(applied, retracted=()):
-    """Return a replica that has these splits from h1."""
-    return {"dots": encode({"h1": DotSets(bits(applied), bits(retracted))})}
+def replica(applied, retracted=(), **details):
+    return Reading(holding(applied, retracted), **details)
+
+
+def with_bitmaps(bitmaps):
+    return Reading(Holding(Splits(bitmaps)))
+
+
+def rows_of(totals, replicas, boxes=split_rows.TERMINAL_BOXES):
+    return SplitRows(boxes).of("job", totals, Comparison(replicas))
 
 
 def texts(rows):
@@ -30,7 +36,7 @@ def texts(rows):
 
 def test_holes_retractions_and_uncounted_splits_all_look_different():
     replicas = {"a": replica([1, 2, 3, 5], retracted=[2]), "b": replica([1, 2, 4])}
-    rows = SplitRows().of("job", {"h1": 6}, replicas)
+    rows = rows_of({"h1": 6}, replicas)
     assert texts(rows) == {"a": "#x#_#.", "b": "#!_#_."}
     assert split_rows.draw_row(rows["union"]) == "#x###."
     assert split_rows.legend(rows["replicas"].values(), 1).count("  ") == 5
@@ -41,16 +47,16 @@ def test_block_characters_are_used_only_if_the_terminal_can_show_them(monkeypatc
     terminal = io.TextIOWrapper(io.BytesIO(), encoding)
     terminal.isatty = lambda: True
     monkeypatch.setattr(sys, "stdout", terminal)
-    rows = SplitRows().of("job", {"h1": 0}, {"a": replica([1]), "b": replica([1, 2])})
+    rows = rows_of({"h1": 0}, {"a": replica([1]), "b": replica([1, 2])})
     assert texts(rows)["a"] == text
 
 
 def test_one_missing_split_in_a_million_is_still_visible():
     everything = bitmap.bits_up_to(10**6)
-    but_one = bitmap.difference(everything, bits([500_001]))
+    but_one = bitmap.difference(everything, bitmap.from_members([500_001]))
     replicas = {"a": everything, "b": but_one}
-    replicas = {name: {"dots": encode({"h1": DotSets(held)})} for name, held in replicas.items()}
-    rows = SplitRows(10).of("job", {"h1": 10**6}, replicas)
+    replicas = {name: with_bitmaps({"h1": held}) for name, held in replicas.items()}
+    rows = rows_of({"h1": 10**6}, replicas, boxes=10)
     assert texts(rows) == {"a": "##########", "b": "#####+####"}
     assert rows["replicas"]["b"]["h1"][5] == {"held": 99_999, "missing": 1}
 
@@ -64,28 +70,31 @@ def test_the_boxes_fit_and_account_for_every_split(seed):
         for name in "ab"
     }
     replicas = {
-        name: {"dots": encode({origin: DotSets(bits(seqs)) for origin, seqs in by.items()})}
+        name: with_bitmaps({origin: bitmap.from_members(seqs) for origin, seqs in by.items()})
         for name, by in held.items()
     }
-    row = SplitRows(limit).of("job", totals, replicas)["replicas"]["a"]
+    row = rows_of(totals, replicas, boxes=limit)["replicas"]["a"]
     assert sum(map(len, row.values())) <= limit
-    assert totals_of(row)["held"] == sum(map(len, held["a"].values()))
-    assert split_rows.count_holes(row) == sum(len(held["b"][o] - held["a"][o]) for o in totals)
+    totals_by_state = sum((Counter(box) for boxes in row.values() for box in boxes), Counter())
+    assert totals_by_state["held"] == sum(map(len, held["a"].values()))
+    assert totals_by_state["missing"] == sum(len(held["b"][o] - held["a"][o]) for o in totals)
 
 
 def test_long_host_names_are_shortened_instead_of_widening_the_rows():
     origins = [f"warehouse-{number}" for number in range(5)]
-    dots = encode(dict.fromkeys(origins, DotSets(bitmap.bits_up_to(50))))
-    rows = SplitRows(29).of("job", dict.fromkeys(origins, 50), {"a": {"dots": dots}})
+    reading = with_bitmaps(dict.fromkeys(origins, bitmap.bits_up_to(50)))
+    rows = rows_of(dict.fromkeys(origins, 50), {"a": reading}, boxes=29)
     assert split_rows.heading(rows) == "~se-0 ~se-1 ~se-2 ~se-3 ~se-4"
     assert texts(rows)["a"] == "##### ##### ##### ##### #####"
 
 
 def test_a_new_split_is_only_missing_if_the_replica_is_cut_off_from_its_origin():
-    ahead = replica([1, 2]) | {"earlier_dots": replica([1])["dots"]}
-    replicas = {"a": ahead, "b": replica([1]) | {"cut_off_from": ["h2"]}}
-    replicas["c"] = replica([1]) | {"cut_off_from": ["h1"]}
-    rows = SplitRows().of("job", {"h1": 0}, replicas)["replicas"]
+    replicas = {
+        "a": replica([1, 2], earlier=holding([1])),
+        "b": replica([1], cut_off_from=["h2"]),
+        "c": replica([1], cut_off_from=["h1"]),
+    }
+    rows = rows_of({"h1": 0}, replicas)["replicas"]
     assert [rows[name]["h1"][1] for name in "abc"] == [{"held": 1}, {"arriving": 1}, {"missing": 1}]
 
 
@@ -93,7 +102,7 @@ def test_filled_holes_are_marked_until_the_replicas_diverge_again():
     layout = SplitRows()
 
     def row_of_b(a, b):
-        rows = layout.of("job", {"h1": 0}, {"a": replica(a), "b": replica(b)})
+        rows = layout.of("job", {"h1": 0}, Comparison({"a": replica(a), "b": replica(b)}))
         return [next(iter(box)) for box in rows["replicas"]["b"]["h1"]]
 
     assert row_of_b([1, 2], [1]) == ["held", "missing"]
@@ -111,6 +120,6 @@ def test_only_the_latest_repair_is_described():
         "h1": copies(3, ("h3", "h1", 45), ("h3", "h2", 45), ("h1", "h3", 84)),
         "h2": copies(60, ("h2", "h3", 7)),
     }
-    assert replica_drift.latest_repair_text(replica_drift.latest_copies(jobs)) == (
+    assert repair_records.latest_repair_text(jobs, has_retractions=False) == (
         "3 s ago, read repair copied 84 splits from h1 to h3, and 45 from h3 to each of h1 and h2."
     )

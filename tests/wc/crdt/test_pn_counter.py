@@ -18,7 +18,7 @@ from tests.wc.support.lockstep import Lockstep
 from tests.wc.support.twin import NAMES, ORIGINS, counts, dots, packed
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import delta
-from wc.crdt import bitmap
+from wc.crdt import bitmap, comparison
 from wc.crdt.pn_counter import Conflict, Dot, PNCounter, apply, retract
 
 pytestmark = pytest.mark.cluster
@@ -207,7 +207,8 @@ def test_digests_differ_if_replicas_have_different_counts_for_a_dot(new_job: Any
     assert len(digests) == 2
 
 
-def test_the_example_in_the_package_docstring_is_correct():
-    result = doctest.testmod(wc.crdt)
+@pytest.mark.parametrize("module", [wc.crdt, comparison])
+def test_the_examples_in_the_docstrings_are_correct(module):
+    result = doctest.testmod(module)
     assert result.attempted
     assert not result.failed

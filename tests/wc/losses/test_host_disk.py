@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from faultline.cluster.counts import verify
-from faultline.cluster.jobs.progress.job_state import job_state
+from faultline.cluster.jobs.progress.job_queries import job_state
 from tests.wc.support.cluster import Cluster, eventually
 from tests.wc.support.disk import no_room, record_syncs
 from tests.wc.support.sample_job import change, submit_job

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from faultline.cluster.jobs.progress.job_state import job_state
+from faultline.cluster.jobs.progress.job_queries import job_state
 from tests.wc.support.sample_job import change, submit_job
 from wc.backends.redis.result_store import ResultStore
 from wc.driver import job_loop

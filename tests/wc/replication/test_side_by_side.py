@@ -13,6 +13,7 @@ from wc.backends.backend_types import Commit
 from wc.backends.redis.result_store import ResultStore
 from wc.counts import delta
 from wc.crdt.merged_view import UnreadableCounts, View
+from wc.crdt.repair_figures import compare
 from wc.host import config
 from wc.jobs.spec import JobSpec
 from wc.queries import host_status
@@ -26,6 +27,7 @@ HOSTS = ("h1", "h2", "h3")
 #: How often "the" occurs in each split. The tests use it to check a word count against the number
 #: of splits.
 PER_SPLIT = 7
+MOMENTS = ("dots_before", "dots_after")
 SPLIT = delta.pack({"the": PER_SPLIT, "end": 1})
 _numbers = itertools.count()
 
@@ -105,9 +107,10 @@ def test_replicas_are_reported_as_identical_despite_constant_commits(make_job, c
 
 def test_the_report_says_how_many_splits_were_counted_during_the_repair(make_job):
     job = make_job()
+    job.commit("h3", ["h3"])
     job.keep_committing()
     answer, lines = job.repair()
-    before, after = (max(row["splits"] for row in rows(answer, m)) for m in ("before", "after"))
+    before, after = (len(compare([answer], m, job.spec.name).union) for m in MOMENTS)
     assert f'"after" includes {after - before} splits counted during the repair.' in lines
 
 
@@ -205,8 +208,9 @@ def test_the_report_draws_the_holes_and_says_where_each_copy_came_from(make_job)
     pictures = [line.split()[-2:] for line in lines[1:7]]
     assert pictures == [["!_", "_"], ["!#", "_"], ["x_", "#"], *[["x#", "#"]] * 3]
     assert (
-        "Copied 2 splits from h3 to each of h1 and h2, and 1 from h2 to each of h1 and h3." in lines
-    )
+        "Copied 2 splits or retractions from h3 to each of h1 and h2, and 1 from h2 to each of h1"
+        " and h3."
+    ) in lines
 
 
 def test_a_paced_count_is_unknown_until_it_covers_every_split_of_the_reading(make_job, monkeypatch):

@@ -18,6 +18,7 @@ import math
 import re
 import socket
 import time
+import zlib
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple, TypedDict, TypeVar
@@ -43,6 +44,7 @@ from wc.backends.redis.sum_offer import SumOffer
 from wc.backends.redis.tls_connection import Connection
 from wc.backends.redis.work_queue import WorkQueue
 from wc.crdt import status
+from wc.crdt.counter_keys import CounterKeys
 from wc.crdt.guarded_client import NO_ANSWER, GuardedRedis
 from wc.crdt.status import ReplicaJobStatus
 from wc.errors import Rejected, Unavailable
@@ -232,6 +234,21 @@ class Replica:
             pipe.execute_command("FCALL_RO", *self.job(spec.name).status_call(spec.origins))
         replies = zip(jobs, pipe.execute(), strict=True)
         return {spec.name: status.parse(reply) for spec, reply in replies}
+
+    def digests(self, jobs: Sequence[JobSpec]) -> dict[str, str]:
+        """Return a short checksum of each job that has any splits, without reading its status."""
+        pipe: Pipeline = self.client.pipeline(transaction=False)
+        for spec in jobs:
+            pipe.hgetall(CounterKeys(spec.name).digest)
+
+        digests = {}
+        # One job's damaged key must not hide the other jobs, so an error is a reply like any other.
+        for spec, reply in zip(jobs, pipe.execute(raise_on_error=False), strict=True):
+            parts = set(reply.values()) if isinstance(reply, dict) else {str(reply).encode()}
+            parts.discard(status.NO_DIGEST.encode())
+            if parts:
+                digests[spec.name] = f"{zlib.crc32(b''.join(sorted(parts))):08x}"
+        return digests
 
     def queue(self, job: str) -> WorkQueue:
         """Return the job's queues on this replica."""

@@ -222,22 +222,30 @@ def _covers_port(fault: ActiveFault, port: int) -> bool:
 
 
 def reached_by_host(rows: dict[str, Row]) -> dict[str, dict[str, bool]]:
-    """Convert the matrix to the form {source: {destination: is_reachable}}."""
+    """Return which links work, as {source: {destination: is_reachable}}."""
     return {
-        source: {destination: outcome == REACHABLE for destination, outcome in row.items()}
+        source: {destination: _label(rows, source, destination) != "no" for destination in row}
         for source, row in rows.items()
     }
 
 
 def matrix_lines(rows: dict[str, Row]) -> list[str]:
-    """Format the reachability matrix as a table of "yes" and "no"."""
+    """Format the reachability matrix as a table of "yes", "no" and "no Redis"."""
     cells = {}
     for source, row in rows.items():
-        cells[source] = {
-            destination: "yes" if outcome == REACHABLE else "no"
-            for destination, outcome in row.items()
-        }
+        cells[source] = {destination: _label(rows, source, destination) for destination in row}
     return table_lines(cells)
+
+
+def _label(rows: dict[str, Row], source: str, destination: str) -> str:
+    """Tell a blocked link from one that leads to a host whose Redis is not running."""
+    outcome = rows[source][destination]
+    if outcome == REACHABLE:
+        return "yes"
+
+    # If the destination can connect to its own Redis, the refusal came from a firewall.
+    is_redis_running = rows.get(destination, {}).get(destination) == REACHABLE
+    return "no Redis" if outcome == REDIS_DOWN and not is_redis_running else "no"
 
 
 def table_lines(cells: dict[str, dict[str, str]]) -> list[str]:

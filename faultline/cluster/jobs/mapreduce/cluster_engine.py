@@ -35,8 +35,9 @@ from faultline.cluster.jobs.mapreduce.cluster_request import MapReduceRequest, S
 from faultline.cluster.jobs.option_conflicts import require_same_job
 from faultline.cluster.jobs.plan_files import list_files
 from faultline.cluster.jobs.progress import worker_statistics
-from faultline.cluster.jobs.progress.job_progress import Progress, follow, progress_bar
+from faultline.cluster.jobs.progress.job_progress import follow, progress_bar
 from faultline.cluster.jobs.progress.job_results import figures, summary_lines
+from faultline.cluster.jobs.progress.job_state import JobState
 from faultline.cluster.jobs.progress.run_recording import try_to_record
 from faultline.cluster.jobs.run_map_reduce import MapReduceResult
 from faultline.cluster.jobs.submit_job import SubmittedJob, submit
@@ -329,7 +330,7 @@ class _Runner:
 
         self.listener.say(f"job {job.name}: running {tasks.kind} tasks for {tasks.app}")
         with self.listener.live(progress_bar) as show_progress:
-            progress = follow(self.cluster, job.spec, show_progress, is_new=not job.attached)
+            progress = follow(self.cluster, job.spec, show_progress)
 
         self._summarize_and_record(job.spec, progress)
         if not progress.complete:
@@ -339,7 +340,7 @@ class _Runner:
             )
         return job
 
-    def _summarize_and_record(self, spec: JobSpec, progress: Progress) -> None:
+    def _summarize_and_record(self, spec: JobSpec, progress: JobState) -> None:
         """Show the statistics of a finished phase, and record it as a run."""
         measurements = host_measurements.fetch_run_data(self.cluster, spec.name, spec.created)
         workers = worker_statistics.of_run(measurements)

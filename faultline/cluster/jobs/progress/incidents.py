@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 from faultline_common.wording import plural
-from wc.protocol.replies import JobFacts, Outcome
 
 #: The singular and plural labels for each kind of incident, in the order in which they are listed.
 LABELS = {
@@ -16,14 +15,6 @@ LABELS = {
     "recounted": ("lost split recounted", "lost splits recounted"),
     "copied": ("split copied between replicas", "splits copied between replicas"),
 }
-
-
-def total_losses(reports: Collection[JobFacts | Outcome]) -> dict[str, int]:
-    """Return how many splits the hosts had to recount or copy because Redis lost data."""
-    return {
-        "recounted": sum(report["losses"]["recounted"] for report in reports),
-        "copied": sum(report["losses"]["copied"] for report in reports),
-    }
 
 
 def format_incidents(stats: Mapping[str, int], losses: Mapping[str, int]) -> str:

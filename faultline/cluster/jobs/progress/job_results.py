@@ -6,9 +6,9 @@ import time
 from collections.abc import Mapping
 from typing import NamedTuple, TypedDict
 
-from faultline.cluster.jobs.progress.incidents import format_incidents, total_losses
-from faultline.cluster.jobs.progress.job_progress import Progress
-from faultline.cluster.wc_client import replica_drift
+from faultline.cluster.jobs.progress.incidents import format_incidents
+from faultline.cluster.jobs.progress.job_state import JobState
+from faultline.cluster.wc_client.repair_records import repair_texts
 from faultline_common.reporting.formats import format_duration, format_list, format_size
 from faultline_common.wording import plural
 from wc.jobs.spec import JobSpec
@@ -64,31 +64,30 @@ class _Timing(NamedTuple):
     ended: float
 
 
-def figures(spec: JobSpec, progress: Progress) -> JobStatistics:
+def figures(spec: JobSpec, job: JobState) -> JobStatistics:
     """Compute a job's statistics from the outcomes of the hosts that have finished it."""
-    outcomes = progress.outcomes
+    outcomes = job.outcomes
     timings = [_timing(spec, completion) for completion in _first_completions(outcomes)]
     ended = max((timing.ended for timing in timings), default=0.0)
     began = min((timing.began for timing in timings), default=0.0)
     counting_seconds = [timing.counted - timing.began for timing in timings]
-    revision = max((outcome["revision"] for outcome in outcomes.values()), default=0)
 
     totals: JobStatistics = {
         "seconds": ended - began,
         "counted": min(counting_seconds, default=0.0),
-        "revised": bool(revision),
+        "revised": bool(job.revision),
         "later": _finished_after(ended, outcomes),
-        "published": _published_words(outcomes),
-        "splits": progress.splits,
-        "bytes": progress.bytes,
-        "stats": dict(progress.stats),
-        "losses": total_losses(outcomes.values()),
-        "away": progress.away,
+        "published": job.extent,
+        "splits": job.known_splits,
+        "bytes": job.known_bytes,
+        "stats": job.stats,
+        "losses": job.losses,
+        "away": job.away,
     }
-    if revision:
-        totals["revision"] = revision
-    if progress.away:
-        totals["includes_away"] = not _origins_of_unknown_size(progress)
+    if job.revision:
+        totals["revision"] = job.revision
+    if job.away:
+        totals["includes_away"] = not _origins_of_unknown_size(job)
     return totals
 
 
@@ -121,37 +120,28 @@ def _finished_after(moment: float, outcomes: Mapping[str, Outcome]) -> dict[str,
     return {host: ended for host, ended in end_times.items() if ended > moment}
 
 
-def _published_words(outcomes: Mapping[str, Outcome]) -> dict[str, int] | None:
-    """Return the size of the sorted set, according to the first host that reports it."""
-    for outcome in outcomes.values():
-        if outcome["published"]:
-            return outcome["published"]
-    return None
+def _origins_of_unknown_size(job: JobState) -> list[str]:
+    return [name for name, share in job.origins.items() if share.bytes is None]
 
 
-def _origins_of_unknown_size(progress: Progress) -> list[str]:
-    return [name for name, origin in progress.origins.items() if "bytes" not in origin]
-
-
-def summary_lines(spec: JobSpec, progress: Progress) -> list[str]:
+def summary_lines(spec: JobSpec, job: JobState) -> list[str]:
     """Format the summary of a finished job."""
-    totals = figures(spec, progress)
-    lines = _headline_and_timing(spec, progress, totals)
-    lines += _result_notes(progress, totals)
-    lines += incident_lines(progress, totals["stats"], totals["losses"])
-    lines += uncounted_lines(progress.uncounted("shed"), progress.uncounted("unsent"))
-    if progress.away:
-        lines.append(_away_note(progress.away))
-    return lines + dead_lines(progress)
+    totals = figures(spec, job)
+    lines = _headline_and_timing(spec, job, totals)
+    lines += _result_notes(job, totals)
+    lines += incident_lines(job)
+    lines += uncounted_lines(job.uncounted("shed"), job.uncounted("unsent"))
+    if job.away:
+        lines.append(_away_note(job.away))
+    return lines + dead_lines(job)
 
 
-def _headline_and_timing(spec: JobSpec, progress: Progress, totals: JobStatistics) -> list[str]:
+def _headline_and_timing(spec: JobSpec, job: JobState, totals: JobStatistics) -> list[str]:
     """Say how a job ended, how large it was, and how long it took."""
-    is_complete = not progress.dead and not progress.uncounted("shed")
-    state = final_state(is_complete, progress.uncounted("unsent"))
+    state = describe_ending(job.complete, job.uncounted("unsent"))
     size = totals["bytes"]
     headline = f"job {spec.name}: {state}, {plural(totals['splits'], 'split')}, {format_size(size)}"
-    if unknown := _origins_of_unknown_size(progress):
+    if unknown := _origins_of_unknown_size(job):
         headline += f" (size unknown for the files from {format_list(unknown)})"
 
     if spec.stream:  # A stream's duration depends on its schedule rather than the workers.
@@ -159,24 +149,19 @@ def _headline_and_timing(spec: JobSpec, progress: Progress, totals: JobStatistic
     if totals["revised"]:
         return [f"{headline} (last update took {format_duration(totals['seconds'])})"]
 
-    lines = [f"{headline} in {_time_and_rate(size, totals['seconds'])}"]
-    seconds_after_counting = totals["seconds"] - totals["counted"]
-    if seconds_after_counting > PUBLISHING_SECONDS:
-        counting = _time_and_rate(size, totals["counted"])
+    seconds = totals["seconds"]
+    rate = format_size(size / seconds if seconds else 0.0)
+    lines = [f"{headline} in {format_duration(seconds)} ({rate}/s)"]
+    if seconds - totals["counted"] > PUBLISHING_SECONDS:
+        counting = format_duration(totals["counted"])
         lines.append(f"Counting took {counting}. The rest of the time was spent publishing.")
     return lines
 
 
-def _time_and_rate(size: int, seconds: float) -> str:
-    rate = size / seconds if seconds else 0.0
-    return f"{format_duration(seconds)} ({format_size(rate)}/s)"
-
-
-def _result_notes(progress: Progress, totals: JobStatistics) -> list[str]:
+def _result_notes(job: JobState, totals: JobStatistics) -> list[str]:
     """Point out a result that is not saved yet, was republished, or is only partly published."""
     notes = []
-    outcomes = progress.outcomes.values()
-    if outcomes and all(outcome.get("saved") is False for outcome in outcomes):
+    if job.saved is False:
         notes.append(
             "The result is still being saved. Keep the input until `fab verify` says it is valid."
         )
@@ -206,23 +191,18 @@ def _away_note(hosts: list[str]) -> str:
     )
 
 
-def final_state(is_complete: bool, unsent: int) -> str:
+def describe_ending(is_complete: bool, unsent: int) -> str:
     """Say how a job ended. ``unsent`` is the number of files that a stream never sent."""
     if not is_complete:
         return "incomplete"
     return "ended early" if unsent else "complete"
 
 
-def incident_lines(
-    progress: Progress, stats: Mapping[str, int], losses: Mapping[str, int]
-) -> list[str]:
+def incident_lines(job: JobState) -> list[str]:
     """Report what went wrong during a job, and what was repaired."""
-    lines = []
-    if incidents := format_incidents(stats, losses):
-        lines.append(incidents)
-
-    repairs = replica_drift.host_repairs(progress.outcomes)
-    return lines + replica_drift.repair_texts(repairs)
+    incidents = format_incidents(job.stats, job.losses)
+    repairs = repair_texts(job.repairs, has_retractions=job.has_retractions)
+    return [incidents, *repairs] if incidents else repairs
 
 
 def uncounted_lines(shed: int, unsent: int) -> list[str]:
@@ -236,9 +216,9 @@ def uncounted_lines(shed: int, unsent: int) -> list[str]:
     return lines
 
 
-def dead_lines(progress: Progress) -> list[str]:
+def dead_lines(job: JobState) -> list[str]:
     """List any failed splits with their errors."""
-    failures = sorted(progress.dead.items())
+    failures = sorted((split, failure["error"]) for split, failure in job.dead.items())
     if not failures:
         return []
 

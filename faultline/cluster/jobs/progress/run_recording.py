@@ -25,6 +25,7 @@ from typing import Any
 
 from faultline.cluster.jobs.progress import job_progress, job_results
 from faultline.cluster.runs import host_measurements
+from faultline.cluster.runs.events import Event
 from faultline.cluster.runs.host_measurements import RunData
 from faultline.cluster.runs.per_second import (
     PARTS,
@@ -75,8 +76,8 @@ def record_now(cluster: JobHosts, spec: JobSpec) -> Path:
 
     Raises RunError if the run cannot be saved.
     """
-    progress = job_progress.current_progress(cluster, spec)
-    return _record(cluster, spec, job_results.figures(spec, progress), ended=progress.ended)
+    job = job_progress.current_progress(cluster, spec)
+    return _record(cluster, spec, job_results.figures(spec, job), ended=job.ended)
 
 
 def _record(
@@ -130,13 +131,28 @@ def _record(
         "has_all_inputs": is_size_known or not data.missing,
         "figures": figures,
         "options": json.loads(spec.to_json()) | {"input": without_secrets(spec.input)},
+        "missing": data.missing,
+    }
+    return save_run(inventory, facts, data.events(end), _data_files(cluster, spec, data))
+
+
+def save_run(
+    inventory: Inventory,
+    facts: Mapping[str, Any],
+    events: Sequence[Event],
+    files: Mapping[str, str],
+    **versions: str,
+) -> Path:
+    """Write the run of a job or a solution, with a description of the cluster. Return its path."""
+    all_facts = {
+        **facts,
         "cluster": inventory.cluster.name,
         "hosts": {host.name: host.address for host in inventory.hosts},
-        "missing": data.missing,
-        "versions": {"faultline": version(), "python": sys.version.split()[0]},
+        "versions": {"faultline": version(), "python": sys.version.split()[0], **versions},
         "machine": {"system": " ".join(os.uname()), "processors": os.cpu_count()},
     }
-    return runs.add(facts, _data_files(cluster, spec, data, end), inventory.runs.keep)
+    all_files = {**files, "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in events)}
+    return RunFolders(inventory.runs.folder).add(all_facts, all_files, inventory.runs.keep)
 
 
 def _find_run(runs: RunFolders, job: str, start: float) -> Run | None:
@@ -189,10 +205,9 @@ def _hide_retractions(data: RunData) -> None:
         first["committed"] = last.get("committed", 0) - newly_due
 
 
-def _data_files(cluster: JobHosts, spec: JobSpec, data: RunData, end: float) -> dict[str, str]:
+def _data_files(cluster: JobHosts, spec: JobSpec, data: RunData) -> dict[str, str]:
     """Return the contents of the files that accompany run.json, by name."""
     files = {
-        "events.jsonl": "".join(f"{json.dumps(event)}\n" for event in data.events(end)),
         "samples.csv": csv_text(per_second_table(data.rows)),
         "latency.json": json.dumps(latencies(data.rows)),
     }

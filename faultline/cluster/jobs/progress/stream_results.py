@@ -14,20 +14,18 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any, Literal, TextIO, TypedDict, cast
 
-from faultline.cluster.jobs.progress.incidents import total_losses
 from faultline.cluster.jobs.progress.job_progress import (
     LINE_SECONDS,
     PIPED_WIDTH,
-    Progress,
     indented,
 )
 from faultline.cluster.jobs.progress.job_results import (
     dead_lines,
-    final_state,
+    describe_ending,
     incident_lines,
     uncounted_lines,
 )
-from faultline.cluster.jobs.progress.job_state import format_wait
+from faultline.cluster.jobs.progress.job_state import JobState, format_wait
 from faultline.cluster.jobs.progress.run_recording import latencies
 from faultline.cluster.runs import stream_recovery
 from faultline.cluster.runs.host_measurements import RunData
@@ -102,14 +100,14 @@ class StreamView:
         #: The active faults, each with its host.
         self.faults: list[tuple[str, ActiveFault]] = []
 
-    def update(self, progress: Progress) -> bool:
+    def update(self, job: JobState) -> bool:
         """Store new samples, and return True if there were any."""
-        self._repair_reminder = _repair_reminder(progress)
+        self._repair_reminder = _repair_reminder(job)
 
         has_new_samples = False
-        for host, origin in progress.origins.items():
+        for host, share in job.origins.items():
             samples = self._samples.setdefault(host, [])
-            sample = origin.get("sample")
+            sample = share.sample
             if not sample:
                 continue
 
@@ -216,12 +214,9 @@ class StreamView:
         return lines
 
 
-def _repair_reminder(progress: Progress) -> str:
+def _repair_reminder(job: JobState) -> str:
     """Return a reminder to run read-repair if the stream cannot finish without it, or else ""."""
-    state = progress.state
-    if state and state.needs_repair:
-        return with_program_name(format_wait(state.waits_for[0]))
-    return ""
+    return with_program_name(format_wait(job.waits_for[0])) if job.needs_repair else ""
 
 
 def _latency_percentiles(samples: Iterable[Sample]) -> dict[str, float | None]:
@@ -260,7 +255,7 @@ def _format_measurement(value: float) -> str:
 
 
 @contextmanager
-def reporter(cluster: JobHosts, spec: JobSpec, out: TextIO) -> Iterator[Callable[[Progress], None]]:
+def reporter(cluster: JobHosts, spec: JobSpec, out: TextIO) -> Iterator[Callable[[JobState], None]]:
     """Yield a function that shows each progress update."""
     view = StreamView(spec)
     if out.isatty():
@@ -270,13 +265,13 @@ def reporter(cluster: JobHosts, spec: JobSpec, out: TextIO) -> Iterator[Callable
         yield _line_printer(view, out)
 
 
-def _line_printer(view: StreamView, out: TextIO) -> Callable[[Progress], None]:
+def _line_printer(view: StreamView, out: TextIO) -> Callable[[JobState], None]:
     """Return a function that prints a line about every LINE_SECONDS, when it gets new samples."""
     next_line = Deadline(LINE_SECONDS)
 
-    def print_line(progress: Progress) -> None:
+    def print_line(job: JobState) -> None:
         nonlocal next_line
-        has_new_samples = view.update(progress)
+        has_new_samples = view.update(job)
         if has_new_samples and next_line.has_passed:
             next_line = Deadline(LINE_SECONDS)
             print(view.line(), file=out, flush=True)
@@ -287,7 +282,7 @@ def _line_printer(view: StreamView, out: TextIO) -> Callable[[Progress], None]:
 @contextmanager
 def _live_display(
     cluster: JobHosts, view: StreamView, out: TextIO
-) -> Iterator[Callable[[Progress], None]]:
+) -> Iterator[Callable[[JobState], None]]:
     """Yield a function that redraws a stream's measurements and active faults on a terminal."""
     from rich.console import Console  # noqa: PLC0415 - only needed on a terminal
     from rich.live import Live  # noqa: PLC0415
@@ -301,8 +296,8 @@ def _live_display(
     try:
         with Live(console=Console(file=out), refresh_per_second=4) as live:
 
-            def show(progress: Progress) -> None:
-                view.update(progress)
+            def show(job: JobState) -> None:
+                view.update(job)
                 text = "\n".join(view.lines())
                 live.update(Text(text, no_wrap=True, overflow="ellipsis"))
 
@@ -360,7 +355,7 @@ class StreamFigures(TypedDict, total=False):
     missing: dict[str, str]
 
 
-def figures(spec: JobSpec, progress: Progress, recorded: RunData) -> StreamFigures:
+def figures(spec: JobSpec, job: JobState, recorded: RunData) -> StreamFigures:
     """Compute a finished stream's statistics from the hosts' outcomes and measurements."""
     rows = recorded.rows
     # Each host's first row only has the counters' initial values.
@@ -374,17 +369,17 @@ def figures(spec: JobSpec, progress: Progress, recorded: RunData) -> StreamFigur
     events = recorded.events(recorded.end)
 
     return {
-        "complete": not shed and progress.complete,
+        "complete": not shed and job.complete,
         "files": files,
         "shed": shed,
-        "unsent": progress.uncounted("unsent"),
-        "unmeasured": sorted({*recorded.missing, *progress.away}),
+        "unsent": job.uncounted("unsent"),
+        "unmeasured": sorted({*recorded.missing, *job.away}),
         "seconds": counting_seconds,
         "rate": files / sending_seconds if sending_seconds else 0.0,
         "waited": max((row["waited"] for row in final_rows), default=0.0),
         "latency": _latency_figures(rows),
-        "stats": {key: progress.stats[key] for key in STREAM_STATS},
-        "losses": total_losses(progress.outcomes.values()),
+        "stats": {key: job.stats.get(key, 0) for key in STREAM_STATS},
+        "losses": job.losses,
         "recoveries": stream_recovery.recoveries(per_second_table(rows), events, recorded.start),
         "missing": dict(recorded.missing),
     }
@@ -444,7 +439,7 @@ def _times_around_increases(rows: Mapping[str, Sequence[Row]], counter: str) -> 
     return times
 
 
-def lines(name: str, result: StreamFigures, progress: Progress) -> list[str]:
+def lines(name: str, result: StreamFigures, job: JobState) -> list[str]:
     """Format the summary of a finished stream."""
     summary = [_headline(name, result), *_latency_lines(result["latency"])]
     for host, error in result["missing"].items():
@@ -461,14 +456,14 @@ def lines(name: str, result: StreamFigures, progress: Progress) -> list[str]:
         hosts = format_list(result["unmeasured"])
         summary.append(f"These figures exclude the files sent by {hosts}, which did not respond.")
 
-    summary += incident_lines(progress, result["stats"], result["losses"])
-    summary += dead_lines(progress)
+    summary += incident_lines(job)
+    summary += dead_lines(job)
     summary += [stream_recovery.format_recovery(recovery) for recovery in result["recoveries"]]
     return summary
 
 
 def _headline(name: str, result: StreamFigures) -> str:
-    state = final_state(result["complete"], result["unsent"])
+    state = describe_ending(result["complete"], result["unsent"])
     files = plural(result["files"], "file")
     rate = _format_measurement(result["rate"])
     duration = format_duration(result["seconds"])

@@ -14,6 +14,8 @@ from wc.protocol.replies import Snapshot
 
 #: While a job is running, throughput is measured over this many seconds.
 RECENT_SECONDS = 10.0
+#: A worker is called a straggler if its throughput is below this fraction of the others'.
+STRAGGLER_FRACTION = 0.85
 #: The fault column is not wrapped if that would make it narrower than this.
 MIN_FAULT_WIDTH = 16
 
@@ -33,7 +35,8 @@ class Worker(TypedDict):
     """A worker's statistics for one job.
 
     `speed` and `cpu` describe the last 10 seconds of a running job, or the whole of a finished job.
-    Values that were not measured are None.
+    While a fault is active on the worker, they only cover the time since it began. Values that were
+    not measured are None.
     """
 
     #: The host that the worker runs on.
@@ -69,8 +72,12 @@ def of_snapshot(host: str, snapshot: Snapshot, job: str, *, has_ended: bool) -> 
         worker = _averages(host, name, batches, process["memory"], faults)
         if snapshot["work"] is None:  # an old host, which keeps no logs
             worker["splits"] = None
+
+        changed_at = _last_change(snapshot, name)
         if not has_ended:
-            _use_current_rates(worker, batches, since=_steady_since(snapshot, name))
+            _use_current_rates(worker, batches, max(snapshot["at"] - RECENT_SECONDS, changed_at))
+        elif faults and any(batch.ended <= changed_at for batch in batches):
+            _use_current_rates(worker, batches, changed_at)  # to match the fault on the same row
         workers.append(worker)
     return workers
 
@@ -81,16 +88,10 @@ def _batches_of_job(snapshot: Snapshot, worker: str, job: str) -> list[Batch]:
     return [batch for batch in batches if batch.job == job]
 
 
-def _steady_since(snapshot: Snapshot, worker: str) -> float:
-    """Return the Unix time from which to measure a worker's current throughput.
-
-    Injecting or healing a fault changes the throughput, so batches from before that are ignored.
-    """
-    since = snapshot["at"] - RECENT_SECONDS
-    for fault in snapshot["past_faults"]:
-        if fault["target"] == worker:
-            since = max(since, fault["ended"] or fault["began"])
-    return since
+def _last_change(snapshot: Snapshot, worker: str) -> float:
+    """Return the Unix time at which a fault on a worker last began or ended, or 0."""
+    faults = [fault for fault in snapshot["past_faults"] if fault["target"] == worker]
+    return max((fault["ended"] or fault["began"] for fault in faults), default=0.0)
 
 
 def _use_current_rates(worker: Worker, batches: Sequence[Batch], since: float) -> None:
@@ -148,6 +149,20 @@ def _averages(
     )
 
 
+def stragglers(workers: Sequence[Worker]) -> list[str]:
+    """Return a sentence for each worker that has a fault, and is slower than those that do not."""
+    speeds = [worker["speed"] for worker in workers if worker["speed"] and not worker["faults"]]
+    normal_speed = _median(speeds)
+    sentences = []
+    for worker in workers:
+        if normal_speed and worker["speed"] and worker["faults"]:
+            fraction = worker["speed"] / normal_speed
+            if fraction < STRAGGLER_FRACTION:
+                name = f"{worker['host']} {worker['name']}"
+                sentences.append(f"{name} is a straggler, at {fraction:.0%} of the others' speed.")
+    return sentences
+
+
 def lines(workers: Sequence[Worker], out: TextIO | None = None) -> list[str]:
     """Format the worker table. Returns an empty list if there are no workers.
 
@@ -159,8 +174,10 @@ def lines(workers: Sequence[Worker], out: TextIO | None = None) -> list[str]:
     heading = ("worker", "splits", "throughput", "CPU", "memory", "fault")
     table = columns([heading, *map(_cells, workers)], "<>>>><")
     if out and out.isatty():
-        return _wrap_fault_column(table)
-    return table
+        table = _wrap_fault_column(table)
+
+    end_of_cpu_column = table[0].index("CPU") + len("CPU")
+    return ["while counting:".rjust(end_of_cpu_column), *table]
 
 
 def _cells(worker: Worker) -> tuple[str, ...]:
