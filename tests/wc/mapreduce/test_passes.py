@@ -52,6 +52,41 @@ def test_a_reduce_function_can_treat_its_values_as_a_collection_or_an_iterator(
 
 
 @pytest.mark.parametrize(
+    "first_pass",
+    [
+        "for a in v:\n  for b in 'xy': break",
+        "for a in v:\n  while True: break",
+        "for _ in 'x':\n  for a in v: pass\n  else: break",
+        "dict(zip('xy', (min(v), max(v))))",
+        "dict(zip('xy', divmod(sum(v), 2)))",
+        "dict(zip('xy', sorted(v)))",
+        "sum(v), dict(zip(key, key))",
+        "[dict(zip('x', [a])) for a in v]",
+        "sum(next(iter([a])) for a in v)",
+        "next(iter('x')), sum(map(abs, v))",
+        "next(n for n in (1, 9) if n > statistics.fmean(v) + max(v) / 2)",
+        "'é' * 9, dict(zip(\n  'xy',\n  [sum(a for a in v), max(v)]))",
+        "list(zip(*((a, a) for a in v)))",
+        "for name, total in zip('x', [sum(v)]): break",
+    ],
+)
+def test_a_second_pass_is_complete_if_only_some_other_loop_stops_early(tmp_path, first_pass):
+    write(tmp_path, {"helper.py": HELPER})
+    source = f"{START} {first_pass}\n yield sum(v)"
+    assert run(tmp_path, source, text="6\n1\n2\n", warns=[]) == "9\n"
+
+
+def test_a_second_pass_is_complete_after_the_values_are_unzipped(tmp_path):
+    source = """
+def map(place, line): yield (), (int(line), 1)
+def reduce(key, v):
+    numbers, _ = zip(*v)
+    yield sum(numbers), sum(count for _, count in v)
+"""
+    assert run(tmp_path, source, text="6\n1\n2\n", warns=[]) == "9\t3\n"
+
+
+@pytest.mark.parametrize(
     ("body", "where"),
     [
         ("for a in v: break\n yield sum(v)", "app.py, line 4"),
@@ -76,7 +111,13 @@ def test_a_job_warns_if_the_app_loops_over_values_that_it_has_partly_read(tmp_pa
         ("yield sum(itertools.takewhile(bool, v))\n yield sum(v)", "9 0"),
         ("yield from zip(v, v)", "1 2"),
         ("yield sum(v), next(v)", "9 1"),
-        ("yield from itertools.islice(sorted(v)[::-1], 1)\n yield next(v, 0)", "6 0"),
+        ("yield from itertools.islice(sorted(v)[::-1], 1)\n yield next(v, 0)", "6 1"),
+        ("for a in v:\n  for b in '': pass\n  else: break\n yield sum(v)", "8"),
+        ("for a in enumerate(v):\n  if a[0] == 5: break\n yield sum(v)", "0"),
+        ("yield sum(itertools.islice((x for x in v), 5)), sum(v)", "9 0"),
+        ("yield sum(itertools.islice(itertools.chain([1], v), 5)), sum(v)", "10 0"),
+        ("yield next(x for x in v if x > 1), sum(v)", "2 6"),
+        ("yield from zip(*[iter(v)] * 2)\n yield sum(v)", "1 2 0"),
         ("yield from zip(v, itertools.islice(v, 1, None))", "1 6"),
         ("yield from itertools.zip_longest(v, v)", "1 1 2 2 6 6"),
         ("take = itertools.islice\n yield sum(take(v, 1)), sum(v)", "1 9"),
@@ -89,6 +130,12 @@ def test_a_job_warns_whenever_it_guesses_where_a_pass_begins(tmp_path, body, exp
     write(tmp_path, {"helper.py": HELPER})
     output = run(tmp_path, f"{START} {body}", text="6\n1\n2\n", warns=["app.py, line"])
     assert output.split() == expected.split()
+
+
+def test_an_inner_loop_with_a_break_continues_the_outer_loop_over_the_values(tmp_path):
+    write(tmp_path, {"helper.py": HELPER})
+    source = f"{START} for a in v:\n  for b in v:\n   yield a, b\n   break"
+    assert run(tmp_path, source, text="6\n1\n2\n", warns=["line 4", "line 5"]) == "1\t2\n"
 
 
 @pytest.mark.parametrize("size", [2, 5])

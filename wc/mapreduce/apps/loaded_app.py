@@ -25,7 +25,7 @@ from typing import Any
 
 from faultline_common.files.redaction import printable
 from wc.errors import AppError
-from wc.mapreduce.apps.loop_analysis import Loops
+from wc.mapreduce.apps.loop_analysis import Loops, source_line
 from wc.mapreduce.apps.reduce_values import REMEDY, Values
 from wc.mapreduce.ordered_encoding import KeyValue, NotEncodable, Value, encode_typed
 
@@ -104,7 +104,8 @@ class App:
         """All the warnings about the app so far, including those about its loops."""
         warnings = set(self.noticed)
         if self.loops:
-            for file, line in self.loops.unclear:
+            for loop in self.loops.unclear:
+                file, line = source_line(loop)
                 warnings.add(
                     f"{self.locations.format(file, line)}: The app reads a key's values more than "
                     "once, and it is unclear whether it means to start again or to continue, so "

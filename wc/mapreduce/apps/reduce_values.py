@@ -9,7 +9,7 @@ Others treat them as an iterator, and expect each loop to continue from the prev
     while batch := list(islice(values, 100)):
 
 For a key with a few values, both make exactly the same calls, so only the source can tell them
-apart. We go by the line that began the previous loop (loop_analysis.py). This is a guess, so the
+apart. We go by the code that began the previous loop (loop_analysis.py). This is a guess, so the
 job warns whenever a loop follows an unfinished one or finds no values left, and fails if it never
 stops starting again. An app avoids the guess with `values = list(values)` or
 `values = iter(values)`.
@@ -29,7 +29,7 @@ from weakref import finalize
 
 from msgspec import msgpack
 
-from wc.mapreduce.apps.loop_analysis import Loop, Loops, SourceLine
+from wc.mapreduce.apps.loop_analysis import Loop, Loops, LoopStart
 from wc.mapreduce.ordered_encoding import Value, decode_cached
 
 #: How many values to decode at a time.
@@ -61,7 +61,7 @@ class Values:
         self._loops = loops
         self._passes = 0
         #: Where the latest loop began, or None if the app has only called next() in this pass.
-        self._latest_loop: SourceLine | None = None
+        self._latest_loop: LoopStart | None = None
 
     def __iter__(self) -> Iterator[Value]:
         """Return an iterator for one of the app's loops.
@@ -69,9 +69,8 @@ class Values:
         The loop either begins a new pass from the first value, or continues where the app's latest
         loop stopped. The choice depends on the source code of that latest loop.
         """
-        # A loop is identified by its file and line.
         caller = sys._getframe(1)
-        new_loop = (caller.f_code.co_filename, caller.f_lineno)
+        new_loop = (caller.f_code, caller.f_lasti)
 
         if self._passes == 0:
             self._begin_pass()
@@ -113,7 +112,7 @@ class Values:
         self._cursor = _as_generator(self._items)  # type: ignore[assignment]
         self._is_continued = False
 
-    def _continue_pass(self, new_loop: SourceLine) -> None:
+    def _continue_pass(self, new_loop: LoopStart) -> None:
         """Hand the current pass to a new loop, and warn if the app may have wanted a new pass."""
         has_ended = self._has_ended()
         self._is_continued = has_ended or self._cursor.gi_suspended
@@ -135,7 +134,7 @@ class Values:
         if not self._latest_loop or self._is_continued:
             return False  # The app is treating the values as an iterator.
 
-        loop = self._loops.at(*self._latest_loop)
+        loop = self._loops.at(self._latest_loop)
         if loop is Loop.MAY_STOP:
             return self._has_ended()
         return loop is Loop.WHOLE
