@@ -17,6 +17,7 @@ from faultline.history.availability import START, judge_availability
 from faultline.history.checker import judge
 from faultline.history.circumstances import Circumstances, Fault, allowances
 from faultline.history.journal import BEGUN, ENDED, Journal
+from faultline.history.nesting import Block
 from faultline.history.operation import (
     FAIL,
     KINDS,
@@ -70,6 +71,9 @@ class History:
     effect. OSError, HTTPException and any types in ``no_answer`` are treated as a missing response
     and suppressed. All other exceptions propagate.
 
+    Blocks can be nested. If an inner operation gets no response, the operations around it count as
+    unanswered too, unless it is retried inside their blocks and succeeds.
+
     A valid verdict needs evidence that the faults had an effect, that every client kept working,
     and that the system recovered. To waive these requirements, set ``allow`` to any of
     "idle-faults", "stopped-clients" and "no-recovery".
@@ -108,29 +112,42 @@ class History:
         Path(path).write_text(self.lines())
         return Path(path)
 
-    @contextmanager
     def operation(
         self, process: str, kind: str, of: str, value: object = None
-    ) -> Iterator[Operation]:
+    ) -> AbstractContextManager[Operation]:
         """Record a `with` block as an operation of any kind.
 
         Pass `...` as ``value`` if the block will set the operation's value. Any other value is
         copied when the block starts, so mutating it afterwards does not change the history. The
         block can still assign a new value.
         """
+        return self._record(process, kind, of, value, no_answer=())
+
+    @contextmanager
+    def _record(
+        self, process: str, kind: str, of: str, value: object, no_answer: NoAnswer
+    ) -> Iterator[Operation]:
+        """Record a `with` block as an operation, and suppress the errors in ``no_answer``."""
         identifier = f"{self._name}:{os.getpid()}:{next(self._numbers)}"
         operation = Operation(process, kind, of, self.now(), 0.0, OK, value)
         copied_value = plain(value)
         self._journal.append(identifier, BEGUN, replace(operation, value=copied_value).line())
+
+        block = Block(request=(id(self), kind, of, repr(copied_value)))
         try:
             yield operation
             _settle_value(operation)
         except BaseException as error:
-            _set_error(operation, error, is_read=kind in READS)
+            _set_error(operation, f"{type(error).__name__}: {error}")
             if isinstance(operation.value, Iterator):  # recording it could send more requests
                 operation.value = value
-            raise
+            if not isinstance(error, no_answer):
+                raise
+            block.report_no_answer(operation.error)
+        else:
+            _settle_result(operation, block)
         finally:
+            block.close()
             operation.ended = self.now()
             # An iterator was used up when it was copied, so only the copy still has its items.
             use_copy = operation.value is value or isinstance(value, Iterator)
@@ -144,10 +161,8 @@ class History:
 
         no_answer: tuple[type[Exception], ...] = (OSError, HTTPException, *self._no_answer)
         try:
-            with self.operation(self._client(), kind, _key_name(key), value) as operation:
+            with self._record(self._client(), kind, _key_name(key), value, no_answer) as operation:
                 yield operation
-        except no_answer:
-            pass
         except Exception as error:
             module = type(error).__module__
             if module != "builtins":  # it may be a client library's own type for a timeout
@@ -274,20 +289,32 @@ def _key_name(key: object) -> str:
 
 def _settle_value(operation: Operation) -> None:
     """Finish the value of an operation whose block has ended without an exception."""
-    if operation.value is ... and operation.result == OK:
-        operation.result = FAIL
-        operation.error = "the block did not set a value"
-    elif isinstance(operation.value, Iterator):  # a lazy result may still send requests
+    if isinstance(operation.value, Iterator):  # a lazy result may still send requests
         operation.value = list(operation.value)
     elif operation.kind == "read_all" and isinstance(operation.value, Mapping):
         operation.value = list(operation.value)  # its keys are the elements
 
 
-def _set_error(operation: Operation, error: BaseException, *, is_read: bool) -> None:
-    """Set the result and the error of an operation whose block has raised an exception."""
+def _settle_result(operation: Operation, block: Block) -> None:
+    """Decide whether an operation succeeded, once its block has ended without an exception."""
+    if operation.result != OK:  # the block has set the result itself
+        return
+
+    if error := block.inner_error:
+        _set_error(operation, error)
+        block.report_no_answer(error)
+    elif operation.value is ...:
+        operation.result = FAIL
+        operation.error = "the block did not set a value"
+    else:
+        block.report_success()
+
+
+def _set_error(operation: Operation, error: str) -> None:
+    """Set the result and the error of an operation that an exception has interrupted."""
     if operation.result != FAIL:  # an update may have had an effect, but a read has none
-        operation.result = FAIL if is_read else UNKNOWN
-    operation.error = f"{type(error).__name__}: {error}"[:ERROR_CHARACTERS]
+        operation.result = FAIL if operation.kind in READS else UNKNOWN
+    operation.error = error[:ERROR_CHARACTERS]
 
 
 def _logged(verdict: Verdict) -> Verdict:
