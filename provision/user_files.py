@@ -8,14 +8,14 @@ delete without sudo.
 from __future__ import annotations
 
 import os
-import secrets
 import stat
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
-from faultline_common.files import atomic_file
+from faultline_common.files import replacement
 from faultline_common.reporting.exit_codes import UsageError
 from provision.own_namespaces import is_only_user
 
@@ -27,7 +27,13 @@ def acting_as_owner(path: Path) -> Iterator[None]:
     Starting from /, find the first path component that root does not own, and switch to its owner.
     Do nothing if root owns every component.
     """
-    owner = other_owner(path)
+    with acting_as(other_owner(path)):
+        yield
+
+
+@contextmanager
+def acting_as(owner: os.stat_result | None) -> Iterator[None]:
+    """Act as the user that `other_owner` found, if there is one, during the block."""
     if owner is None:
         yield
         return
@@ -97,37 +103,28 @@ def require_writable(path: Path) -> None:
 
 
 def write(path: Path, content: bytes | Iterable[bytes]) -> None:
-    """Atomically replace a file and sync it to disk, keeping its permissions.
+    """Atomically replace a file and sync it to disk, keeping its owner, group and permissions.
 
     The content is written to a temporary file and renamed into place. A rename would overwrite
     anything at that path, so symlinks are resolved first, and devices and pipes are rejected.
 
     Raises UsageError if the path exists but is not a regular file, or OSError if the write fails.
     """
-    require_regular(path)
-    if path.is_symlink():
-        with acting_as_owner(path):  # root must not write where another user's link points
-            write(path.parent / path.readlink(), content)
-        return
-
-    unfinished = path.with_name(f".faultline-{secrets.token_hex(8)}")
-    try:
-        _create_replacement(unfinished, path, content)
-        unfinished.replace(path)
-    except OSError as error:  # name the user's file rather than the temporary one
-        raise OSError(error.errno, error.strerror, str(path)) from None
-    finally:
-        with suppress(OSError):
-            unfinished.unlink()
-    atomic_file.sync(path.parent)  # or a power cut could undo the rename
-
-
-def _create_replacement(path: Path, original: Path, content: bytes | Iterable[bytes]) -> None:
-    """Create a file with the permissions of `original`, if that exists, and sync it to disk."""
     chunks = [content] if isinstance(content, bytes) else content
-    with path.open("xb") as file:
-        with suppress(FileNotFoundError):
-            os.fchmod(file.fileno(), original.stat().st_mode & 0o777)
+    target, link_owner = _follow_links(path)
+
+    # Root must not write where another user's link points, unless that user could.
+    with replacement.replacing(target, as_user=partial(acting_as, link_owner)) as file:
         file.writelines(chunks)
-        file.flush()
-        os.fsync(file.fileno())
+
+
+def _follow_links(path: Path) -> tuple[Path, os.stat_result | None]:
+    """Return the path that any symlinks lead to, and the `other_owner` who controls them."""
+    require_regular(path)
+    if not path.is_symlink():
+        return path, None
+
+    owner = other_owner(path)
+    with acting_as(owner):
+        target, later_owner = _follow_links(path.parent / path.readlink())
+    return target, owner or later_owner

@@ -11,6 +11,7 @@ from faultline.cluster.runs.run_folders import RunFolders
 from faultline_common.reporting.exit_codes import UsageError
 from provision import user_files
 from tests.machine import needs_root
+from tests.ownership import SHARED, access, share
 
 
 def test_writing_preserves_symlinks_permissions_and_neighbouring_files(tmp_path: Path) -> None:
@@ -22,6 +23,13 @@ def test_writing_preserves_symlinks_permissions_and_neighbouring_files(tmp_path:
     assert link.is_symlink()
     assert (file.read_text(), file.stat().st_mode & 0o777) == ("new", 0o600)
     assert set(tmp_path.iterdir()) == {link, file, neighbour}
+
+
+@needs_root
+def test_writing_keeps_the_owner_and_the_group(tmp_path: Path) -> None:
+    file = share(tmp_path / "file")
+    user_files.write(file, b"new")
+    assert (file.read_text(), access(file)) == ("new", SHARED)
 
 
 def test_writing_to_a_pipe_or_a_symlink_loop_is_refused(tmp_path: Path) -> None:

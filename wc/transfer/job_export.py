@@ -7,7 +7,7 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
-from faultline_common.files import atomic_file
+from faultline_common.files import replacement
 from wc.backends.redis.replica import Replica
 from wc.crdt.state_export import OriginExport
 from wc.crdt.state_file import JobRecord, StateError, Writer
@@ -58,7 +58,8 @@ def _write_file(replica: Replica, specs: list[JobSpec], out: Path) -> tuple[int,
     if out.is_symlink() or (out.exists() and not out.is_file()):
         raise StateError(f"Cannot write {out} because it is a symlink or not a regular file.")
 
-    with atomic_file.replacing(out, mode=0o600) as file:
+    # If this process is killed, the controller finds the temporary file by its prefix.
+    with replacement.replacing(out, mode=0o600, temporary_prefix=out.name) as file:
         with closing(Writer(Path(file.name))) as writer:
             splits = sum(write_job(writer, replica, spec) for spec in specs)
             writer.finish()

@@ -14,14 +14,15 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from faultline_common.files import file_locks
+from faultline_common.files import file_locks, replacement
 from faultline_common.reporting.exit_codes import CommandError
 from provision.inventory.fields import nearest
 from provision.inventory.schema import Inventory
-from provision.user_files import acting_as_owner
+from provision.user_files import acting_as, acting_as_owner, other_owner
 
 RUN = "run.json"
 SHED = "shed.csv"
@@ -183,9 +184,13 @@ class RunFolders:
     @contextmanager
     def as_owner(self) -> Iterator[None]:
         """Temporarily act as the directory's owner, in order to read or write runs."""
+        with self._explaining_errors(), acting_as_owner(self.path):
+            yield
+
+    @contextmanager
+    def _explaining_errors(self) -> Iterator[None]:
         try:
-            with acting_as_owner(self.path):
-                yield
+            yield
         except OSError as error:
             where = error.filename or self.path
             raise RunError(f"{where}: {error.strerror or error}") from error
@@ -252,17 +257,20 @@ class RunFolders:
             self.path.mkdir(parents=True, exist_ok=True)
 
         # The lock keeps the run from being pruned. Its directory may have an owner of its own.
-        with self._lock(), RunFolders(path).as_owner():
+        with self._lock(), self._explaining_errors():
+            as_run_owner = partial(acting_as, other_owner(path))
+
             # Only a whole run creates the directory. Extra files must not revive a pruned run.
             is_whole_run = RUN in files
             if is_whole_run:
-                path.mkdir(exist_ok=True)
+                with as_run_owner():
+                    path.mkdir(exist_ok=True)
 
             for file_name, content in files.items():
                 data = content.encode() if isinstance(content, str) else content
-                temporary = path / f".{file_name}.{os.getpid()}"
-                temporary.write_bytes(data)
-                temporary.replace(path / file_name)
+                file_path = path / file_name
+                with replacement.replacing(file_path, durable=False, as_user=as_run_owner) as file:
+                    file.write(data)
         return path
 
     def add(self, facts: dict[str, Any], files: Mapping[str, str], keep: int) -> Path:

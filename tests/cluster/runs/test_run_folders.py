@@ -13,6 +13,7 @@ import pytest
 
 from faultline.cluster.runs.run_folders import RUN, VERDICT, RunError, RunFolders
 from tests.machine import needs_root
+from tests.ownership import SHARED, access, share
 
 NOBODY = 65534
 
@@ -138,3 +139,12 @@ def test_root_switches_to_the_directory_owner_before_saving_a_run(public: Path) 
         write(RunFolders(home / "bad"), "two", 0)
     assert not list(own.iterdir())
     assert os.geteuid() == 0
+
+
+@needs_root
+def test_a_file_keeps_its_owner_when_root_rewrites_it_in_a_users_run(public: Path) -> None:
+    os.chown(public, NOBODY, NOBODY)
+    runs = RunFolders(public / "runs")
+    verdict = share(write(runs, "one", 0) / VERDICT)
+    runs.write("one", {VERDICT: "new"})
+    assert (verdict.read_text(), access(verdict)) == ("new", SHARED)

@@ -10,7 +10,7 @@ import pytest
 from rich.console import Console
 
 from faultline.course.grader.grade_command import caveats
-from faultline.course.grader.grades import gradebook
+from faultline.course.grader.grades import gradebook, trace
 from faultline.course.grader.grades.feedback import feedback
 from faultline.course.grader.grades.grade_store import LATER_TESTS, RUNS, GradedRun, Settings, Store
 from faultline.course.grader.grades.gradebook import GRADES
@@ -22,6 +22,8 @@ from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline.course.grader.submissions import Submission
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
+from tests.machine import needs_root
+from tests.ownership import SHARED, access, share
 
 SETTINGS = Settings(
     faults=("none", "crash"),
@@ -353,3 +355,23 @@ def test_an_invalid_points_file_is_refused(tmp_path: Path, text: str, message: s
     (tmp_path / "points.toml").write_text(text)
     with pytest.raises(UsageError, match=message):
         read_points(str(tmp_path / "points.toml"), SETTINGS)
+
+
+@needs_root
+def test_the_page_of_a_failing_schedule_keeps_its_owner_until_it_is_obsolete(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = Store(tmp_path, replace(SETTINGS, faults=("search",), runs=1))
+    store.record(Submission("ada", digest="1"))
+    store.add(run("ada", "search", 1))
+    (tmp_path / "feedback").mkdir()
+    page = share(tmp_path / "feedback/ada.search.html")
+
+    with monkeypatch.context() as patches:
+        patches.setattr(trace, "failure", lambda _: {"steps": [], "schedule": "crash"})
+        gradebook.write_grades(tmp_path, store.shown(), {})
+    assert "crash" in page.read_text()
+    assert access(page) == SHARED
+
+    gradebook.write_grades(tmp_path, store.shown(), {})
+    assert not page.exists()

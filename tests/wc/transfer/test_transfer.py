@@ -11,6 +11,8 @@ from unittest.mock import patch
 
 import pytest
 
+from tests.machine import needs_root
+from tests.ownership import SHARED, access, share
 from tests.wc.support.replicated_job import HOSTS, JOB, ORIGINS, SPEC, ReplicatedJob, packed, total
 from tests.wc.support.texts import write_files
 from wc.backends.redis.job_registry import JobRegistry
@@ -488,3 +490,12 @@ def test_an_empty_replica_does_not_replace_an_earlier_backup(job) -> None:
     with pytest.raises(StateError, match="no jobs to export"):
         job.export("h1")
     assert path.read_bytes() == backup
+
+
+@needs_root
+def test_an_export_is_private_unless_it_replaces_a_shared_file(job):
+    path = job.export("h1")
+    assert access(path) == (0, 0, 0o600)
+
+    share(path)
+    assert access(job.export("h1")) == SHARED

@@ -14,6 +14,7 @@ from faultline.course.grader.grades.feedback import feedback
 from faultline.course.grader.grades.grade_store import LATER_TESTS, GradeRecord
 from faultline.course.grader.grades.points import Points, Score
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS
+from faultline_common.files import replacement
 from faultline_common.wording import sentence
 from provision import user_files
 
@@ -55,10 +56,12 @@ def _write_feedback(path: Path, record: GradeRecord, points: Points) -> None:
     searches = [test.name for test in LAB_TESTS.values() if test.is_search]
     for fault in searches:
         page = path.with_suffix(f".{fault}.html")
-        page.unlink(missing_ok=True)
-        for run in record.under(fault):
-            if search := trace.failure(run):
-                page.write_text(trace.page(record.submission, search), "utf-8")
+        failures = [search for run in record.under(fault) if (search := trace.failure(run))]
+        if failures:
+            with replacement.replacing(page, durable=False) as file:
+                file.write(trace.page(record.submission, failures[-1]).encode())
+        else:
+            page.unlink(missing_ok=True)
 
 
 def _encode_csv(rows: Sequence[GradeRow]) -> bytes:
