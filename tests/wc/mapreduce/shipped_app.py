@@ -17,6 +17,7 @@ import tinywheel
 files = ["helper.py", "data/"]
 pip = ["tinywheel"]
 arguments = {"unit": "m"}
+arguments.update(unit=arguments["unit"].lower())
 UNIT = arguments["unit"]
 SKIPPED = Path("data/skip.txt").read_text().split()
 
@@ -30,7 +31,7 @@ def reduce(key, values):
 HELPER = "import json\n\ndef parse(line):\n    return tuple(json.loads(f'[{line}]'))\n"
 #: The app's input files. The key 4 appears in every file, sometimes as a float.
 INPUTS = {"0.txt": "4,10\n10,1\n4,0.5\n", "1.txt": "4.0,3\n2.5,7\n", "2.txt": "4,99\n4,2.5\n"}
-OPTIONS = ("--arg", "unit=kg", "--maps", "3")
+OPTIONS = ("--arg", "unit=KG", "--maps", "3")
 
 
 def create(directory: Path, input_directory: Path) -> Path:

@@ -1,79 +1,85 @@
 """Override the defaults in an app's `arguments` dict with the --arg values.
 
-The values are applied as soon as the app defines the dict, so that all of its code sees them. To do
-that, we insert a call to a hook after each module-level statement that mentions `arguments`.
+Until the app first reads an argument, an assignment to it only sets the default, so --arg wins.
+After that, the value belongs to the app. With `--arg n=5`:
+
+    arguments = {"n": "1"}
+    arguments["n"] = "2"                        # It is still "5".
+    arguments.update(n=int(arguments["n"]))     # It is now 5.
+
+To see the reads and assignments, we replace the dict with a stand-in as soon as the app defines it
+(see argument_hooks.py). The app gets its own dict back once it has read all the --arg values.
 """
 
 from __future__ import annotations
 
-import ast
-from collections.abc import Callable, Mapping, MutableMapping
+from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from types import ModuleType
+from typing import Any, Self
 
 from faultline_common.files.redaction import printable
 from wc.errors import AppError
 
 #: The name of the app's dict of defaults.
 ARGUMENTS = "arguments"
-#: The name under which the app's module finds ``Overrides.apply``.
-HOOK = "__apply_arguments__"
 #: The values that a user may expect to count as false.
 FALSE_WORDS = ("false", "no", "off", "0")
 
 
-def require_declared(arguments: Mapping[str, str], module: ModuleType, path: str) -> None:
-    """Raise AppError unless the app in ``module`` has a default for each of ``arguments``."""
-    app = printable(path)
-    defaults = getattr(module, ARGUMENTS, {})
-    if not isinstance(defaults, Mapping):
-        raise AppError(f"{app}: `arguments` must be a dict of defaults, got {defaults!r}.")
-
-    unknown = sorted(arguments.keys() - defaults.keys())
-    if not unknown:
-        return
-
-    if defaults:
-        hint = f"Valid arguments: {', '.join(sorted(defaults))}."
-    else:
-        hint = "The app takes no arguments."
-    raise AppError(f"{app} has no argument named {' or '.join(unknown)}. {hint}")
-
-
 class Overrides:
-    """Replaces the defaults in the `arguments` dict of ``module`` with ``values``.
+    """The --arg ``values`` for one execution of an app.
 
     Whenever the app mistakes a value for a number or a bool, a warning is added to ``warnings``.
     """
 
-    def __init__(self, values: Mapping[str, str], module: ModuleType, warnings: set[str]) -> None:
-        self._overrides = dict(values)
-        self._globals = vars(module)
+    def __init__(self, values: Mapping[str, str], warnings: set[str]) -> None:
+        #: The values that the app has not read yet.
+        self.unread = dict(values)
         self._warnings = warnings
-        self._applied: set[str] = set()
-        self._globals[HOOK] = self.apply
+        self._modules: set[ModuleType] = set()
 
-    def apply(self, keep_changes: bool = False) -> None:
-        """Put the --arg values in the app's `arguments` dict, for the names that it has so far.
-
-        This is called repeatedly while the app loads. Set ``keep_changes`` if the app has just
-        converted a value, as in `arguments["n"] = int(arguments["n"])`.
-        """
-        app_arguments = self._globals.get(ARGUMENTS)
-        if not isinstance(app_arguments, MutableMapping):
+    def apply(self, module: ModuleType) -> None:
+        """Replace a module's `arguments` with a stand-in, unless it has one already."""
+        defaults = vars(module).get(ARGUMENTS)
+        if not self.unread or not isinstance(defaults, Mapping) or isinstance(defaults, _Arguments):
             return
 
-        for name in self._overrides.keys() & app_arguments.keys():
-            is_still_default = name not in self._applied
-            if is_still_default:
-                self._overrides[name] = self._watched(name, default=app_arguments[name])
-                self._applied.add(name)
-            elif keep_changes:  # Later calls must not undo the app's conversion.
-                self._overrides[name] = app_arguments[name]
-            app_arguments[name] = self._overrides[name]
+        writable = defaults if isinstance(defaults, MutableMapping) else dict(defaults)
+        _rebind(module, defaults, _Arguments(writable, self))
+        self._modules.add(module)
 
-    def _watched(self, name: str, default: object) -> str:
-        """Return an argument's value, which warns if the app uses it like a non-string default."""
-        text = self._overrides[name]
+    def mark_read(self, name: str) -> None:
+        """Hand an argument over to the app. Once none are left, remove the slow stand-ins."""
+        self.unread.pop(name, None)
+        if self.unread:
+            return
+
+        for module in self._modules:
+            arguments = vars(module).get(ARGUMENTS)
+            if isinstance(arguments, _Arguments):
+                _rebind(module, arguments, arguments.original)
+
+    def require_declared(self, module: ModuleType, path: str) -> None:
+        """Raise AppError unless the app in ``module`` has a default for each of the values."""
+        app = printable(path)
+        defaults = getattr(module, ARGUMENTS, {})
+        if not isinstance(defaults, Mapping):
+            raise AppError(f"{app}: `arguments` must be a dict of defaults, got {defaults!r}.")
+
+        # The app may have removed an argument that it has read, for example with pop().
+        unknown = sorted(self.unread.keys() - defaults.keys())
+        if not unknown:
+            return
+
+        if defaults:
+            hint = f"Valid arguments: {', '.join(sorted(defaults))}."
+        else:
+            hint = "The app takes no arguments."
+        raise AppError(f"{app} has no argument named {' or '.join(unknown)}. {hint}")
+
+    def value_for(self, name: str, default: object) -> str:
+        """Return an unread value, which warns if the app uses it like a non-string default."""
+        text = self.unread[name]
         if not isinstance(default, int | float):  # This includes bools.
             return text
 
@@ -81,6 +87,103 @@ class Overrides:
             self._warnings.add(f"--arg {name}={text} is a string, but the app {mistake}")
 
         return _watched_text(text, isinstance(default, bool), warn)
+
+
+def _rebind(module: ModuleType, old: object, new: object) -> None:
+    """Replace an object under all of its names in a module, as after `arguments = DEFAULTS`."""
+    variables = vars(module)
+    for name, value in list(variables.items()):
+        if value is old:
+            variables[name] = new
+
+
+# mypy rejects these bases, because it takes dict for a subclass of MutableMapping.
+class _Arguments(MutableMapping[str, Any], dict[str, Any]):  # type: ignore[misc, metaclass]
+    """Stands in for an app's dict, and ignores assignments to the --arg values that are unread.
+
+    MutableMapping sends every read through ``__getitem__``, and every assignment through
+    ``__setitem__``. The values stay in the ``original``, because other objects may refer to it. The
+    dict that we inherit holds a copy, for code that only accepts a real dict, such as json.dumps().
+    """
+
+    original: MutableMapping[str, Any]
+    _overrides: Overrides
+
+    def __init__(self, original: MutableMapping[str, Any], overrides: Overrides) -> None:
+        vars(self).update(original=original, _overrides=overrides)
+        dict.update(self, original)
+        for name in overrides.unread.keys() & original.keys():
+            self[name] = original[name]
+
+    def __getitem__(self, name: str) -> Any:
+        if name in self._overrides.unread:
+            is_overridden = dict.__contains__(self, name)  # type: ignore[operator]
+            if not is_overridden:  # The default was added to the original directly.
+                self[name] = self.original[name]
+            self._overrides.mark_read(name)
+        return self.original[name]
+
+    def __setitem__(self, name: str, value: Any) -> None:
+        if name in self._overrides.unread:
+            value = self._overrides.value_for(name, default=value)
+        self.original[name] = value
+        dict.__setitem__(self, name, value)  # type: ignore[index]
+
+    def __delitem__(self, name: str) -> None:
+        del self.original[name]
+        dict.pop(self, name, None)  # type: ignore[call-overload]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.original)
+
+    def __reversed__(self) -> Iterator[str]:
+        return reversed(list(self.original))
+
+    def __len__(self) -> int:
+        return len(self.original)
+
+    def __contains__(self, name: object) -> bool:
+        return name in self.original  # This is not a read.
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __repr__(self) -> str:
+        return repr(dict(self))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return dict, (dict(self),)  # Copies are plain dicts.
+
+    def __ior__(self, other: Any) -> Self:
+        self.update(other)
+        return self
+
+    def get(self, name: str, default: Any = None) -> Any:
+        if name in self or name in self._overrides.unread:
+            return self.setdefault(name, default)
+        return default
+
+    def setdefault(self, name: str, default: Any = None) -> Any:
+        if name not in self:
+            self[name] = default
+        return self[name]  # This may be the --arg value rather than the default.
+
+    def clear(self) -> None:
+        for name in list(self):
+            del self[name]  # The inherited version would read each value.
+
+    # The original may be the app's own kind of dict, which allows `arguments.n`.
+
+    def __getattr__(self, name: str) -> Any:
+        value = getattr(self.original, name)
+        self._overrides.mark_read(name)
+        return value
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if name in self._overrides.unread:
+            self[name] = value
+        else:
+            setattr(self.original, name, value)
 
 
 def _watched_text(text: str, is_bool: bool, warn: Callable[[str], None]) -> str:
@@ -119,37 +222,3 @@ def _as_number(text: str) -> float | None:
         return float(text)
     except ValueError:
         return None
-
-
-def insert_hooks(tree: ast.Module) -> None:
-    """Make an app call ``Overrides.apply`` after module-level statements that use `arguments`."""
-    _HookInserter().visit(tree)
-
-
-class _HookInserter(ast.NodeTransformer):
-    def visit(self, node: ast.AST) -> ast.AST | list[ast.stmt]:
-        """Insert a call to the hook after each module-level statement that mentions `arguments`."""
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.expr):
-            return node  # These contain no module-level statements.
-
-        self.generic_visit(node)
-        if not isinstance(node, ast.stmt) or not _mentions_arguments(node):
-            return node
-
-        # In `arguments["n"] = int(arguments["n"])`, the app converts a value. The hook must keep
-        # the result of such an assignment.
-        keep_changes = isinstance(node, ast.Assign) and _mentions_arguments(node.value)
-        hook_call = ast.parse(f"{HOOK}({keep_changes})")
-        return [node, *hook_call.body]
-
-
-def _mentions_arguments(tree: ast.AST) -> bool:
-    """Return True if the code names `arguments`, or has an import that may define it."""
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Name) and node.id == ARGUMENTS:
-            return True
-        if isinstance(node, ast.alias):
-            imported_as = node.asname or node.name
-            if imported_as in (ARGUMENTS, "*"):
-                return True
-    return False

@@ -20,8 +20,10 @@ from typing import Any
 from faultline_common.files.redaction import printable
 from wc.errors import AppError
 from wc.jobs.tasks import Workspace
-from wc.mapreduce.apps import app_arguments, app_environment, import_checks
+from wc.mapreduce.apps import app_environment, import_checks, neighbours
+from wc.mapreduce.apps.app_arguments import Overrides
 from wc.mapreduce.apps.app_source import AppSource
+from wc.mapreduce.apps.argument_hooks import Hooks
 from wc.mapreduce.apps.loaded_app import FAILURES, FUNCTIONS, App, Function, Locations, describe
 from wc.mapreduce.apps.loop_analysis import Loops, reads_once
 from wc.mapreduce.apps.return_checks import must_yield
@@ -46,14 +48,12 @@ def load(
 
     try:
         tree = ast.parse(source.text, source.path)
-        if arguments and version > 1:
-            app_arguments.insert_hooks(tree)
-        module = _run(tree, locations, arguments, warnings)
+        module, overrides = _run(source, locations, arguments, version, warnings)
         import_checks.require_importable(tree)
     except FAILURES as error:
         raise AppError(f"{locations.of(error)}: {describe(error)}") from error
 
-    app_arguments.require_declared(arguments, module, source.path)
+    overrides.require_declared(module, source.path)
     functions = _find_functions(module, source.path)
     _keep_builtin_map(module)
     reader = _choose_reader(reader, module, source.path)
@@ -74,22 +74,38 @@ def load(
 
 
 def _run(
-    tree: ast.Module, locations: Locations, arguments: Mapping[str, str], warnings: set[str]
-) -> ModuleType:
+    source: AppSource,
+    locations: Locations,
+    arguments: Mapping[str, str],
+    version: int,
+    warnings: set[str],
+) -> tuple[ModuleType, Overrides]:
     """Execute an app's source and return it as a module. Exceptions from the app propagate."""
-    module = _new_module(locations.file)
+    user_modules = {path.stem for path in locations.modules}
 
-    def execute(flags: int = 0) -> None:
-        overrides = app_arguments.Overrides(arguments, module, warnings)
-        code = compile(tree, locations.app, "exec", flags, dont_inherit=True)
-        exec(code, vars(module))  # noqa: S102 - running the user's code is the point
-        overrides.apply()
+    def execute(flags: int = 0) -> tuple[ModuleType, Overrides]:
+        module = _new_module(locations.file)
+        tree = ast.parse(source.text, source.path)
+        overrides = Overrides(arguments, warnings)
+        hooks = Hooks(overrides.apply, user_modules)
+        if arguments and version > 1:
+            hooks.insert(tree, module)
 
+        code = compile(tree, source.path, "exec", flags, dont_inherit=True)
+        with hooks.watching_imports():
+            exec(code, vars(module))  # noqa: S102 - running the user's code is the point
+        overrides.apply(module)
+        return module, overrides
+
+    modules_before = set(sys.modules)
     try:
-        execute()
+        return execute()
     except NameError:  # The name may be in an annotation, so retry without evaluating annotations.
-        execute(__future__.annotations.compiler_flag)
-    return module
+        # The app's modules must run again too, because they may convert its arguments.
+        for name in sys.modules.keys() - modules_before:
+            if neighbours.top_level(name) in user_modules:
+                del sys.modules[name]
+        return execute(__future__.annotations.compiler_flag)
 
 
 def _new_module(file: str) -> ModuleType:
