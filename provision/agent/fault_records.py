@@ -32,7 +32,7 @@ class Record(NamedTuple):
     """The stored record of an active fault.
 
     - `fault`: the kind of fault.
-    - `started` and `deadline`: wall-clock times, used only for display.
+    - `started` and `deadline`: wall-clock times, which do not decide when the fault expires.
     - `until`: when the fault expires, in seconds since boot.
     - `boot`: the kernel's boot ID, used to detect a reboot.
     - `before`: the state that was saved before the fault was injected.
@@ -52,8 +52,14 @@ class Record(NamedTuple):
 
     @property
     def predates_boot(self) -> bool:
-        """True if the machine has rebooted since the fault was injected."""
-        return self.boot != boot_id()
+        """True if the machine or its container has restarted since the fault was injected."""
+        if self.boot != boot_id():
+            return True
+
+        # A container shares the machine's boot ID and clock, but gets a new init process.
+        duration = self.deadline - self.started
+        injected = self.until - duration
+        return injected < _init_started()
 
     @property
     def seconds_left(self) -> float:
@@ -158,10 +164,13 @@ class Records:
         history.add(self._data, entry)
 
     def close(self, record: Record, **details: Unpack[EntryDetails]) -> None:
-        """Log the end of a fault, kill its timer, and remove its record."""
-        details = {"ended": _end_time(record), **details}
+        """Log that a fault has just ended, and remove it."""
+        details = {"ended": time.time(), **details}
         self.note(record, **details)
+        self.remove(record)
 
+    def remove(self, record: Record) -> None:
+        """Kill a fault's timer, and remove its record."""
         self._kill_timer(record)
         self.unwatch(record)
 
@@ -204,12 +213,14 @@ def _decode_record(text: str) -> Record:
     return Record(**{name: fields[name] for name in Record._fields})
 
 
-def _end_time(record: Record) -> float:
-    """Return the Unix time at which a fault ended: now, unless a reboot ended it earlier."""
-    if not record.predates_boot:
-        return time.time()
-    booted_at = time.time() - since_boot()
-    return max(record.started, booted_at)
+def booted_at() -> float:
+    """Return the Unix time at which the machine, or the container that we are in, last started."""
+    return time.time() - since_boot() + _init_started()
+
+
+def _init_started() -> float:
+    """Return when process 1 started, in seconds since boot, or 0 if it is hidden from us."""
+    return processes.look(1).start * processes.TICK_NS / 10**9
 
 
 def boot_id() -> str:

@@ -116,11 +116,12 @@ class TakeSnapshots(Request[Any]):
 
     def run(self, folder: str) -> Iterator[RawSnapshot]:
         os.environ["FAULTLINE_FORMAT"] = str(self.format)  # the word count checks its version
+
+        # A fault's timer may not have noticed yet that the fault vanished, and a reboot kills it.
+        with suppress(OSError):  # the status is needed most when something is broken
+            CheckFaults().run(folder)
         if not self.is_series:
-            # No later snapshot will correct this one, so first detect any vanished faults and
-            # recovered programs.
-            with suppress(OSError):  # the status is needed most when something is broken
-                CheckFaults().run(folder)
+            # No later snapshot will correct this one, so first detect any recovered programs.
             crash_loops.settle(folder)
 
         observer = Observer(self, folder)

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from cgroups import processes
+from faultline.cluster.faults import past_faults
 from provision.connect.contract import ConnectionFailed
 from provision.connect.hosts import Hosts
 from provision.connect.ssh import GUARDED
@@ -100,7 +101,10 @@ def test_provisioning_restores_a_rebooted_host_that_has_no_systemd(host: TestClu
                 with pytest.raises(ConnectionFailed):
                     connector.run("true")
 
-    # The reboot has ended the fault. Provisioning removes its record and mounts the disk again.
+    # The reboot has ended the fault, on a job's timeline too. Provisioning mounts the disk again.
+    with host.connector("h1") as connector:
+        (fault,) = past_faults.history(connector, str(host.folder("h1")), since=0)
+    assert fault["ended"] is not None
     assert host.json("status", code=1)["faults"] == []
     provision(host)
     assert not list(host.folder("h1").glob("run/faults/*"))

@@ -109,10 +109,10 @@ def report_vanished_faults(
 
             # The end time of a vanished fault is when its host last saw it in place.
             last_seen = fault["ended"] or fault["began"]
-            seconds_active = max(0, last_seen - fault["began"])
+            seconds_active = max(0, int(last_seen - fault["began"]))
             report.warn(
-                f"{host_name}: {fault['id']} ({fault['text']}) ended early, after"
-                f" {seconds_active:.0f} s, because {reason}."
+                f"{host_name}: {fault['id']} ({fault['text']}) ended early, after at least"
+                f" {seconds_active} s, because {reason}."
             )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from operator import itemgetter
 from typing import Any, NamedTuple, TypedDict, cast
 
@@ -52,8 +53,9 @@ class Faults(TypedDict):
     #: `target`, `text`, and the Unix times `began` and `ended` (None while it is active, and equal
     #: to `began` for an instantaneous fault). A power cut also has `lost`, with the number of
     #: truncated `files` and the `largest` losses as `{path: bytes}`. A fault that disappeared early
-    #: has `vanished`, with the `reason` and the Unix time `until` which it should have lasted. A
-    #: partition has `packets`, the number that its firewall rules affected.
+    #: has `vanished`, with the `reason` and the Unix time `until` which it should have lasted. Its
+    #: `ended` is when it was last seen in place. A partition has `packets`, the number that its
+    #: firewall rules affected.
     faults: list[PastFault]
     #: The program exits that were not caused by a fault.
     exits: list[Exit]
@@ -129,26 +131,32 @@ def _describe(answer: Faults, seconds: float) -> list[str]:
 def history(connector: Connector, folder: str, since: float) -> list[PastFault]:
     """List the faults that were active on a host at or after the Unix time ``since``.
 
-    A fault that vanished is listed if it should have been active.
+    A fault that vanished is listed if it should have been active. The times are on the host's
+    clock.
 
     Raises ConnectorError if the records cannot be fetched from the host.
     """
+    host_faults = _logged_faults(connector, folder, since)
+    with suppress(agent.AgentError):  # a damaged fault record must not cost a job its timeline
+        host_faults = _confirm_active(connector, folder, since, host_faults)
+    return host_faults
+
+
+def _logged_faults(connector: Connector, folder: str, since: float) -> list[PastFault]:
     log = _read_log(connector, folder, "faults")
     return [{**fault, "host": connector.host.name} for fault in faults_since(log, since)]
 
 
 def checked_history(connector: Connector, folder: str, since: float) -> list[PastFault]:
-    """List a host's faults as `history` does, and check that the active ones are still in place.
+    """List a host's faults as `history` does, but fail if the active ones cannot be checked.
 
     All times are on the controller's clock, so that they can be compared with a client's history.
     """
     clock_offset = seconds_ahead(connector)
     since_on_host = since + clock_offset
 
-    host_faults = history(connector, folder, since_on_host)
-    has_active_faults = any(not fault["ended"] for fault in host_faults)
-    if has_active_faults:
-        host_faults = _history_after_check(connector, folder, since_on_host)
+    logged_faults = _logged_faults(connector, folder, since_on_host)
+    host_faults = _confirm_active(connector, folder, since_on_host, logged_faults)
 
     for fault in host_faults:
         fault["began"] -= clock_offset
@@ -159,12 +167,18 @@ def checked_history(connector: Connector, folder: str, since: float) -> list[Pas
     return host_faults
 
 
-def _history_after_check(connector: Connector, folder: str, since: float) -> list[PastFault]:
-    """Have a host end any faults that have vanished, and then read its history.
+def _confirm_active(
+    connector: Connector, folder: str, since: float, logged_faults: list[PastFault]
+) -> list[PastFault]:
+    """Return the logged faults, after the host has checked those that appear to be active.
 
+    The log alone is not enough, because a host that goes down cannot log the end of its faults.
     The faults that are still active gain their current counters, such as `packets`.
     """
-    from provision.agent.faults.engine import CheckFaults  # noqa: PLC0415 - jobs do not need it
+    if all(fault["ended"] for fault in logged_faults):
+        return logged_faults
+
+    from provision.agent.faults.engine import CheckFaults  # noqa: PLC0415 - few jobs need it
 
     counters_by_id = {}
     with agent.ignore_unprovisioned():
@@ -172,7 +186,7 @@ def _history_after_check(connector: Connector, folder: str, since: float) -> lis
         if reply:  # older hosts reply with None
             counters_by_id = reply
 
-    host_faults = history(connector, folder, since)
+    host_faults = _logged_faults(connector, folder, since)
     return [counters_by_id.get(fault["id"], {}) | fault for fault in host_faults]
 
 
@@ -189,7 +203,7 @@ def exits(connector: Connector, folder: str, since: float) -> HostExits:
     if not recent_entries:
         return HostExits(unexpected=[], while_full=[])
 
-    host_faults = history(connector, folder, since_on_host - FULL_DISK_MARGIN_SECONDS)
+    host_faults = _logged_faults(connector, folder, since_on_host - FULL_DISK_MARGIN_SECONDS)
     unexpected = []
     while_full = []
     for entry in recent_entries:
@@ -248,7 +262,7 @@ def _fault_line(fault: PastFault, clock: Clock) -> str:
     line = f"{clock(fault['began'])}  {label}: {fault['text']}"
 
     if "vanished" in fault:
-        line += f", ended early at {clock(fault['ended'])} because {fault['vanished']['reason']}"
+        line += f", {_describe_disappearance(fault, clock)}"
     elif fault["ended"] is None:
         line += ", still active"
     elif fault["ended"] != fault["began"]:  # the times are equal for a one-shot fault
@@ -257,6 +271,15 @@ def _fault_line(fault: PastFault, clock: Clock) -> str:
     if "lost" in fault:
         line += f"; {describe_losses(fault['lost'])}"
     return line
+
+
+def _describe_disappearance(fault: PastFault, clock: Clock) -> str:
+    """Say what is known about the end of a fault that vanished, which is never the exact time."""
+    reason = fault["vanished"]["reason"]
+    was_seen_in_place = fault["ended"] > fault["began"]
+    if not was_seen_in_place:
+        return f"ended at an unknown time ({reason})"
+    return f"last seen at {clock(fault['ended'])}, ended early because {reason}"
 
 
 def describe_losses(lost: Lost) -> str:

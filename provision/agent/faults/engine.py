@@ -8,6 +8,8 @@ can all safely heal the same fault.
 Something outside faultline, such as a firewall reload, can make a fault vanish. A fault is watched
 from the end of its injection until healing starts, so a fault that is only partly in place never
 raises an alarm. Its timer checks it regularly, and it is checked once more before it is healed.
+
+In this package, a reboot includes a restart of the container that the host runs in.
 """
 
 import math
@@ -18,7 +20,7 @@ from contextlib import suppress
 from typing import Any, ClassVar, NotRequired, TypedDict
 
 from provision.agent import history, logout
-from provision.agent.fault_records import Counters, Record, Records, boot_id, since_boot
+from provision.agent.fault_records import Counters, Record, Records, boot_id, booted_at, since_boot
 from provision.agent.faults import daemonize
 from provision.agent.faults.fault import Fault, SavedState
 from provision.agent.programs import lifecycle
@@ -29,6 +31,7 @@ RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0)  # delays between heal attempts; the 
 #: The share of a core that a timer may spend on checking its fault. On a slow host, or one with a
 #: large firewall, it checks less often than every second.
 CHECK_CPU_SHARE = 0.015
+RESTARTED = "the host restarted"
 
 
 class ActiveFault(TypedDict):
@@ -300,6 +303,7 @@ class CheckFaults(Request[dict[str, Counters] | None]):
                 if _note_if_vanished(folder, record):
                     _end(folder, record)
 
+        _log_unknown_ends(folder)
         return {record.id: _counters(record) for record in records.all()}
 
 
@@ -408,7 +412,11 @@ def _end(folder: str, record: Record) -> None:
         fault.clean_up_after_reboot(folder, record)
     else:
         fault.heal(folder, record)
-    records.close(record, **counters)
+
+    if _is_ended_by_reboot(record):
+        records.remove(record)  # the fault did not last until now, so do not log this as its end
+    else:
+        records.close(record, **counters)
 
 
 def _end_replaced(folder: str, record: Record, successor: Record) -> None:
@@ -428,6 +436,24 @@ def _log_intended_end(folder: str, vanished: list[history.FaultEntry], now: floa
     for fault in vanished:
         if fault["vanished"]["until"] > now:
             fault["vanished"]["until"] = now
+            history.add(folder, fault)
+
+
+def _log_unknown_ends(folder: str) -> None:
+    """End the faults that the log shows as active, although they did not outlast a reboot.
+
+    The host may have gone down while it was injecting or healing the fault, or a hard reset may
+    have lost the end of the log. All we know is that the fault ended before the host came back.
+    """
+    # Read the records first, because a fault's end is logged before its record is removed.
+    records = Records(folder).all()
+    in_effect = {record.id for record in records if not _is_ended_by_reboot(record)}
+    boot_time = booted_at()
+
+    for fault in history.since(history.read(folder), math.inf):
+        if fault["began"] < boot_time and fault["id"] not in in_effect:
+            fault["ended"] = fault["began"]
+            fault["vanished"] = history.Vanished(reason=RESTARTED, until=boot_time)
             history.add(folder, fault)
 
 
@@ -461,7 +487,7 @@ def why_vanished(folder: str, record: Record) -> str:
     if not is_watched:
         return ""
     if _is_ended_by_reboot(record):
-        return "the host rebooted"
+        return RESTARTED
 
     try:
         reason = _fault_of(record).check(folder, record)

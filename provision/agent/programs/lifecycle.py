@@ -45,7 +45,9 @@ class StartPrograms(Request[None]):
         names = {supervisord.short_name(name) for name in self.names}
         records = Records(folder)
         with records.lock():
-            blocking_faults = [record for record in records.all() if kept_down_by(record) in names]
+            # A fault from before a reboot has already ended, so we must not log its end as now.
+            current_faults = [record for record in records.all() if not record.predates_boot]
+            blocking_faults = [record for record in current_faults if kept_down_by(record) in names]
 
             # Stop watching them first, or their timers would report that they have vanished.
             for record in blocking_faults:

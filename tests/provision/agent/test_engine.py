@@ -10,13 +10,14 @@ import sys
 import time
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from cgroups import processes
 from cgroups.hierarchy import GroupError
 from provision.agent import history
-from provision.agent.fault_records import Record, Records
+from provision.agent.fault_records import Record, Records, booted_at, since_boot
 from provision.agent.faults import cpu
 from provision.agent.faults.engine import (
     CheckFaults,
@@ -28,12 +29,19 @@ from provision.agent.faults.engine import (
 from provision.agent.faults.partition_faults import StallClients
 from provision.agent.faults.program_faults import Pause
 from provision.agent.legacy import ShellFault
+from provision.agent.probe import Probe
+from provision.agent.programs.lifecycle import StartPrograms
+from provision.agent.programs.ready import AwaitReady
 from provision.agent.protocol import Request, encode
+from provision.agent.snapshot import TakeSnapshots
+from tests.machine import needs_namespaces
 from tests.netns import CHECKOUT, poll
 from tests.provision.agent.supervised import supervising
 
 #: The command that runs the agent. -S hides installed packages, which the agent must not need.
 AGENT = [sys.executable, "-S", "-m", "provision.agent"]
+#: Runs a command as in a container that has just started: same kernel, but a new process 1.
+NEW_CONTAINER = ["unshare", "--map-root-user", "--pid", "--fork", "--mount-proc"]
 
 
 class FakeHost:
@@ -47,6 +55,7 @@ class FakeHost:
         (folder / "run").mkdir()
         self.broken, self.healed = folder / "broken", folder / "healed"
         self.records = Records(str(folder))
+        self.agent = AGENT
 
     def request(self, **changes: Any) -> StartFault:
         """Build a request for a shell fault, whose steps can be made to fail or hang."""
@@ -62,7 +71,7 @@ class FakeHost:
 
     def send(self, encoded: dict[str, Any]) -> dict[str, Any]:
         """Send an encoded request to a new agent process, and return its reply."""
-        command = [*AGENT, str(self.folder)]
+        command = [*self.agent, str(self.folder)]
         done = subprocess.run(
             command,
             input=json.dumps(encoded),
@@ -105,6 +114,12 @@ class FakeHost:
         timer = self.records.timer(fault)
         assert timer is not None
         return timer.pid
+
+    def reboot(self) -> None:
+        """Kill the timers, and make the records look as if they came from an earlier boot."""
+        for record in self.records.all():
+            os.kill(self.timer(record.id), signal.SIGKILL)
+            self.records.write(record._replace(boot="another"))
 
 
 @pytest.fixture
@@ -301,13 +316,91 @@ def test_a_fault_is_no_longer_listed_after_a_reboot(
     host: FakeHost,
 ) -> None:
     host.inject()
-    os.kill(host.timer(), signal.SIGKILL)
-    path = host.records.folder / "x-t-1.json"
-    path.write_text(json.dumps(json.loads(path.read_text()) | {"boot": "another"}))
+    host.reboot()
     assert host.list() == []
     host.heal()
     assert host.is_clean()
-    assert host.history()[0]["vanished"]["reason"] == "the host rebooted"
+    assert host.history()[0]["vanished"]["reason"] == "the host restarted"
+
+
+@needs_namespaces
+def test_a_container_restart_ends_a_fault_when_it_was_last_seen(host: FakeHost) -> None:
+    host.inject()
+    os.kill(host.timer(), signal.SIGKILL)
+    stopped = time.time()
+    next_tick = since_boot() + processes.TICK_NS / 10**9  # a process's start time is in ticks
+    poll(lambda: since_boot() > next_tick)
+
+    host.agent = [*NEW_CONTAINER, *AGENT]
+    assert host.call(ListFaults()) == []
+    host.call(CheckFaults())
+
+    (fault,) = host.history()
+    assert fault["vanished"]["reason"] == "the host restarted"
+    assert fault["began"] < fault["ended"] < stopped
+
+
+def test_a_fault_that_outlasts_a_reboot_ends_when_it_is_healed(host: FakeHost) -> None:
+    host.inject(fault=StallClients(files=[str(host.broken)]))
+    host.reboot()
+    host.run(CheckFaults())
+    assert host.history()[0]["ended"] is None
+
+    healing_began = time.time()
+    host.heal()
+    assert host.history()[0]["ended"] >= healing_began
+
+
+@pytest.mark.parametrize("record_is", ["kept", "healed", "lost"])
+def test_no_end_time_is_made_up_for_a_fault_that_was_never_seen_before_a_reboot(
+    host: FakeHost, record_is: str
+) -> None:
+    host.inject()
+    host.reboot()
+    (record,) = host.records.all()
+    began = booted_at() - 60
+    (host.folder / "run/faults.history").unlink()
+    host.records.note(record, began=began)
+    host.records.unwatch(record)
+    if record_is == "healed":
+        host.heal()
+    elif record_is == "lost":
+        host.records.remove(record)
+
+    host.run(CheckFaults())
+
+    (fault,) = host.history()
+    assert (fault["ended"], fault["vanished"]["reason"]) == (began, "the host restarted")
+
+
+def test_starting_a_program_after_a_reboot_does_not_extend_the_fault_that_stopped_it(
+    host: FakeHost,
+) -> None:
+    host.inject(kind="stop", target="node")
+    host.reboot()
+    rebooted = time.time()
+    with supervising(host.folder, "[program:node]\ncommand = sleep 600\n"):
+        host.run(StartPrograms(names=["node"]))
+    host.heal()
+
+    (fault,) = host.history()
+    assert fault["vanished"]["reason"] == "the host restarted"
+    assert fault["began"] < fault["ended"] < rebooted
+
+
+def test_the_dashboards_snapshots_show_that_a_reboot_ended_a_fault(host: FakeHost) -> None:
+    host.inject()
+    host.reboot()
+    (host.folder / "log").mkdir()
+    probe = Probe(targets={}, seconds=1)
+    series = TakeSnapshots(
+        counting=False, format=0, job="", probe=probe, ready=AwaitReady(checks={}), every=1
+    )
+
+    with patch.dict(os.environ):
+        (fault,) = next(host.run(series))["past_faults"]
+
+    assert fault["ended"] is not None
 
 
 def test_a_cgroup_error_after_a_reboot_is_an_ordinary_failure(monkeypatch, tmp_path):

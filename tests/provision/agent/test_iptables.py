@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from provision.agent.fault_records import Records, boot_id
+from provision.agent.fault_records import Records, boot_id, since_boot
 from provision.agent.faults.engine import EndFaults
 from provision.agent.faults.iptables import Rule, add, chains, remove
 from provision.agent.faults.leak_detection import check
@@ -109,7 +109,8 @@ def test_a_partition_that_was_recorded_with_shared_chains_is_healed(
     arguments = {"cluster": "ab", "rules": RULES[:1], "ports": [], "queue": queue, "hold": None}
     record = {
         **dict.fromkeys(("id", "target", "text"), "partition-1"),
-        **dict.fromkeys(("started", "deadline", "until"), 0),
+        **dict.fromkeys(("started", "deadline"), 0),
+        "until": since_boot(),
         "fault": "partition",
         "boot": "another" if rebooted else boot_id(),
         "before": None,
