@@ -54,7 +54,8 @@ class ExperimentResult:
     arms' keys, and each message in ``wrong`` starts with its arm's key. ``arms`` leaves out those
     that were declared as plain strings. ``timelines`` and ``divergence`` come from each arm's last
     run that recorded them. ``scale`` is how much the workload was scaled up so that the faults
-    would affect it.
+    would affect it. ``setups`` says which of the ``conditions`` each arm used, and is missing from
+    older results.
     """
 
     name: str
@@ -86,6 +87,7 @@ class ExperimentResult:
     metric: Metric = RUNNING_TIME
     quantity: str = ""
     arms: dict[str, Arm] = field(default_factory=dict)
+    setups: dict[str, list[str]] = field(default_factory=dict)
 
     @classmethod
     def from_json(cls, stored: dict[str, Any]) -> Self:
@@ -160,6 +162,16 @@ class ExperimentResult:
             baseline = self.base.get(key, first_key)  # the oldest results have no baselines
             keys_by_baseline.setdefault(baseline, []).append(key)
         return list(keys_by_baseline.values())
+
+    @property
+    def shared_setup(self) -> list[str]:
+        """The conditions that every arm is known to have used."""
+        setups = [self.setups.get(key, []) for key in self.figures]
+        return [
+            condition
+            for condition in self.conditions
+            if all(condition in setup for setup in setups)
+        ]
 
     def arm(self, key: str) -> Arm:
         """Return an arm's declaration, or make one up for an arm that is a plain string."""

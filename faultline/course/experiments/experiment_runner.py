@@ -132,6 +132,7 @@ def _set_up_arms(
     result.quantity = experiment.quantity
     result.arms = arms.declared
     result.base = arms.baselines
+    _add_new(result.conditions, lab.conditions)
     result.figures = {key: result.figures.get(key, []) for key in arms.measures}
     result.others = {key: _stored_background_loads(result, key) for key in arms.measures}
     return arms.measures
@@ -249,6 +250,7 @@ class _Runner:
         lab = self.lab
         key = run_id.key
 
+        lab.conditions.clear()
         lab.effects.clear()
         lab.compared = False
         with lab.meter.measuring():
@@ -262,9 +264,8 @@ class _Runner:
 
         result.compared |= lab.compared
         result.estimated |= lab.meter.has_estimated
-        for condition in lab.conditions:
-            if condition not in result.conditions:
-                result.conditions.append(condition)
+        _add_new(result.conditions, lab.conditions)
+        _add_new(result.setups.setdefault(key, []), lab.conditions)
         self._take_problems_and_charts(key)
 
     def _take_problems_and_charts(self, key: str) -> None:
@@ -294,6 +295,12 @@ def _replace_or_append(values: list[T], index: int, value: T) -> None:
         values[index] = value
     else:
         values.append(value)
+
+
+def _add_new(values: list[T], additions: Iterable[T]) -> None:
+    for value in additions:
+        if value not in values:
+            values.append(value)
 
 
 def _round_order(arms: Iterable[str], seed: int, round_number: int) -> list[str]:

@@ -114,11 +114,11 @@ class LabCluster(AbstractContextManager["LabCluster"]):
     - ``scale``: a multiplier for the size of the workload.
     - ``workers``: the number of workers in the cluster.
     - ``cores``: the number of cores that the experiment can use.
-    - ``conditions``: descriptions of the input, cluster and limits, for the report.
     - ``meter``: measures background CPU load. It is paused during setup.
 
     These attributes describe the latest run:
 
+    - ``conditions``: descriptions of its input, cluster and limits, for the report.
     - ``wrong``: the problems that make the run invalid.
     - ``effects``: how each fault affected the run.
     - ``timeline``: a PNG of the timeline, if the run was a stream.
@@ -137,7 +137,6 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         self.name = name
         self.quick = quick
         self.scale = 1
-        self.conditions: list[str] = []
         self.workers = 0
         self.cores = _usable_cores()
         self.meter = Meter(name)
@@ -145,6 +144,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         self.why = ""
         self.expected: Expectations = {}
 
+        self.conditions: list[str] = []
         self.wrong: list[str] = []
         self.effects: list[str] = []
         self.compared = False
@@ -161,6 +161,8 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         self._is_cold = False
         self._unchecked_faults: list[Injection] = []
         self._job_count = 0
+        #: The description of each input that `text` has returned, by its glob.
+        self._input_descriptions: dict[str, str] = {}
         #: What labs/serial.py printed for each input.
         self._serial_outputs: dict[str, bytes] = {}
 
@@ -175,6 +177,11 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         """Add a detail about the setup to the report, ignoring duplicates."""
         if condition not in self.conditions:
             self.conditions.append(condition)
+
+    def add_input_condition(self, pattern: str) -> None:
+        """Report that this run uses the files that ``pattern`` matches, if `text` made them."""
+        if description := self._input_descriptions.get(pattern):
+            self.add_condition(description)
 
     def explain(self, why: str, expected: Expectations | None = None) -> None:
         """Record the theory behind the experiment (see theory.py).
@@ -206,14 +213,18 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         The experiment increases ``scale`` if a job finishes before a fault can affect it.
         """
         total_megabytes = megabytes * self.scale
-        files = plural(len(sizes), "file")
-        self.add_condition(f"{total_megabytes:,g} MB of {self.input_name} in {files}")
 
         # The same arguments lead to the same folder, so that its files are reused.
         sizes_checksum = crc32(repr(sizes).encode())
         folder = self.folder / f"text-{total_megabytes:g}-{sizes_checksum:x}"
         with self.meter.paused():
-            return self._generate_files(folder, total_megabytes, sizes)
+            pattern = self._generate_files(folder, total_megabytes, sizes)
+
+        files = plural(len(sizes), "file")
+        description = f"{total_megabytes:,g} MB of {self.input_name} in {files}"
+        self._input_descriptions[pattern] = description
+        self.add_condition(description)
+        return pattern
 
     def _generate_files(self, folder: Path, megabytes: float, sizes: Sequence[float]) -> str:
         """Fill ``folder`` with input files unless it already has them, and return their glob."""
@@ -247,7 +258,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         self.workers = hosts * workers["per_host"]
 
         settings = ClusterSettings(slow, hosts, tables)
-        self._add_cluster_conditions(settings, workers["per_host"])
+        self._add_cluster_conditions(settings)
         if settings == self._settings:
             return
 
@@ -260,7 +271,8 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         self._is_slow = slow
         self._is_cold = True
 
-    def _add_cluster_conditions(self, settings: ClusterSettings, workers_per_host: int) -> None:
+    def _add_cluster_conditions(self, settings: ClusterSettings) -> None:
+        workers_per_host = settings.tables.get("workers", {}).get("per_host", PER_HOST)
         workers = plural(workers_per_host, "worker")
         if settings.hosts > 1:
             self.add_condition(f"{settings.hosts} hosts with {workers} each")
@@ -328,10 +340,10 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         self.divergence = None
 
         if self._has_cluster:
+            self._settings = None
             with self.meter.paused():
                 self.fab("destroy", "--yes")
             self._has_cluster = False
-            self._settings = None
             self._is_slow = False
 
     def fab(self, *words: str, codes: Sequence[int] = (0,)) -> Answer:
@@ -339,6 +351,12 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
         Raises CommandError if the exit code is not in ``codes``.
         """
+        # The cluster and the input may have been prepared before this run began.
+        if self._settings:
+            self._add_cluster_conditions(self._settings)
+        for word in words:
+            self.add_input_condition(word)
+
         return self._cluster.run(*words, codes=codes)
 
     # Faults. Each one is specified as a command line without the leading `fab`.
@@ -560,6 +578,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
         The run is invalid if its output differs from that of labs/serial.py. That script first
         counts the files once without being timed, which also warms up the caches.
         """
+        self.add_input_condition(pattern)
         if pattern not in self._serial_outputs:
             with self.meter.paused():
                 self._serial_outputs[pattern] = _run_script("serial.py", pattern)

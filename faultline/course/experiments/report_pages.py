@@ -25,6 +25,7 @@ TEMPLATES = Path(__file__).with_name("templates")
 TITLE = "Experiment results"
 SKIPPED_HEADING = "Skipped questions"
 BUILT_IN_CODE = "faultline's own word count"
+SETUP_HEADER = ["", "additional setup"]
 #: The column at which Markdown paragraphs are wrapped.
 MARKDOWN_WIDTH = 115
 
@@ -46,6 +47,7 @@ class _Section:
     header: list[str]
     rows: list[list[str]]
     method: str
+    setup_rows: list[list[str]]
     timelines: list[_TimelineImage]
     command: str
 
@@ -106,6 +108,8 @@ def _markdown_section(section: _Section) -> Iterator[str]:
     yield f"![{section.name}]({section.name}.png)\n"
     yield _markdown_table(section.header, section.rows)
     yield _markdown_paragraph(section.method)
+    if section.setup_rows:
+        yield _markdown_table(SETUP_HEADER, section.setup_rows)
 
     for timeline in section.timelines:
         yield f"Timeline with {timeline.arm}:\n"
@@ -138,6 +142,7 @@ def _html(folder: Path, results: Sequence[ExperimentResult], skipped: Sequence[s
         title=TITLE,
         introduction=whose_code(results[0].code) if results else "",
         chapters=_chapters(results),
+        setup_header=SETUP_HEADER,
         skipped_heading=SKIPPED_HEADING,
         skipped=skipped,
         image_url=lambda file_name: _data_url(folder / file_name),
@@ -176,6 +181,7 @@ def _section(result: ExperimentResult) -> _Section:
         header=header,
         rows=rows,
         method=method(result),
+        setup_rows=setup_rows(result),
         timelines=timelines,
         command=_command_to_reproduce(result),
     )
@@ -294,8 +300,7 @@ def method(result: ExperimentResult) -> str:
     sentences = []
     if result.metric.definition:
         sentences.append(result.metric.definition.removesuffix("."))
-    if result.conditions:
-        sentences.append(f"Between them, the arms used {'; '.join(result.conditions)}")
+    sentences += _describe_setup(result)
 
     times = format_times(result.runs)
     sentences.append(f"Each arm ran {times}, in random order (seed {result.seed})")
@@ -308,6 +313,33 @@ def method(result: ExperimentResult) -> str:
 
     sentences.append(f"Measured on {result.machine}")
     return f"Method: {'. '.join(sentences)}."
+
+
+def _describe_setup(result: ExperimentResult) -> list[str]:
+    """Return sentences about the conditions that `setup_rows` leaves out."""
+    sentences = []
+    if result.shared_setup:
+        sentences.append(f"All arms shared this setup: {'; '.join(result.shared_setup)}")
+
+    attributed = {condition for setup in result.setups.values() for condition in setup}
+    unattributed = [condition for condition in result.conditions if condition not in attributed]
+    if unattributed:
+        listed = "; ".join(unattributed)
+        sentences.append(f"It was not recorded which arms used the following: {listed}")
+    return sentences
+
+
+def setup_rows(result: ExperimentResult) -> list[list[str]]:
+    """Return the name and the further conditions of each arm that has more than the shared ones."""
+    shared = result.shared_setup
+
+    rows = []
+    for key in result.figures:
+        setup = result.setups.get(key, [])
+        additional = [condition for condition in setup if condition not in shared]
+        if additional:
+            rows.append([result.arm(key).name, "; ".join(additional)])
+    return rows
 
 
 def _describe_statistics(result: ExperimentResult) -> str:

@@ -80,6 +80,7 @@ class Report(TypedDict):
     #:   file name of its timeline, and how its replicas drifted apart.
     #: - `runs`, `seed`, `quick`, `scale`, `machine`, `conditions`: the number of runs for each arm,
     #:   and how and where they ran.
+    #: - `setups`: for each arm, the `conditions` that it used. Older results have none.
     #: - `yes`, `speed_up`, `file`: how the experiment was declared, and the file of a custom one.
     #: - `code`: the solution that was measured, or an empty string for faultline's own word count.
     results: list[dict[str, Any]]

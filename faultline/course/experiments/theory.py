@@ -20,7 +20,7 @@ from faultline.course.experiments.impossible_figures import impossible_figures, 
 from faultline.course.experiments.metric import format_number, format_ratio
 from faultline_common.wording import plural
 
-#: The relative error allowed between a measurement and its prediction.
+#: How far a measurement may be outside its predicted range, relative to the nearest end.
 TOLERANCE = 0.1
 #: Predict that an arm differs from its baseline, without saying by how much.
 HIGHER = Expected(kind="higher", low=None, high=None)
@@ -163,10 +163,37 @@ def _describe_support(result: ExperimentResult, *, agreement: bool) -> str:
     if not agreement:
         return f"These runs neither confirm nor refute {predictions}."
 
-    kinds = {expected["kind"] for expected in result.expected.values()}
-    if "ratio" in kinds or "figure" in kinds:
-        return f"The measurements agree with {predictions} to within {TOLERANCE:.0%}."
-    return f"The measurements agree with {predictions}."
+    text = f"The measurements agree with {predictions}."
+    if near_miss := _describe_largest_miss(result):
+        text += f" {near_miss}"
+    return text
+
+
+def _describe_largest_miss(result: ExperimentResult) -> str:
+    """Name the arm that is furthest outside its predicted range, or return "" if there is none."""
+    checks = _check_predictions(result)
+    misses = {key: _miss(result.expected[key], check.measured) for key, check in checks.items()}
+    key = max(misses, key=lambda key: abs(misses[key]))
+
+    percent = round(100 * abs(misses[key]))
+    if percent == 0:
+        return ""
+    direction = "higher" if misses[key] > 0 else "lower"
+    return (
+        f"With {result.name_in_sentence(key)}, {result.metric.name} was {percent}% {direction} "
+        f"than predicted, but a miss of up to {TOLERANCE:.0%} counts as agreement."
+    )
+
+
+def _miss(expected: Expected, measured: float) -> float:
+    """Return how far a value is outside its predicted range: -0.05 if it is 5% below the range."""
+    low = expected["low"]
+    high = expected["high"]
+    if low and measured < low:
+        return measured / low - 1
+    if high and measured > high:
+        return measured / high - 1
+    return 0.0
 
 
 def _describe_disagreement(result: ExperimentResult) -> str:

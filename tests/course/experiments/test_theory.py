@@ -65,6 +65,24 @@ def test_the_explanation_says_whether_the_measurements_agree_with_the_theory(
     assert prediction in report_pages.table(found)[2]
 
 
+@pytest.mark.parametrize(
+    ("expected", "slow", "miss"),
+    [
+        (ratio(1, 10), 40, ""),
+        (ratio(1, 10), 9.6, "4% lower than predicted"),
+        (figure(None, 20), 21, "5% higher than predicted"),
+        (HIGHER, 15, ""),
+    ],
+)
+def test_the_tolerance_is_mentioned_only_if_a_measurement_needed_it(
+    expected: Expected, slow: float, miss: str
+) -> None:
+    text = explanation(result(expected, slow))
+    assert "agree with the prediction." in text
+    assert miss in text
+    assert ("10%" in text) == bool(miss)
+
+
 def test_a_theory_is_not_confirmed_if_a_run_had_wrong_counts() -> None:
     found = result(about(2), 20)
     found.wrong.append("slow: invalid: 3 words differ")

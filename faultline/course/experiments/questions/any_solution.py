@@ -92,6 +92,9 @@ def workers(lab: SolutionLab) -> Arms:
 
 def _stop_spare_workers(lab: SolutionLab, keep: int) -> None:
     """Stop all but ``keep`` workers, leaving those spread evenly over the hosts."""
+    if keep < WORKERS:
+        lab.add_condition(f"{WORKERS - keep} of the {WORKERS} workers stopped")
+
     for position in range(keep, WORKERS):
         host = host_in_rotation(position)
         worker = position // HOSTS

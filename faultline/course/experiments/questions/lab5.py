@@ -287,6 +287,8 @@ def repair(lab: LabCluster) -> Arms:
 
     def time_repair(size: int) -> float:
         job = jobs_by_size()[size]
+        lab.conditions.clear()  # the first run has also counted the other arms' text
+        lab.add_input_condition(texts[size])
         return _time_repair_of_h3(lab, job)
 
     lab.explain(
@@ -372,6 +374,8 @@ def merges(lab: LabCluster) -> Arms:
         return _diverged_states(lab, text)
 
     def count_words(merge: Merge, round_numbers: Iterator[int]) -> float:
+        lab.cluster(slow=True, redis=NO_COMPACTION)
+        lab.add_input_condition(text)  # even if another arm has run this round's job
         states = states_in_round(next(round_numbers))
         word_counts = merge(*states).value()
         return sum(word_counts.values())
@@ -388,7 +392,6 @@ def _diverged_states(lab: LabCluster, text: str) -> list[PNCounter]:
 
     The run is invalid unless the states merge correctly.
     """
-    lab.cluster(slow=True, redis=NO_COMPACTION)
     name = lab.start(text)
     lab.inject("partition --isolate h3 --for 10m")
     lab.await_counts(name)
