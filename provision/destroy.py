@@ -176,7 +176,7 @@ def run(
     forget: bool = False,
     is_limited: bool = False,
 ) -> Result[Recap]:
-    """Ask for confirmation unless `yes` is set, call `destroy` and return the recap."""
+    """Ask for confirmation unless `yes` is set, call `destroy` and say what became of each host."""
     names = [host.name for host in hosts]
     if not yes:
         targets = ", ".join(names) or "the orphaned hosts"
@@ -184,7 +184,10 @@ def run(
 
     with Reporter(names, listener.out) as reporter:
         destroy(inventory, list(hosts), reporter, force=force, forget=forget, is_limited=is_limited)
-    return reporter.recap()
+
+    for name, counts in reporter.counts.items():
+        reporter.conclude(name, "removed" if counts.changed else "nothing to remove")
+    return reporter.result()
 
 
 def destroy(
@@ -320,7 +323,7 @@ def _give_up_on(
     """Drop the error of an unreachable orphan if `forget` is set, or else suggest --forget."""
     if forget:
         del errors[orphan.name]
-        reporter.event(orphan.name, "changed", "forget this unreachable host")
+        reporter.event(orphan.name, "changed", "forgotten, because it is unreachable")
     else:
         errors[orphan.name] = ConnectionFailed(f"{errors[orphan.name]} {GONE}")
 
@@ -337,7 +340,7 @@ def _remove_namespaces(
 
     for host in cleared:
         if inventory.namespace(host) in removed:
-            reporter.event(host.name, "changed", "remove the namespace")
+            reporter.counts[host.name].changed += 1
         else:
             reporter.counts[host.name].ok += 1
 
@@ -422,7 +425,7 @@ class _HostRemoval:
         self._step(unmount.reason, script, unmount.stdin)
 
     def _step(self, description: str, script: str, stdin: str | None = None) -> None:
-        """Run a script on the host and report what it removed. Raises NotRemoved if it fails."""
+        """Run a script on the host and count what it removed. Raises NotRemoved if it fails."""
         name = self._host.name
         self._reporter.event(name, "begin", description)
         done = self._connector.run(
@@ -431,7 +434,7 @@ class _HostRemoval:
 
         for line in done.stdout.splitlines():
             if line.startswith(CHANGED):
-                self._reporter.event(name, "changed", f"remove {line.removeprefix(CHANGED)}")
+                self._reporter.counts[name].changed += 1
 
         if done.exit_code != 0:
             reason = done.stderr.strip()[-OUTPUT_CHARACTERS:] or "no message"

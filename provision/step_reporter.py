@@ -1,7 +1,8 @@
 """Progress output and the final recap for `fab provision` and `fab destroy`.
 
 On a terminal, each host has a live status line. Every change gets a line of its own, except in a
-brief report, which sums up each host's routine changes at the end.
+brief report, which sums up each host's routine changes at the end. `fab destroy` only counts its
+changes, and prints one line for each host.
 """
 
 from __future__ import annotations
@@ -94,6 +95,7 @@ class Reporter:
         #: The activity that `waiting` last printed for each host.
         self._activities: dict[str, str] = {}
         self._first_host_by_error: dict[str, str] = {}
+        self._hosts_with_lines: set[str] = set()
 
         columns = (SpinnerColumn(), TextColumn("{task.description}"), TimeElapsedColumn())
         self._progress = Progress(*columns, console=self.console, transient=True)
@@ -133,6 +135,7 @@ class Reporter:
             label = "pending"
             text = f"would {text}"
 
+        self._hosts_with_lines.add(host)
         message = escape(with_program_name(text))
         self.console.print(f"[{STYLES[kind]}]{label:8}[/] {host}: {message}")
 
@@ -225,6 +228,11 @@ class Reporter:
         with self._lock:
             self.console.print(f"[yellow]note    [/] {escape(with_program_name(text))}")
 
+    def conclude(self, host: str, text: str) -> None:
+        """Print a line about a host, unless it already has one, such as a failure."""
+        if host not in self._hosts_with_lines:
+            self._print(host, self.counts[host].outcome, text)
+
     def recap(self) -> Result[Recap]:
         """Print an Ansible-style recap line for each host, and return the counts as a Result."""
         width = max((len(host) for host in self.counts), default=0)
@@ -232,7 +240,10 @@ class Reporter:
             label = f"[{STYLES[counts.outcome]}]{host:{width}}[/]"
             figures = f"ok={counts.ok:<3} changed={counts.changed:<3} failed={counts.failed}"
             self.console.print(f"{label}  {figures}")
+        return self.result()
 
+    def result(self) -> Result[Recap]:
+        """Return the counts and the notes, without printing anything."""
         recap = Recap(hosts={host: counts.figures() for host, counts in self.counts.items()})
         if self.notes:
             recap["notes"] = self.notes

@@ -230,8 +230,12 @@ def test_fab_provision_and_fab_destroy_can_be_rerun_after_an_interruption(cluste
         assert other.json("start-job", *job)["complete"]
         assert "no job 'separate'" in cluster.fab("top", "--job", "separate", code=2).stderr
 
-        # Interrupt `fab destroy`. It runs again when the `with` block ends.
-        interrupt(other.command("destroy", "--yes"), signal.SIGKILL, after="remove")
+        # Interrupt `fab destroy` once it has killed Redis. It runs again when the block ends.
+        redis = processes.look(other.programs("h1")["redis"])
+        command = other.command("destroy", "--yes")
+        with subprocess.Popen(command, cwd=CHECKOUT, start_new_session=True) as destroying:
+            poll(lambda: not processes.find(redis.pid, redis.start).is_alive)
+            os.killpg(destroying.pid, signal.SIGKILL)
 
     assert not namespaces.of_cluster(other.name)
     assert not other.folder("h1").parent.exists()

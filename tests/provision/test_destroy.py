@@ -103,8 +103,9 @@ def test_fab_destroy_can_be_rerun_after_failing_on_a_mount_point(cluster):
         subprocess.Popen(exits_late, user=user, cwd="/") as unrelated,
     ):
         sandbox.stdout.readline()
-        cluster.fab("destroy", "--yes")
+        printed = cluster.fab("destroy", "--yes").stdout
         assert (unrelated.wait(), sandbox.poll()) == (0, None)
+    assert printed == "changed  h1: removed\n"
     assert not folder.parent.exists()
     assert user not in [entry.pw_name for entry in pwd.getpwall()]
     assert not namespaces.of_cluster(cluster.name)

@@ -69,6 +69,16 @@ def test_the_recap_mentions_a_failed_host_only_once(prefix: str) -> None:
     assert reporter.recap().failed.count("h1") == 1
 
 
+def test_a_host_that_failed_gets_no_other_conclusion():
+    out = io.StringIO()
+    reporter = Reporter(["h1", "h2"], out)
+    reporter.fail("h1", "No disk.")
+    for host in ("h1", "h2"):
+        reporter.conclude(host, "nothing to remove")
+
+    assert out.getvalue() == "failed   h1: No disk.\nok       h2: nothing to remove\n"
+
+
 def test_an_error_that_several_hosts_share_is_reported_once():
     out = io.StringIO()
     reporter = Reporter(["h1", "h2", "h3"], out)
