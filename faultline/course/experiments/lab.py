@@ -404,6 +404,7 @@ class LabCluster(AbstractContextManager["LabCluster"]):
 
         set_limit = "slow-worker --host h1 --worker 0 --for 24h --unmeasured --cpu"
         lower_limit = self.slow_percent * percent / 100
+        self.add_condition(f"one worker limited to {lower_limit:g}% of a core instead")
         return self.broken(f"{set_limit} {lower_limit:g}", heal=f"{set_limit} {self.slow_percent}")
 
     def check_faults(self, job: str) -> None:
