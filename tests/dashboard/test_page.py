@@ -56,12 +56,12 @@ def healthy(hosts=3):
     """Return the status of a cluster whose replicas all have the 6 splits of a running job."""
     names = [f"h{n + 1}" for n in range(hosts)]
     process = {"name": "worker-0", "state": "RUNNING", "uptime": "0:00:12", "restarts": 0}
-    replica = {"reachable": True, "error": "", "applied": 6, "missing": 0, "twice": 0}
+    replica = {"reachable": True, "error": "", "applied": 6, "splits": 6, "missing": 0, "twice": 0}
     replica |= {"digest": "abc", "short_digest": "abc", "redis": None}
     worker = {"name": "worker-0", "splits": 2, "speed": None, "cpu": None, "memory": None}
     row = {"h1": [{"held": 1}] * 6}
     job = {"name": "tweets", "headline": "counting", "ended": False, "applied": 6, "total": 9}
-    job |= {"repair": "manual", "missing": dict.fromkeys(names, 0), "waits_for": []}
+    job |= {"repair": "manual", "missing": dict.fromkeys(names, 0), "cause": ""}
     job["rows"] = {"per_box": 1, "union": row, "replicas": dict.fromkeys(names, row)}
     return {
         "cluster": "lab", "at": NOW, "unit": "split", "solution": None, "problems": [], "job": job,
@@ -70,6 +70,7 @@ def healthy(hosts=3):
         "workers": [worker | {"host": name, "faults": []} for name in names],
         "reachability": {name: dict.fromkeys(names, True) for name in names},
         "converged": True, "in_step": True, "explanation": "", "latest_repair": "",
+        "other_differing_jobs": [], "stragglers": [],
         "word": "the", "counts": dict.fromkeys(names, 40), "ages": dict.fromkeys(names, 0),
         "top": {"host": "h1", "at": NOW, "applied": 6, "digest": "abc", "words": [["the", 40]]},
         "figures": {"at": NOW, "job": "tweets", "missing": {}},
@@ -90,7 +91,7 @@ def test_backticks_in_messages_become_code_and_html_stays_text(page):
     status["hosts"]["h3"]["error"] = text
     status["replicas"]["h3"] |= {"reachable": False, "error": text}
     del status["job"]["rows"]["replicas"]["h3"]
-    status["job"] |= {"headline": text, "waits_for": [text]}
+    status["job"] |= {"headline": text, "cause": text}
     status["faults"] = [fault("slow", "h1", text)]
     status["vanished"] = [{"host": "h1", "text": "slow", "reason": text}]
     status["workers"][0]["faults"] = [text]
@@ -105,6 +106,13 @@ def test_backticks_in_messages_become_code_and_html_stays_text(page):
         assert set(page.texts(f"{place} code")) == {"fab <b>heal</b>"}, place
     assert page.texts("#explanation") == ["Run fab <b>heal</b> <img src=x> now."]
     assert "`" not in page.all_text()
+
+
+def test_a_straggler_and_another_job_that_differs_are_pointed_out(page):
+    straggler = "h1 worker-0 is a straggler, at 52% of the others' speed."
+    page.show(healthy() | {"stragglers": [straggler], "other_differing_jobs": ["books"]})
+    assert page.texts("#stragglers.bad") == [straggler]
+    assert page.texts("#state.bad") == ["the replicas of other jobs differ"]
 
 
 def test_words_and_unpaired_backticks_are_shown_as_they_are(page):

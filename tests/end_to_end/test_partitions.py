@@ -66,8 +66,8 @@ def test_each_side_of_a_partition_keeps_its_own_counts_until_manual_repair(
 
     # Wait for retransmissions to stop. Otherwise, a delayed commit would arrive after `heal`.
     until(lambda: not any(has_undelivered_requests(cluster, host) for host in clients))
-    assert "Run `fab read-repair`" in cluster.fab("heal").stdout
-    assert "waiting for `fab read-repair`" in cluster.call("verify", code=2)["reason"]
+    assert "run `fab read-repair`" in cluster.fab("heal").stdout
+    assert "run `fab read-repair`" in cluster.call("verify", code=2)["reason"]
 
     assert cluster.call("read-repair", "--job", job)["copied"] == 4
     wait_for_job(cluster, job)

@@ -166,8 +166,8 @@ def _why_not_ready(job: JobState) -> str:
     if job.silent:
         errors = [f"{host} is unreachable: {sentence(error)}" for host, error in job.silent.items()]
         return (
-            f"{' '.join(errors)} To skip hosts that are permanently lost, run "
-            f"`fab verify --without {','.join(job.silent)}`."
+            f"{' '.join(errors)} Run `fab status` for details. To skip hosts that are permanently "
+            f"lost, run `fab verify --without {','.join(job.silent)}`."
         )
     return "" if job.ended else f"The job has not finished yet ({job.headline}). {main_cause(job)}"
 

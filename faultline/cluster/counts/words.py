@@ -229,9 +229,12 @@ def title(answer: Counts) -> Iterator[str]:
         )
         yield f"{answer['job']} on {answer['host']}: {state}, {splits}"
 
+    if answer["unreachable"].keys() & answer.get("replicas", {}).keys():
+        return  # The errors follow the table of replicas.
+
     if cause := answer.get("cause"):
         yield cause
-    elif not shows_each_replica:  # that table mentions the unreachable hosts
+    else:
         for host, error in answer["unreachable"].items():
             yield f"{host} is unreachable: {error}"
 

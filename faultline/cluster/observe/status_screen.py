@@ -191,10 +191,12 @@ def _unexplained_steps(status: Status, job: JobDetails) -> list[str]:
     if STREAM_END in steps and job["stream"] and job["stream"]["seconds"]:
         steps = [step for step in steps if step != STREAM_END]
 
-    # The section on faults lists the blocked links, which explain the wait for their destinations.
+    # The table shows what each replica has yet to receive, and the section on faults lists the
+    # blocked links, which explain the wait for their destinations.
+    explained = [f"{host} to receive " for host, missing in job["missing"].items() if missing]
     for link in blocked_links(status):
-        steps = [step for step in steps if not step.startswith(f"replica {link.destination}: ")]
-    return steps
+        explained += [f"replica {link.destination}: ", f"origin {link.destination}: "]
+    return [step for step in steps if not step.startswith(tuple(explained))]
 
 
 def _headline(status: Status) -> Text:
@@ -238,7 +240,7 @@ def _replica_health(status: Status, job: JobDetails) -> Text:
     if not is_keeping_up and not have_same_counts:
         return Text(_why_not_converged(status), "yellow")
     if status["other_differing_jobs"]:
-        return Text("but the replicas of other jobs differ", "yellow")
+        return Text("but other jobs differ", "yellow")
     if not is_keeping_up:
         return Text("replicas converged", "green")
     return Text("replicas in sync" if have_same_counts else "replicas keeping up", "green")

@@ -101,8 +101,11 @@ def unreachable_lines(repair: Repair, action: str) -> list[str]:
     lines = []
     sides = repair.get("sides", ())
     if len(sides) > 1:
+        # If the groups overlap, they are not the sides of the partition.
+        do_overlap = sum(map(len, sides)) > len(set().union(*sides))
         groups = " | ".join(", ".join(side) for side in sides)
-        lines.append(f"The network is partitioned ({groups}). Run `fab heal`, then {action} again.")
+        detail = "no host reaches every replica" if do_overlap else groups
+        lines.append(f"The network is partitioned ({detail}). Run `fab heal`, then {action} again.")
 
     # If several hosts ran the repair, only list the replicas that none of them could reach.
     unreachable = repair.get("silent", repair["unreachable"])

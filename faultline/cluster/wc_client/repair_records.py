@@ -38,7 +38,7 @@ class HostRepair(TypedDict):
 
 def format_copied(count: int, has_retractions: bool) -> str:
     """Return a phrase like `3 splits`. Repairs count the retractions that they copy as well."""
-    if has_retractions:
+    if has_retractions and count:
         return plural(count, "split or retraction", "splits or retractions")
     return plural(count, "split")
 

@@ -198,7 +198,7 @@ def test_the_summary_shows_the_counting_time_if_publishing_was_slow() -> None:
     )
     assert summary_lines(SPEC, progress) == [
         "job books: complete, 20 splits, 2.0 kB in 6.0 s (333 B/s)",
-        "Counting took 1.0 s. The rest of the time was spent publishing.",
+        "Counting took 1.0 s. The rest was spent converging and publishing.",
     ]
 
 

@@ -21,10 +21,10 @@ def test_long_fault_descriptions_wrap_within_their_column(monkeypatch: pytest.Mo
     worker |= {"host": "h1", "name": "worker-1", "faults": faults}
     out = Terminal()
     print_text("\n".join(worker_statistics.lines([worker], out)), out)
-    heading, *rows = out.getvalue().splitlines()
+    _caption, heading, *rows = out.getvalue().splitlines()
     assert " ".join(row[heading.index("fault") :] for row in rows) == "; ".join(faults)
     assert max(map(len, rows)) <= 80
-    assert len(worker_statistics.lines([worker], io.StringIO())) == 2
+    assert len(worker_statistics.lines([worker], io.StringIO())) == 3
 
 
 def test_a_message_replaces_the_table_if_the_job_has_no_words() -> None:

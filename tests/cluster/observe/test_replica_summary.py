@@ -126,7 +126,7 @@ def test_the_replicas_are_not_called_converged_while_those_of_another_job_differ
         one["state"]["digests"] = {"books": "x", "same": "y", "tweets": digest}
     assert status_of(*snapshots)["other_differing_jobs"] == ["tweets"]
     assert "in sync" not in shown(*snapshots)
-    assert "not identical for tweets" in explain(status_of(*snapshots))
+    assert "1 other job (tweets) are not identical" in explain(status_of(*snapshots))
 
 
 def with_workers(*, ended, batches):

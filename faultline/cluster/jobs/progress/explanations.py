@@ -84,9 +84,9 @@ def explain(job: JobState) -> str:
         sentences.append(f"{unread} could not be read, and may hold other {job.unit}s.")
 
     if others := other_differing_jobs(job):
-        names = format_list(others) if len(others) <= SHOWN_JOBS else plural(len(others), "job")
+        names = f" ({format_list(others)})" if len(others) <= SHOWN_JOBS else ""
         sentences.append(
-            f"Apart from this job, the replicas are not identical for {names}. Run"
+            f"The replicas of {plural(len(others), 'other job')}{names} are not identical. Run"
             " `fab read-repair --check` to compare them."
         )
     return " ".join(sentences)

@@ -154,7 +154,7 @@ def _headline_and_timing(spec: JobSpec, job: JobState, totals: JobStatistics) ->
     lines = [f"{headline} in {format_duration(seconds)} ({rate}/s)"]
     if seconds - totals["counted"] > PUBLISHING_SECONDS:
         counting = format_duration(totals["counted"])
-        lines.append(f"Counting took {counting}. The rest of the time was spent publishing.")
+        lines.append(f"Counting took {counting}. The rest was spent converging and publishing.")
     return lines
 
 
