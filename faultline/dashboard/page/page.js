@@ -169,9 +169,11 @@ function showWorkers(status) {
       figure(one.memory, " MB", 1e6), message("span", one.faults.join("; ")), lane(name, status),
     ], one.faults.length ? "bad" : "");
   });
-  const titles = ["worker", `${unit}s`, "throughput while counting", "CPU while counting", "memory", "fault"];
+  const titles = ["worker", `${unit}s`, "throughput", "CPU", "memory", "fault"];
   const heading = tableRow("th", [...titles, `activity in the last ${LANE_SECONDS} s`]);
-  element("workers").replaceChildren(heading, ...rows);
+  const caption = tableRow("th", ["", "", "while counting:", "", "", ""]);
+  caption.children[2].colSpan = 2;
+  element("workers").replaceChildren(caption, heading, ...rows);
   element("stragglers").textContent = status.stragglers.join(" ");
 }
 
