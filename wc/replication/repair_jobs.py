@@ -127,27 +127,16 @@ def _reply(
     targets: Sequence[str],
 ) -> RepairResult:
     """Describe the repairs of all jobs. ``responded`` has the replicas that listed their jobs."""
-    readings = RepairReadings(
-        before={job: repair.before.summaries for job, repair in repairs.items()},
-        after={job: repair.after.summaries for job, repair in repairs.items()},
-        dots_before={job: repair.before.encoded_dots for job, repair in repairs.items()},
-        dots_after={job: repair.after.encoded_dots for job, repair in repairs.items()},
-        expected={job: _expected_splits(repair.after.readings) for job, repair in repairs.items()},
-    )
+    readings = _readings(repairs)
     counts = repair_figures.count([readings], sources, targets)
     read = set(responded).intersection(*readings["after"].values())
-
-    def agree(names: set[str]) -> bool:
-        return names <= read and all(
-            repair_figures.are_identical([sides[name] for name in names])
-            for sides in readings["after"].values()
-        )
 
     all_replicas = set(replicas.by_name)
     involved = set(sources or all_replicas) | set(targets or all_replicas)
     rounds = [report for repair in repairs.values() for report in repair.rounds]
-    reached = {name for report in rounds for name in report.reached} if rounds else read & involved
+    reached = set().union(*(report.reached for report in rounds)) if rounds else read & involved
     copies = sum((report.copies for report in rounds), Counter[tuple[str, str]]())
+    have_same_counts = all_replicas <= read and _agree(readings, all_replicas)
     needs_recount = counts["lost"] > 0 and counts["uncounted"] > 0
     errors = replicas.failure_reasons()
 
@@ -165,8 +154,8 @@ def _reply(
         "bytes": sum(report.bytes for report in rounds),
         "rounds": len(rounds),
         "seconds": sum(repair.seconds for repair in repairs.values()),
-        "converged": agree(all_replicas) and not needs_recount,
-        "agreed": agree(involved),
+        "converged": have_same_counts and not needs_recount,
+        "agreed": involved <= read and _agree(readings, involved),
         "reached": sorted(reached),
         "unreachable": sorted(involved - reached),
         "unread": {name: errors.get(name, "no answer") for name in sorted(all_replicas - read)},
@@ -180,6 +169,25 @@ def _reply(
             for origin in repair.rounds[-1].disputed_bases
         ],
     }
+
+
+def _readings(repairs: dict[str, _JobRepair]) -> RepairReadings:
+    readings = RepairReadings(before={}, after={}, dots_before={}, dots_after={}, expected={})
+    for job, repair in repairs.items():
+        readings["before"][job] = repair.before.summaries
+        readings["after"][job] = repair.after.summaries
+        readings["dots_before"][job] = repair.before.encoded_dots
+        readings["dots_after"][job] = repair.after.encoded_dots
+        readings["expected"][job] = _expected_splits(repair.after.readings)
+    return readings
+
+
+def _agree(readings: RepairReadings, replicas: Collection[str]) -> bool:
+    """Return True if these replicas ended up with identical, intact counts for every job."""
+    return all(
+        repair_figures.are_identical([sides[name] for name in replicas])
+        for sides in readings["after"].values()
+    )
 
 
 def _expected_splits(readings: Readings) -> dict[str, int]:

@@ -47,7 +47,7 @@ def repair_lines(repair: Repair, *, check: bool) -> list[str]:
 
     hidden_jobs = len(repair["jobs"]) - len(repair["before"])
     if hidden_jobs and repair["expected"]:  # An old host also leaves out jobs that differ.
-        lines.append(f"Not shown: {plural(hidden_jobs, 'other job')} with identical replicas.")
+        lines.append(f"Not shown: {plural(hidden_jobs, 'other job')} in which nothing differed.")
     return lines + summary_lines(repair, check=check)
 
 

@@ -118,7 +118,7 @@ def test_every_job_whose_replicas_differ_is_reported(stepped, controller):
     stepped.network.partition("h3")  # no host can see a difference on its own side
     repair, text = report(controller, check=True)
     assert sorted(repair["before"]) == differing
-    assert "Not shown: 1 other job with identical replicas." in text
+    assert "Not shown: 1 other job in which nothing differed." in text
     assert "6 jobs in total: compared 72 splits" in text
 
     stepped.network.heal()

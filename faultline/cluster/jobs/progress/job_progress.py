@@ -178,22 +178,23 @@ class _JobFollower:
         """Report the job's state until it ends, and return the last update about each origin."""
         threads = self._start_threads()
         try:
-            self._report_until_ended(report, threads)
+            updates = self._report_until_ended(report, threads)
         finally:
             self._stop.set()
 
         if self._is_deleted:
             name = self._spec.name
             raise JobDeleted(f"Job {name} was deleted by `fab delete-job` or `fab cancel-job`.")
-        return dict(self._updates)
+        return updates
 
     def _report_until_ended(
         self, report: Callable[[JobState], None], threads: list[threading.Thread]
-    ) -> None:
+    ) -> dict[str, HostProgress]:
         last_position = None
         give_up = Deadline(LAST_SECONDS)
         while any(thread.is_alive() for thread in threads) and not self._is_deleted:
-            job = from_drivers(self._spec, dict(self._updates))
+            updates = dict(self._updates)  # the threads keep changing the original
+            job = from_drivers(self._spec, updates)
             position = (job.state, job.settled, job.counted_bytes)
             if position != last_position:
                 last_position = position
@@ -207,10 +208,11 @@ class _JobFollower:
                 stalled = self._stalled
                 report(replace(stalled, origins=job.origins) if stalled else job)
             elif give_up.has_passed or job.silent.keys() <= left_behind:
-                return
+                return updates
 
             self._thread_finished.wait(REPORT_SECONDS)
             self._thread_finished.clear()
+        return dict(self._updates)
 
     def _start_threads(self) -> list[threading.Thread]:
         """Start all background threads, and return those that follow an origin."""
