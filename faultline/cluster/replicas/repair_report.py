@@ -63,6 +63,11 @@ def summary_lines(repair: Repair, *, check: bool) -> list[str]:
         copies = copies_text(repair["copies"], has_retractions=has_retractions(repair))
         lines.append(f"Copied {copies}.")
     lines.append(_totals_line(repair, check=check))
+    if repair["jobs"] and not repair["expected"] and len(repair.get("sides", ())) > 1:
+        lines.append(
+            "These figures only cover one side, because the hosts run an older version. Run"
+            " `fab provision` to upgrade them."
+        )
 
     lines += unreachable_lines(repair, "repair")
     lines += [f"replica {name}: {error}" for name, error in repair["refused"].items()]
