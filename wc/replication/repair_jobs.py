@@ -139,6 +139,8 @@ def _reply(
     have_same_counts = all_replicas <= read and _agree(readings, all_replicas)
     needs_recount = counts["lost"] > 0 and counts["uncounted"] > 0
     errors = replicas.failure_reasons()
+    unread = {name: errors.get(name, "no answer") for name in sorted(all_replicas - read)}
+    refused = {name: error for name, error in errors.items() if name in reached}
 
     return {
         "jobs": list(repairs),
@@ -158,17 +160,23 @@ def _reply(
         "agreed": involved <= read and _agree(readings, involved),
         "reached": sorted(reached),
         "unreachable": sorted(involved - reached),
-        "unread": {name: errors.get(name, "no answer") for name in sorted(all_replicas - read)},
-        "refused": {name: error for name, error in errors.items() if name in reached},
-        "disputed": [
-            f"{job} {dot}" for job, repair in repairs.items() for dot in repair.rounds[-1].disputed
-        ],
-        "disputed_bases": [
-            {"job": job, "origin": origin, "input": without_secrets(repair.spec.input)}
-            for job, repair in repairs.items()
-            for origin in repair.rounds[-1].disputed_bases
-        ],
+        "unread": unread,
+        "refused": refused,
+        "disputed": _disputed_splits(repairs),
+        "disputed_bases": _disputed_bases(repairs),
     }
+
+
+def _disputed_splits(repairs: dict[str, _JobRepair]) -> list[str]:
+    return [f"{job} {dot}" for job, repair in repairs.items() for dot in repair.rounds[-1].disputed]
+
+
+def _disputed_bases(repairs: dict[str, _JobRepair]) -> list[dict[str, str]]:
+    return [
+        {"job": job, "origin": origin, "input": without_secrets(repair.spec.input)}
+        for job, repair in repairs.items()
+        for origin in repair.rounds[-1].disputed_bases
+    ]
 
 
 def _readings(repairs: dict[str, _JobRepair]) -> RepairReadings:

@@ -132,22 +132,27 @@ def combine(
     repair["missing"] = max(repair["missing"], repair["copied"])
     repair["jobs"] = list(dict.fromkeys(job for reply in replies for job in reply["jobs"]))
 
-    # Show the first reading of each replica, and then the last one or that behind the verdict.
-    repair["before"] = _overlay(reply["before"] for reply in reversed(replies))
-    repair["dots_before"] = _overlay(reply["dots_before"] for reply in reversed(replies))
-    repair["after"] = _overlay(reply["after"] for reply in [*replies, best])
-    repair["dots_after"] = _overlay(reply["dots_after"] for reply in [*replies, best])
+    _merge_readings(repair, replies, best)
     _drop_identical_jobs(repair)
 
     reached_by_any_host = {name for reply in replies for name in reply["reached"]}
     repair["sides"] = _partition_sides(replies)
     repair["silent"] = sorted(set(best["unreachable"]) - reached_by_any_host)
-    repair["unread"] = {
-        name: reason
-        for name, reason in best["unread"].items()
-        if all(name in reply["unread"] for reply in replies)
-    }
     return repair
+
+
+def _merge_readings(repair: Repair, replies: list[RepairResult], best: RepairResult) -> None:
+    """Store a reading of every replica that any host has read, and list the others as unread."""
+    # For a replica's state before the repair, the earliest reply overrides the others.
+    repair["before"] = _overlay(reply["before"] for reply in reversed(replies))
+    repair["dots_before"] = _overlay(reply["dots_before"] for reply in reversed(replies))
+
+    # For its state afterwards, the best reply overrides the others, to agree with the verdict.
+    repair["after"] = _overlay(reply["after"] for reply in [*replies, best])
+    repair["dots_after"] = _overlay(reply["dots_after"] for reply in [*replies, best])
+
+    unread_by_all = set(best["unread"]).intersection(*(reply["unread"] for reply in replies))
+    repair["unread"] = {name: best["unread"][name] for name in sorted(unread_by_all)}
 
 
 def _drop_identical_jobs(repair: Repair) -> None:

@@ -180,7 +180,11 @@ def _describe_differences(repair: Repair) -> list[str]:
             "The replicas have the same splits, but their published counts differ. Run"
             " `fab verify` to find out which are wrong."
         ]
+    return _describe_partial_agreement(repair)
 
+
+def _describe_partial_agreement(repair: Repair) -> list[str]:
+    """Name the replicas that were found identical, and any that were left out of the comparison."""
     lines = []
     read = {name for sides in repair["after"].values() for name in sides} - repair["unread"].keys()
     if len(read) > 1 and repair["expected"]:

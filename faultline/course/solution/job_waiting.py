@@ -43,7 +43,7 @@ class Ending:
 def _read_progress(
     drivers: Drivers, plan: Plan, wait_seconds: float = 0.0
 ) -> tuple[JobState, list[str]]:
-    """Return a job's state and the solution's problems, after up to ``wait_seconds`` if it runs."""
+    """Wait up to ``wait_seconds`` for a job to finish, and return its state and any problems."""
     answers = drivers.ask_all(ReadProgress(wait_seconds))
     job = job_state(plan.name, answers) or JobState(plan.name, "waiting", {}, answers=answers)
 

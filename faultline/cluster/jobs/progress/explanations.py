@@ -155,17 +155,23 @@ def _why_behind(job: JobState) -> str:
         clauses.append(clause)
     finding = "; ".join(clauses)
 
-    if any(answer["refuses"] for answer in job.answers.values()):
-        advice = " Once that is fixed, run `fab read-repair`." if job.manual_repair else ""
-        return f"{finding}.{advice}"
-    if any(replicas_by_cause):  # a link is blocked
-        advice = "then `fab read-repair`" if job.manual_repair else "the replicas will catch up"
-        return f"{finding}. Run `fab heal`, and {advice}."
+    is_blocked = any(cause != "" for cause in replicas_by_cause)
+    if is_blocked:
+        return f"{finding}. {_unblocking_advice(job)}".rstrip()
 
-    probes = [is_reached for reached in job.links.values() for is_reached in reached.values()]
-    if probes and all(probes):
+    is_known_to_be_connected = job.links and not _is_partitioned(job, job.answers)
+    if is_known_to_be_connected:
         finding = f"The network is connected, but {finding}"
     return f"{finding}. {_repair_advice(job)}"
+
+
+def _unblocking_advice(job: JobState) -> str:
+    """Say what to do about replicas that reject writes or are cut off, or return ""."""
+    if any(answer["refuses"] for answer in job.answers.values()):
+        return "Once that is fixed, run `fab read-repair`." if job.manual_repair else ""
+    if job.manual_repair:
+        return "Run `fab heal`, and then `fab read-repair`."
+    return "Run `fab heal`, and the replicas will catch up."
 
 
 def _cause(job: JobState, replica: str, *, is_plural: bool) -> str:

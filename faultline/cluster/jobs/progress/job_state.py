@@ -213,7 +213,7 @@ class JobState:
 
     @property
     def substitutes(self) -> dict[str, str]:
-        """The host that has read a shared replica in the place of the host that it is named for."""
+        """The host that read the shared replica, for each host that could not read it itself."""
         readers = {host: self.answers[host]["host"] for host in self.reports}
         return {host: reader for host, reader in readers.items() if reader not in ("", host)}
 

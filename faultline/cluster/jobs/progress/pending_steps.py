@@ -168,29 +168,37 @@ def _to_repair_manually(job: JobState, phase: str) -> list[str]:
 def _with_solution_steps(job: JobState) -> JobState:
     """Like `with_pending_steps`, for a job that runs on a student's solution."""
     comparison = job.comparison
-    solutions = job.solutions.values()
-    has_finished = all(solution["finished"] for solution in solutions)
     has_duplicates = any(reading.twice for reading in comparison.readings.values())
     is_beyond_repair = has_duplicates or job.lost_files > 0
     repair = [] if is_beyond_repair else _to_repair_manually(job, "counting")
+    counting = _to_finish_solution(job)
 
-    steps = list(repair)
-    if not has_finished:
-        uncounted = sum(solution["added"] - solution["acknowledged"] for solution in solutions)
-        rest = (
-            f"{plural(uncounted, 'file')} to be counted" if uncounted else "the solution to finish"
-        )
-        steps.append(STREAM_END if _is_sending(job) else rest)
+    steps = repair + counting
     if unreadable := [host for host in comparison.unread if host not in job.silent]:
         steps.append(f"the counts on {unreadable[0]} to be readable")
     steps += _to_unblock(job)
 
-    if not has_finished:
-        state = "counting"
-    elif comparison.unread or len(job.reports) < len(job.answers):
-        state = "converging"
-    elif all(solution["is_exact"] for solution in solutions):
-        state = "complete"
-    else:
-        state = "converging" if repair else "incomplete"
+    state = "counting" if counting else _state_of_finished_solution(job, needs_repair=bool(repair))
     return replace(job, state=state, waits_for=tuple(steps), needs_repair=bool(repair))
+
+
+def _to_finish_solution(job: JobState) -> list[str]:
+    """Return the step that a solution's job is waiting for, unless every host has finished."""
+    solutions = job.solutions.values()
+    if all(solution["finished"] for solution in solutions):
+        return []
+    if _is_sending(job):
+        return [STREAM_END]
+
+    uncounted = sum(solution["added"] - solution["acknowledged"] for solution in solutions)
+    if uncounted:
+        return [f"{plural(uncounted, 'file')} to be counted"]
+    return ["the solution to finish"]
+
+
+def _state_of_finished_solution(job: JobState, *, needs_repair: bool) -> str:
+    if job.comparison.unread or len(job.reports) < len(job.answers):
+        return "converging"
+    if all(solution["is_exact"] for solution in job.solutions.values()):
+        return "complete"
+    return "converging" if needs_repair else "incomplete"
