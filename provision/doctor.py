@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from importlib.util import find_spec
 from itertools import chain
 from pathlib import Path
 from typing import TypedDict
@@ -24,7 +25,7 @@ from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError
 from faultline_common.reporting.output import sudo_command
 from faultline_common.reporting.result import Result, reasons
-from provision import local_leftovers, own_namespaces
+from provision import local_leftovers, own_namespaces, sandbox_requirements
 from provision.agent.faults.engine import ActiveFault, ListFaults
 from provision.agent.logout import CheckLogout, LogoutRisks, killed_by
 from provision.connect import agent, placement
@@ -50,7 +51,8 @@ from provision.host.preconditions import placement_problems
 from provision.inventory.schema import Host, Inventory
 from provision.local_leftovers import Leftover
 from provision.software import cache, extension, raft
-from provision.system_programs import CONDA_REDIS, is_linux, remedy
+from provision.software.extras import install_command
+from provision.system_programs import CONDA_REDIS, GET_LINUX, is_linux, remedy
 
 PYTHON_AT_LEAST = (3, 11, 0)
 OK = "ok"
@@ -120,6 +122,7 @@ def examine(inventory: Inventory) -> Iterator[Finding]:
     yield Finding(OK, "version", cache.version())
     yield _python(sys.version_info[:3])
     yield _compiled_kernel()
+    yield _grading()
 
     if capabilities(inventory).is_local:
         with ThreadPoolExecutor(1) as pool:  # ask the agents while the other checks run
@@ -458,6 +461,27 @@ def _expiry(subject: str, expires: datetime, now: datetime) -> Finding:
     if expires > now + EXPIRY_NOTICE:
         return Finding(OK, subject, text)
     return Finding(WARNING, subject, text, RENEW)
+
+
+def _grading() -> Finding:
+    """Check that `fab grade` can create its sandbox here. A cluster works without that."""
+    if not is_linux():
+        return Finding(WARNING, "grading", "requires Linux", GET_LINUX)
+    if not find_spec("pandas"):
+        fix = f"To grade the labs, run `{install_command('labs')}`."
+        return Finding(WARNING, "grading", "requires pandas", fix)
+
+    bwrap = sandbox_requirements.find_bubblewrap()
+    obstacle = sandbox_requirements.namespace_obstacle()
+    if bwrap and not obstacle:
+        obstacle = sandbox_requirements.bubblewrap_obstacle(bwrap)
+
+    if obstacle:
+        fix = f"To grade your own code, run `fab grade --no-sandbox`. {obstacle.remedy}"
+        return Finding(WARNING, "grading", obstacle.cause, fix)
+    if not bwrap:
+        return Finding(OK, "grading", "untested until `fab grade` has installed bubblewrap")
+    return Finding(OK, "grading", "with a sandbox")
 
 
 def _cgroups() -> Finding:

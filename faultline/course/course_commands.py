@@ -130,7 +130,11 @@ class CourseCommands(Commands):
         ] = None,
         timeout: Annotated[Duration, "Time limit for each run (default: 300s)."] = 300,
         seed: Annotated[Number, "Random seed for the first run (default: 1)."] = 1,
-        jobs: Annotated[Number, "Number of parallel runs (default: one per core)."] = None,
+        jobs: Annotated[
+            Number,
+            "Number of parallel runs (default: one per core and gigabyte of memory, within the"
+            " container's limits).",
+        ] = None,
         keep_client: Annotated[
             bool, "Use the submission's client.py instead of the built-in client."
         ] = False,
@@ -154,6 +158,11 @@ class CourseCommands(Commands):
         gradescope: Annotated[
             File, "Also write one submission's grade to this file, as Gradescope's results.json."
         ] = None,
+        no_sandbox: Annotated[
+            bool,
+            "Run one submission that you trust directly on this machine, without any privileges."
+            " Lab 5's tests on real hosts are not run.",
+        ] = False,
     ) -> "Result[Grades]":
         """Grade lab solutions under faults and explain any failures.
 
@@ -175,6 +184,8 @@ class CourseCommands(Commands):
         tested_faults = grade_command.faults_to_test(lab, faults)
         if SEARCH not in tested_faults:
             self._warn_ignored("without the search test", schedules=schedules)
+        if no_sandbox:
+            self._warn_ignored("with --no-sandbox", jobs=jobs, trusted=trusted)
 
         default_runs = grade_command.default_runs(tested_faults)
         settings = Settings(
@@ -189,6 +200,7 @@ class CourseCommands(Commands):
             requirements=path_of(requirements) or "",
             schedules=units.count(0, 10**7).optional("--schedules", schedules, SCHEDULES),
             replay=grade_command.schedule_to_replay(replay, tested_faults),
+            no_sandbox=no_sandbox,
         )
         options = grade_command.GradeOptions(
             source=str(folder or ""),

@@ -10,34 +10,20 @@ make a mount writable.
 
 from __future__ import annotations
 
-import json
-import os
-import shutil
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from cgroups import dispositions
+from faultline.course.grader import run_process
 from faultline.course.grader.course_environment import Environment
+from faultline.course.grader.sandbox import paths
 from faultline.course.grader.sandbox.sandbox_messages import Outcome, Task
-from faultline_common.reporting.exit_codes import CommandError, UsageError
-from provision import system_programs
-from provision.own_namespaces import is_only_user
+from faultline.course.grader.sandbox.user_processes import is_rootless
+from provision import sandbox_requirements, system_programs
+from provision.sandbox_requirements import Obstacle
 from provision.software import conda_forge
-from provision.software.cache import DATA, PACKAGES
+from provision.software.cache import DATA
 
-#: The code that runs inside the sandbox, and its location there relative to PYTHONPATH.
-CODE = Path(__file__).resolve().with_name("sandbox")
-PACKAGE_PATH = "faultline/course/grader/sandbox"
-#: The other code that the sandbox imports, to call solutions, partition hosts and word messages.
-SHARED = (
-    "provision",
-    "cgroups",
-    "faultline_common",
-    "faultline/course/lab_contract.py",
-    "faultline/cluster/faults/network/topology.py",
-)
 #: The capabilities that the sandbox's root user needs to chown files and manage processes.
 CAPABILITIES = (
     "CHOWN",
@@ -58,45 +44,30 @@ NOBODY = "65534"
 BYTECODE = "/bytecode"
 #: The tmpfs mounts and their modes. multiprocessing needs /dev/shm for locks and queues.
 WRITABLE_FOLDERS = {
-    "/home/student": "0755",
-    "/var/lib/redis": "0755",
-    "/tmp": "1777",  # noqa: S108 - inside the sandbox
-    "/dev/shm": "1777",  # noqa: S108
+    str(paths.HOME): "0755",
+    str(paths.REDIS): "0755",
+    str(paths.TMP): "1777",
+    "/dev/shm": "1777",  # noqa: S108 - inside the sandbox
 }
-#: How long the sandbox may keep running beyond the submission's time limit.
-GRACE_SECONDS = 180.0
-#: How many characters to report from the end of a failed sandbox's error output.
-MAX_ERROR_LENGTH = 1000
 
 
-class SandboxUnavailable(CommandError):
-    """Raised when a sandbox cannot be created on this machine."""
+def set_up(report: Callable[[str], None]) -> Obstacle | None:
+    """Install bubblewrap if it is missing or too old, and say why there can be no sandbox, if so.
 
-    kind = "sandbox"
-
-
-def is_rootless() -> bool:
-    """Return whether this process is unable to run submissions as separate users."""
-    return os.geteuid() != 0 or is_only_user()
-
-
-def install_programs(report: Callable[[str], None], *, needs_compiler: bool) -> None:
-    """Install bubblewrap from conda-forge if it is missing, and likewise the search's compiler.
-
-    Raises UsageError if bubblewrap cannot be installed. Only the search needs the compiler.
+    ``report`` receives each line of progress.
     """
-    if not system_programs.find("bwrap"):
+    if obstacle := sandbox_requirements.namespace_obstacle():
+        return obstacle
+
+    if not sandbox_requirements.find_bubblewrap():
         conda_forge.install(["bwrap"], report)
-    if not system_programs.find("bwrap"):
-        raise UsageError(f"Grading requires bwrap. {system_programs.remedy_here(['bwrap'])}")
+    if bwrap := sandbox_requirements.find_bubblewrap():
+        return sandbox_requirements.bubblewrap_obstacle(bwrap)
 
-    if needs_compiler and not shutil.which("cc", path=":".join(_program_folders())):
-        conda_forge.install(["cc"], report)
-
-
-def _program_folders() -> list[str]:
-    """Return the directories in which a sandbox finds this machine's programs."""
-    return ["/usr/sbin", "/usr/bin", *system_programs.conda_path()]
+    return Obstacle(
+        "The sandbox requires bubblewrap 0.7 or later, which could not be installed.",
+        "Put a recent bwrap on your PATH.",
+    )
 
 
 def run(submission: Path, data: Path, task: Task, environment: Environment) -> Outcome:
@@ -104,54 +75,22 @@ def run(submission: Path, data: Path, task: Task, environment: Environment) -> O
 
     Raises CommandError if the sandbox cannot be set up.
     """
-    seconds = task.seconds + GRACE_SECONDS
-    try:
-        finished = subprocess.run(
-            _command(submission, data, task, environment),
-            input=json.dumps(vars(task)),
-            umask=0o022,  # the submission must be able to read the sandbox's files
-            process_group=0,  # otherwise Ctrl-C could kill bwrap and orphan a starting sandbox
-            capture_output=True,
-            text=True,
-            timeout=seconds,
-            check=False,
-        )
-    except subprocess.TimeoutExpired:
-        reason = f"The sandbox did not respond within {seconds:g} s."
-        return Outcome(reason, seconds, grader_failed=True)
-
-    # The sandbox prints one line when it has started, and a second one with the outcome.
-    started_line, _, outcome_line = finished.stdout.partition("\n")
-    errors = finished.stderr.strip()[-MAX_ERROR_LENGTH:]
-    if not started_line:
-        raise SandboxUnavailable(f"Cannot create a sandbox for {submission}: {errors}")
-    if not outcome_line:
-        reason = errors or f"exit code {finished.returncode}"
-        return Outcome(f"The sandbox exited unexpectedly: {reason}", seconds, grader_failed=True)
-    return Outcome(**json.loads(outcome_line))
-
-
-def _command(submission: Path, data: Path, task: Task, environment: Environment) -> list[str]:
-    """Return the command that creates a sandbox, and runs the grader's code inside it."""
-    command = []
-    if dispositions.reset_in_child():
-        # A preexec_fn would require fork(), which can hang a NumPy call in another thread.
-        command += ["env", "--default-signal"]
-
-    bwrap = system_programs.find("bwrap") or "bwrap"
-    command += [bwrap, *_isolation_options(task), *_system_folder_options(task)]
+    bwrap = sandbox_requirements.find_bubblewrap() or "bwrap"
+    command = [bwrap, *_isolation_options(task), *_system_folder_options(task)]
     for source, target in _read_only_mounts(submission, data, environment).items():
         command += _mount_options(source, target)
-    for name, value in _variables(environment).items():
+
+    variables = run_process.variables(environment)
+    if _bytecode_caches():
+        variables["PYTHONPYCACHEPREFIX"] = BYTECODE
+    for name, value in variables.items():
         command += ["--setenv", name, value]
 
     if is_rootless():
         command += ["unshare", "--map-root-user"]
         if task.test.needs_hosts:
             command.append("--net")
-
-    command += [sys.executable, "-m", "faultline.course.grader.sandbox"]
-    return [*command, environment.python, environment.server]
+    return run_process.perform([*command, *run_process.command(environment)], task)
 
 
 def _isolation_options(task: Task) -> list[str]:
@@ -190,34 +129,21 @@ def _read_only_mounts(submission: Path, data: Path, environment: Environment) ->
     mounts = {"/usr": "/usr"}
 
     # The grader's Python, the submission's Python and the other programs keep their paths.
-    paths = [sys.prefix, sys.base_prefix, *_external_package_folders(), *environment.paths]
+    programs = [sys.prefix, sys.base_prefix, *run_process.external_package_folders()]
+    programs += environment.paths
     if system_programs.conda_path():
-        paths.append(system_programs.conda_folder())
-    for path in paths:
+        programs.append(system_programs.conda_folder())
+    for path in programs:
         if not path.startswith("/usr/"):
             mounts[path] = path
 
-    for path in SHARED:
-        mounts[str(PACKAGES / path)] = f"/grader/{path}"
-    mounts[str(CODE)] = f"/grader/{PACKAGE_PATH}"
-    mounts[str(submission)] = "/submission"
-    mounts[str(data)] = "/data"
+    for source, target in run_process.code_files().items():
+        mounts[str(source)] = str(target)
+    mounts[str(submission)] = str(paths.SUBMISSION)
+    mounts[str(data)] = str(paths.DATA)
     if environment.greenlet:
-        mounts[environment.greenlet] = "/greenlet"
+        mounts[environment.greenlet] = str(paths.GREENLET)
     return mounts | _bytecode_caches()
-
-
-def _external_package_folders() -> list[str]:
-    """Return the site-packages directories that are outside this Python's own directories.
-
-    After `pip install --user` or `uv run --with`, the grader's dependencies are in one of them.
-    """
-    folders = []
-    for folder in map(Path, sys.path):
-        is_internal = folder.is_relative_to(sys.prefix) or folder.is_relative_to(sys.base_prefix)
-        if folder.name == "site-packages" and folder.is_dir() and not is_internal:
-            folders.append(str(folder.absolute()))
-    return folders
 
 
 def _mount_options(source: str, target: str) -> list[str]:
@@ -243,29 +169,6 @@ def _reference_solutions(source: str, target: str) -> Iterator[str]:
         labs = Path(f"{prefix}{DATA}/labs").resolve()
         if labs.is_dir() and mounted in labs.parents:
             yield str(target / labs.relative_to(mounted))
-
-
-def _variables(environment: Environment) -> dict[str, str]:
-    """Return the sandbox's environment variables."""
-    search_path = [
-        f"/grader/{PACKAGE_PATH}/bin",
-        str(Path(environment.python).parent),
-        str(Path(environment.server).parent),
-        *_program_folders(),
-        "/run",
-    ]
-    variables = {
-        "HOME": "/home/student",
-        "PATH": ":".join(search_path),
-        "PYTHONPATH": ":".join(["/grader", *_external_package_folders()]),
-        "LANG": "C.UTF-8",
-        "PYTHONDONTWRITEBYTECODE": "1",
-        "PYTHONNODEBUGRANGES": "1",  # shorter tracebacks
-        "OPENBLAS_NUM_THREADS": "1",
-    }
-    if _bytecode_caches():
-        variables["PYTHONPYCACHEPREFIX"] = BYTECODE
-    return variables
 
 
 def _bytecode_caches() -> dict[str, str]:

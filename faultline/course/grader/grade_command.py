@@ -5,15 +5,18 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from importlib.util import find_spec
 from itertools import chain
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from faultline.course.grader.bubblewrap import install_programs, is_rootless
+from cgroups import own_limits
+from faultline.course.grader import bubblewrap, no_sandbox, run_process
 from faultline.course.grader.course_environment import prepare, with_greenlet
 from faultline.course.grader.grades import gradescope
+from faultline.course.grader.grades.feedback import not_run_notice
 from faultline.course.grader.grades.grade_store import (
     GradedRun,
     GradeRecord,
@@ -29,6 +32,7 @@ from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import BUSY
 from faultline.course.grader.sandbox.lab_tests import GRADED_LABS, LAB_TESTS, SEARCH, names_for_lab
 from faultline.course.grader.sandbox.search.actions import InvalidAction, parse_schedule
+from faultline.course.grader.sandbox.user_processes import is_rootless
 from faultline.course.grader.starter_overlay import lay_over_starter
 from faultline.course.grader.submissions import Submission, find
 from faultline.course.solution.tweets import make_data
@@ -36,10 +40,10 @@ from faultline_common.reporting.exit_codes import UsageError, handle_hangup
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.output import sudo_command
 from faultline_common.reporting.result import Listener, Result
-from faultline_common.wording import plural, sentence
+from faultline_common.wording import plural
 from provision import system_programs, user_files
-from provision.connect import placement
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
+from provision.software import conda_forge
 from provision.software.extras import install_command
 
 #: How often each test runs by default. In lab 5, three runs aim a fault at each host once.
@@ -47,12 +51,18 @@ DEFAULT_RUNS = 10
 DEFAULT_RUNS_IN_LAB_5 = 3
 #: Above this load average per core, the user is warned that grading will be slow.
 BUSY_LOAD_PER_CORE = 2
+#: By default, no more runs are in progress than can have this much memory each.
+BYTES_PER_JOB = 1 << 30
 #: The faults that are tested by default.
 DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
 ROOTLESS = (
     "Without root, the sandbox cannot run a submission as a separate user. The submission cannot "
     "use the network or change your files, but it could tamper with its own grade and with the "
     "limits on memory and disk space."
+)
+NO_SANDBOX = (
+    "Without a sandbox, a solution can use the network, and whatever files and processes its user "
+    "can. Unless the grader runs as root, that user is you, so it could also tamper with its grade."
 )
 
 
@@ -61,7 +71,7 @@ class GradeOptions:
     """The options of `fab grade` that, unlike `Settings`, do not affect the result of a run.
 
     - ``source``: the directory or archive to grade, as the user typed it.
-    - ``jobs``: how many runs to perform in parallel, or None for one per core.
+    - ``jobs``: how many runs to perform in parallel, or None for as many as the machine suits.
     - ``trusted``: whether several submissions may run without root.
     """
 
@@ -84,8 +94,8 @@ def grade(options: GradeOptions, settings: Settings, listener: Listener) -> Resu
     points = read_points(options.points_file, settings) if options.points_file else {}
 
     handle_hangup()  # so that unpacked submissions are cleaned up
-    with TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp") as scratch:
-        return _GradingSession(options, settings, points, listener, Path(scratch)).run()
+    with ExitStack() as resources:
+        return _GradingSession(options, settings, points, listener, resources).run()
 
 
 def _check_options(options: GradeOptions, settings: Settings) -> None:
@@ -99,7 +109,7 @@ def _check_options(options: GradeOptions, settings: Settings) -> None:
 
 
 class _GradingSession:
-    """One invocation of `fab grade`. Its temporary files go in ``scratch``."""
+    """One invocation of `fab grade`. ``resources`` releases what it holds when it ends."""
 
     def __init__(
         self,
@@ -107,13 +117,15 @@ class _GradingSession:
         settings: Settings,
         points: Points,
         listener: Listener,
-        scratch: Path,
+        resources: ExitStack,
     ) -> None:
         self._options = options
         self._settings = settings
         self._points = points
         self._listener = listener
-        self._scratch = scratch
+        self._resources = resources
+        scratch = TemporaryDirectory(prefix="faultline-grade-", dir="/var/tmp")
+        self._scratch = Path(resources.enter_context(scratch))
         self._output = options.output.absolute()
         self._progress = Progress(listener, points, as_csv=options.as_csv)
 
@@ -127,8 +139,11 @@ class _GradingSession:
             store = Store(self._output, self._settings)
             return self._report(store, self._begin(store, submissions))
 
-        _check_machine(needs_hosts=self._settings.is_replicated)
-        self._check_isolation(len(runnable))
+        _check_installation()
+        if self._settings.no_sandbox:
+            self._set_up_without_sandbox(len(runnable))
+        else:
+            self._set_up_sandbox(len(runnable))
         for caveat in self._points_caveats():
             self._progress.warn(caveat)
 
@@ -156,8 +171,28 @@ class _GradingSession:
             for submission in submissions
         ]
 
-    def _check_isolation(self, submission_count: int) -> None:
-        """Without root, warn about the weaker sandbox, and refuse to grade an untrusted class."""
+    def _set_up_without_sandbox(self, submission_count: int) -> None:
+        if submission_count > 1:
+            raise UsageError(
+                f"{self._options.source} contains {submission_count} submissions, but --no-sandbox "
+                "is only for one, because nothing would keep them apart. Grade a class with the "
+                "sandbox."
+            )
+
+        no_sandbox.check_machine()
+        self._resources.enter_context(no_sandbox.reserved_port())
+        self._progress.warn(NO_SANDBOX)
+
+    def _set_up_sandbox(self, submission_count: int) -> None:
+        """Check that the sandbox works. Without root, refuse to grade an untrusted class in it."""
+        if obstacle := bubblewrap.set_up(self._listener.warn):
+            raise UsageError(
+                f"{obstacle.cause} {obstacle.remedy}\n"
+                f"To grade your own code, you can pass --no-sandbox instead. {NO_SANDBOX} "
+                "Lab 5's tests on real hosts are then not run."
+            )
+        if self._settings.is_replicated:
+            _check_network_programs()
         if not is_rootless():
             return
 
@@ -185,7 +220,8 @@ class _GradingSession:
         settings = self._settings
         has_search = any(LAB_TESTS[fault].is_search for fault in settings.faults)
 
-        install_programs(self._listener.warn, needs_compiler=has_search)
+        if has_search and not shutil.which("cc", path=":".join(run_process.program_folders())):
+            conda_forge.install(["cc"], self._listener.warn)
         environment = prepare(settings.python, settings.requirements, self._listener)
         if has_search:
             environment = with_greenlet(environment, self._listener)
@@ -196,6 +232,8 @@ class _GradingSession:
             data.markers  # noqa: B018 - refuses unsuitable files before any work starts
 
         settings = replace(settings, versions=environment.versions, packages=environment.python)
+        if settings.no_sandbox:
+            environment = self._resources.enter_context(no_sandbox.shared_packages(environment))
         return Grader(settings, data, environment)
 
     def _begin(self, store: Store, submissions: Sequence[Submission]) -> list[GradeRecord]:
@@ -233,8 +271,8 @@ class _GradingSession:
             if record.complete:
                 self._write_grades(store)
 
-        # Runs often wait for a Redis restart or a timeout, so it takes one per core to use the CPU.
-        jobs = self._options.jobs or cores
+        # Without a sandbox, every run needs the machine's one port for Redis.
+        jobs = 1 if self._settings.no_sandbox else self._options.jobs or default_jobs()
         with self._listener.activity() as show_activity:
             grade_all(submissions, store, grader, jobs, show_activity, after_run)
 
@@ -272,6 +310,11 @@ def caveats(records: Sequence[GradeRecord], output: Path) -> Iterator[str]:
                 f"{output / GRADES} includes runs that were graded without root. To regrade them, "
                 "use a new --output."
             )
+
+    if any(record.settings.no_sandbox for record in records if record.runs):
+        yield NO_SANDBOX
+    if records and (tests := records[0].settings.tests_not_run):
+        yield not_run_notice(tests)
 
     if busy_runs := sum(outcome.busy >= BUSY for outcome in outcomes):
         yield (
@@ -341,30 +384,20 @@ def default_runs(faults: Sequence[str]) -> int:
     return DEFAULT_RUNS_IN_LAB_5 if is_lab_5 else DEFAULT_RUNS
 
 
-def _check_machine(*, needs_hosts: bool) -> None:
-    """Raise UsageError if this machine cannot run submissions."""
+def default_jobs() -> int:
+    """Return how many runs to perform in parallel if --jobs is not given.
+
+    Runs often wait for a Redis restart or a timeout, so it takes one per core to use the CPU.
+    """
+    return max(1, min(int(own_limits.cores()), own_limits.memory() // BYTES_PER_JOB))
+
+
+def _check_installation() -> None:
+    """Raise UsageError if this installation of faultline cannot grade at all."""
     if not system_programs.is_linux():
         raise UsageError(f"Grading requires Linux. {system_programs.GET_LINUX}")
-
-    _check_namespaces()
-
     if not find_spec("pandas"):
         raise UsageError(f"Grading requires pandas. Install it with `{install_command('labs')}`.")
-
-    if needs_hosts:
-        _check_network_programs()
-
-
-def _check_namespaces() -> None:
-    if os.geteuid() == 0:
-        if missing := placement.missing_capabilities():
-            flags = " ".join(f"--cap-add {name}" for name in missing)
-            raise UsageError(f"Grading requires namespaces. Start this container with {flags}.")
-    elif reason := placement.permission_problem():
-        raise UsageError(
-            f"Grading without root requires user namespaces. {sentence(reason)} Alternatively, "
-            f"run:\n{sudo_command()}"
-        )
 
 
 def _check_network_programs() -> None:
@@ -373,4 +406,7 @@ def _check_network_programs() -> None:
     missing = [name for name in ("ip", "iptables") if not shutil.which(name, path=path)]
     if missing:
         remedy = system_programs.remedy_here(missing)
-        raise UsageError(f"Grading lab 5 requires {format_list(missing)}. {remedy}")
+        raise UsageError(
+            f"Grading lab 5 requires {format_list(missing)}. {remedy} To run only its searches on "
+            "your own code, pass --no-sandbox."
+        )

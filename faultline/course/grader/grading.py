@@ -14,7 +14,8 @@ from pathlib import Path
 
 import psutil
 
-from faultline.course.grader import bubblewrap
+from cgroups import own_limits
+from faultline.course.grader import bubblewrap, no_sandbox, run_process
 from faultline.course.grader.baseline import BaselineChecker
 from faultline.course.grader.course_environment import Environment
 from faultline.course.grader.grades.grade_store import GradedRun, GradeRecord, Settings, Store
@@ -66,12 +67,14 @@ class Grader:
                 fault_free = replace(
                     task, fault=name, data=self.data.sandbox_glob, doubled=doubled, seconds=seconds
                 )
-                return self._run_in_sandbox(submission, self.data, fault_free)
+                return self._run_task(submission, self.data, fault_free)
 
-            outcome = self._run_in_sandbox(submission, data, task)
+            outcome = self._run_task(submission, data, task)
             verdict, words = checker.judge(
                 self.data.expected, fault, outcome, run_without_faults, own_files=data.expected
             )
+        if not self.settings.can_run(WORDS):
+            words = None  # an unknown verdict would make the next command repeat this run
         return GradedRun(submission.name, fault, seed, task.seconds, verdict, outcome, words)
 
     def check_unusual_words(self, submission: Submission) -> GradedRun:
@@ -84,7 +87,7 @@ class Grader:
                 task = replace(task, seconds=seconds, records_names=True)
                 if settings.is_replicated:
                     task = replace(task, markers=markers(data.expected))
-                return self._run_in_sandbox(submission, data, task)
+                return self._run_task(submission, data, task)
 
         tests = suitable_tests(settings.faults)
         trial = UnusualWordsCheck(run_test, self.data, settings.seconds, tests).run()
@@ -107,10 +110,12 @@ class Grader:
             lab=settings.lab or _guess_lab(submission.folder),
             schedules=settings.schedules,
             replay=settings.replay,
+            cores=own_limits.cores(),
         )
 
-    def _run_in_sandbox(self, submission: Submission, data: Data, task: Task) -> Outcome:
-        return bubblewrap.run(submission.folder, data.folder, task, self.environment)
+    def _run_task(self, submission: Submission, data: Data, task: Task) -> Outcome:
+        run = no_sandbox.run if self.settings.no_sandbox else bubblewrap.run
+        return run(submission.folder, data.folder, task, self.environment)
 
 
 def _guess_lab(folder: Path) -> int:
@@ -327,6 +332,8 @@ def _kill_sandboxes(runs: Collection[Future[GradedRun]]) -> None:
             with suppress(psutil.Error):
                 if process.name() == "bwrap":
                     _kill_bwrap(process)
+                elif process.cmdline()[2:3] == [run_process.MODULE]:
+                    process.terminate()  # without a sandbox, this is the run's reaper
         wait(runs, timeout=ABORT_POLL_SECONDS)
 
 

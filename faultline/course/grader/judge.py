@@ -21,6 +21,10 @@ TIMEOUT_STEP = 10
 #: The machine counts as busy if a run loses this fraction of its time to other programs.
 BUSY = 0.75
 TOO_BUSY = "The machine was so busy that this may not be the submission's fault. Grade it again."
+OUT_OF_MEMORY = (
+    "The machine or container ran out of memory and killed a process, so this may not be the "
+    "submission's fault. Grade it again with more memory, or with fewer --jobs."
+)
 
 
 @dataclass(frozen=True)
@@ -74,6 +78,8 @@ def judge(
     else:
         verdict = _judge_one_server(expected, outcome, baseline)
 
+    if verdict.result == "wrong" and outcome.out_of_memory:
+        return verdict.excused(OUT_OF_MEMORY)
     if verdict.result == "wrong" and _load_may_explain(outcome, verdict):
         return verdict.excused(TOO_BUSY)
     return verdict

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from faultline.course.grader import bubblewrap
+from faultline.course.grader import run_process
 from faultline.course.grader.baseline import BaselineChecker
 from faultline.course.grader.grades.replication_costs import describe_measurements
 from faultline.course.grader.input_data import Data
@@ -206,8 +206,8 @@ def run(environment, files, tmp_path, monkeypatch):
     """A function that grades the reference solution, or another design, under one fault."""
 
     def run(fault, design=None, edits=(), sandbox_edits=(), *, measure_baseline=False):
-        sandbox = copy_with_edits(bubblewrap.CODE, tmp_path / "sandbox", sandbox_edits)
-        monkeypatch.setattr(bubblewrap, "CODE", sandbox)
+        sandbox = copy_with_edits(run_process.CODE, tmp_path / "sandbox", sandbox_edits)
+        monkeypatch.setattr(run_process, "CODE", sandbox)
         source = copy_with_edits(LAB / "reference", tmp_path / "source", NO_PANDAS)
         if design:
             shutil.copy(DESIGNS / f"{design}.py", source / "mrds.py")

@@ -7,7 +7,7 @@ import io
 
 import pytest
 
-from faultline.course.grader import bubblewrap
+from faultline.course.grader import run_process
 from faultline.course.grader.sandbox.search.search_files import FILES
 from tests.course.grader.planted import (
     COMMIT,
@@ -125,8 +125,8 @@ def test_a_large_file_may_take_longer_to_count_than_a_small_one(run, monkeypatch
         "HANG_SECONDS = 10",
         "HANG_SECONDS = 1",
     )
-    code = copy_with_edits(bubblewrap.CODE, tmp_path / "sandbox", [short_limit])
-    monkeypatch.setattr(bubblewrap, "CODE", code)
+    code = copy_with_edits(run_process.CODE, tmp_path / "sandbox", [short_limit])
+    monkeypatch.setattr(run_process, "CODE", code)
 
     compute_for_a_while = (
         "end = time.process_time() + len(counts) / 20_000\n"

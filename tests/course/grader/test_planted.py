@@ -10,7 +10,7 @@ from collections import Counter
 
 import pytest
 
-from faultline.course.grader import bubblewrap
+from faultline.course.grader import run_process
 from faultline.course.grader.baseline import BaselineChecker
 from faultline.course.grader.input_data import Data
 from faultline.course.grader.sandbox.lab_tests import LAB_TESTS
@@ -51,8 +51,8 @@ def assert_verdict(environment, all_files, ten_files, tmp_path, monkeypatch):
     """A function that grades a variant once, checks its verdicts, and returns the run."""
 
     def assert_verdict(planted, *, data=None, timeout=120, measure_baseline=False):
-        sandbox = copy_with_edits(bubblewrap.CODE, tmp_path / "sandbox", planted.sandbox_edits)
-        monkeypatch.setattr(bubblewrap, "CODE", sandbox)
+        sandbox = copy_with_edits(run_process.CODE, tmp_path / "sandbox", planted.sandbox_edits)
+        monkeypatch.setattr(run_process, "CODE", sandbox)
         data = data or (all_files if LAB_TESTS[planted.fault].injects_faults else ten_files)
         measure_baseline = measure_baseline or planted.words != "correct"
         baseline = BaselineChecker() if measure_baseline else correct_baseline(data)

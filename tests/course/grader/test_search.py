@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from selenium.webdriver import Keys
 
-from faultline.course.grader import bubblewrap
+from faultline.course.grader import run_process
 from faultline.course.grader.grades import trace
 from faultline.course.grader.input_data import Data
 from tests.browser import browser  # noqa: F401 - a fixture
@@ -265,7 +265,7 @@ def test_an_endless_loop_is_reported_with_its_line(search, monkeypatch, tmp_path
 
     edit = ("search/simulation/simulated_processes.py", "HANG_SECONDS = 10", "HANG_SECONDS = 0.5")
     monkeypatch.setattr(
-        bubblewrap, "CODE", copy_with_edits(bubblewrap.CODE, tmp_path / "s", [edit])
+        run_process, "CODE", copy_with_edits(run_process.CODE, tmp_path / "s", [edit])
     )
     graded = search([(COPY, "while True: pass")])
     assert graded.verdict.result == "wrong", details(graded)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from textwrap import fill, indent
 
 from faultline.course.grader.escaping import plain
@@ -12,7 +12,12 @@ from faultline.course.grader.grades.grade_store import GradedRun, GradeRecord, R
 from faultline.course.grader.grades.points import Points, Score
 from faultline.course.grader.grades.replication_costs import describe_measurements
 from faultline.course.grader.judge import RunVerdict
-from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS, fault_free_test
+from faultline.course.grader.sandbox.lab_tests import (
+    LAB_TESTS,
+    NEEDS_SANDBOX,
+    WORDS,
+    fault_free_test,
+)
 from faultline.course.grader.sandbox.sandbox_messages import Outcome
 from faultline_common.reporting.formats import format_list
 from faultline_common.reporting.output import with_program_name
@@ -26,6 +31,7 @@ SUMMARIES: Mapping[Result, str] = {
     "wrong": "Your submission failed some of the tests. The details are below.",
     "unknown": "Some runs were inconclusive, so they neither passed nor failed. Your instructor "
     "will review them.",
+    "not run": "No test failed, but some were not run, so your submission still needs review.",
     "unfinished": "Your submission is still being graded.",
 }
 
@@ -83,7 +89,7 @@ def _result_list(record: GradeRecord, points: Points) -> Iterator[str]:
 def _result_phrase(record: GradeRecord, test: str) -> str:
     """Summarize a test in a phrase such as "**correct** in 3 runs" or "**wrong** in run 2"."""
     result = record.result(test)
-    if test == WORDS:
+    if test == WORDS or result == "not run":
         return f"**{result}**"
 
     runs = record.under(test)
@@ -116,12 +122,19 @@ def notes(record: GradeRecord) -> Iterator[str]:
     if record.settings.versions:
         yield f"Your code ran with {record.settings.versions}."
 
+    if tests := record.settings.tests_not_run:
+        yield _wrap(not_run_notice(tests))
+
     if record.is_from_another_version:
         yield "These results are from another version of faultline, whose tests may check less."
 
     if record.starter_files:
         names = format_list(record.starter_files)
         yield _wrap(f"The grader took {names} from the starter, to complete your submission.")
+
+
+def not_run_notice(tests: Sequence[str]) -> str:
+    return f"With --no-sandbox, the grader does not run {format_list(tests)}. {NEEDS_SANDBOX}"
 
 
 def _measurement_section(record: GradeRecord) -> Iterator[str]:
@@ -228,6 +241,8 @@ def reproduce(settings: Settings, run: GradedRun) -> str:
 
     if settings.keep_client:
         words.append("--keep-client")
+    if settings.no_sandbox:
+        words.append("--no-sandbox")
 
     path_options = {
         "--data": settings.data,

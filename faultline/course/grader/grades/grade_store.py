@@ -26,8 +26,15 @@ from wc.protocol.decoding import decodable
 
 RUNS = "runs.jsonl"
 #: The result of a submission, or of its runs under one fault.
-Result = Literal["correct", "wrong", "unknown", "unfinished", "not graded"]
-WORST_FIRST: tuple[Result, ...] = ("not graded", "unfinished", "wrong", "unknown", "correct")
+Result = Literal["correct", "wrong", "unknown", "not run", "unfinished", "not graded"]
+WORST_FIRST: tuple[Result, ...] = (
+    "not graded",
+    "unfinished",
+    "wrong",
+    "unknown",
+    "not run",
+    "correct",
+)
 #: The tests that joined a lab after it was released, oldest first. They are left out of
 #: `Settings.key` and come last in grades.csv, so that stored grades and spreadsheets stay valid.
 LATER_TESTS = (SEARCH, "backlog", "recovery", "scale", "redis-scale")
@@ -43,6 +50,7 @@ class Settings:
     - ``versions``: the versions of Python, its packages and Redis.
     - ``packages``: the interpreter's path, which identifies the set of installed packages.
     - ``schedules``, ``replay``: the options for the search.
+    - ``no_sandbox``: whether the runs have no sandbox. They never count as runs that had one.
 
     ``key`` is derived from the repr, so renaming the class or a field would orphan the stored runs.
     """
@@ -61,6 +69,7 @@ class Settings:
     packages: str = ""
     schedules: int = field(default=SCHEDULES, repr=False)
     replay: str = field(default="", repr=False)
+    no_sandbox: bool = field(default=False, repr=False)
 
     @property
     def is_replicated(self) -> bool:
@@ -81,6 +90,15 @@ class Settings:
             return self.faults
         return (WORDS, *self.faults)
 
+    def can_run(self, test: str) -> bool:
+        """Return whether a test runs at all. In lab 5, "words" needs real hosts too."""
+        needs_hosts = self.is_replicated if test == WORDS else LAB_TESTS[test].needs_hosts
+        return not (needs_hosts and self.no_sandbox)
+
+    @property
+    def tests_not_run(self) -> list[str]:
+        return [test for test in self.tests if not self.can_run(test)]
+
     def runs_of(self, fault: str) -> int:
         """Return how often to run a test. One run of a search tries many schedules."""
         return 1 if fault == WORDS or LAB_TESTS[fault].has_own_files else self.runs
@@ -97,6 +115,8 @@ class Settings:
 
         if self.schedules != SCHEDULES or self.replay:
             text = f"{self.schedules} {self.replay} {text}"
+        if self.no_sandbox:
+            text = f"no sandbox {text}"
         if not self.versions:  # match the keys from older versions, which had no --python
             text = text.rpartition(", python=")[0] + ")"
 
@@ -176,7 +196,9 @@ class GradeRecord:
         Once a run has failed, the remaining runs are skipped unless --all-runs is set.
         """
         settings = self.settings
-        if self.reason or (self.failures(fault) and not settings.all_runs):
+        if self.reason or not settings.can_run(fault):
+            return []
+        if self.failures(fault) and not settings.all_runs:
             return []
         if fault == WORDS and not self._is_ready_for_unusual_words:
             return []
@@ -218,6 +240,9 @@ class GradeRecord:
 
         If top() is broken, only the runs that got far enough to show it are considered.
         """
+        if not self.settings.can_run(WORDS):
+            return None
+
         runs_with_broken_top = [run for run in self.runs if run.outcome.top_error]
         verdicts = _ordinary_words_verdicts(runs_with_broken_top)
         if not verdicts:
@@ -248,6 +273,8 @@ class GradeRecord:
         """Return the result of a fault test, which is that of its worst run, or of "words"."""
         if self.reason:
             return "not graded"
+        if not self.settings.can_run(test):
+            return "not run"
         if test == WORDS:
             return self._words_result()
         if self.missing(test):

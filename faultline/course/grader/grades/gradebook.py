@@ -13,7 +13,7 @@ from faultline.course.grader.grades import trace
 from faultline.course.grader.grades.feedback import feedback
 from faultline.course.grader.grades.grade_store import LATER_TESTS, GradeRecord
 from faultline.course.grader.grades.points import Points, Score
-from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, WORDS
+from faultline.course.grader.sandbox.lab_tests import LAB_TESTS, NEEDS_SANDBOX, WORDS
 from faultline_common.files import replacement
 from faultline_common.wording import sentence
 from provision import user_files
@@ -111,6 +111,8 @@ def cause(record: GradeRecord) -> str:
     causes = [f"{run.fault}: {run.verdict.cause}" for run in record.first_failures]
     if words := record.unexplained_words:
         causes.append(f"{WORDS}: {words.cause}")
+    if tests := record.settings.tests_not_run:
+        causes.append(f"{', '.join(tests)}: not run. {NEEDS_SANDBOX}")
     return " ".join(map(sentence, causes))
 
 

@@ -19,7 +19,7 @@ from faultline.course.grader.grades import feedback, trace
 from faultline.course.grader.grades.grade_store import GradeRecord, Result
 from faultline.course.grader.grades.points import Points, Score
 from faultline.course.grader.grades.replication_costs import describe_measurements
-from faultline.course.grader.sandbox.lab_tests import WORDS
+from faultline.course.grader.sandbox.lab_tests import NEEDS_SANDBOX, WORDS
 from faultline_common.reporting.formats import format_list
 from provision import user_files
 
@@ -111,6 +111,8 @@ def _test_output(record: GradeRecord, test: str, score: Score) -> Iterator[str]:
     """Yield the paragraphs that Gradescope shows under a test's name."""
     yield f"What this test covers: {feedback.describe_test(test, record)}."
 
+    if record.result(test) == "not run":
+        yield f"This test was not run. {NEEDS_SANDBOX}"
     if record.result(test) not in DECIDED:
         yield "This test neither passed nor failed, so your instructor needs to review it."
     if test not in score.possible:

@@ -17,7 +17,7 @@ from faultline.course.grader.grades.grade_store import GradedRun, GradeRecord, S
 from faultline.course.grader.grades.gradebook import GradeRow
 from faultline.course.grader.grades.points import Points, Score
 from faultline.course.grader.grades.replication_costs import describe_measurements
-from faultline.course.grader.sandbox.lab_tests import WORDS
+from faultline.course.grader.sandbox.lab_tests import NEEDS_SANDBOX, WORDS
 from faultline_common.reporting.formats import format_duration, format_list, format_size
 from faultline_common.reporting.result import Listener, Result, reasons
 from faultline_common.wording import plural
@@ -57,8 +57,8 @@ class Grades(TypedDict):
     runs: list[dict[str, Any]]
     #: The rows of `grades.csv`. Each has `submission`, `result`, the result of each test under its
     #: name, `cause`, and the path of its `feedback` file. A result is `correct`, `wrong`,
-    #: `unknown`, `unfinished` or `not graded`. If tests have points, there are also `TEST points`
-    #: and the total `points`.
+    #: `unknown`, `not run` (only with `--no-sandbox`), `unfinished` or `not graded`. If tests have
+    #: points, there are also `TEST points` and the total `points`.
     submissions: Sequence[Mapping[str, Any]]
     #: The versions of Python, its packages and Redis that the submissions ran with, as text.
     versions: str
@@ -138,6 +138,10 @@ class Progress:
     def _say_stored_results(self, record: GradeRecord) -> None:
         if record.reason:
             self._listener.say(f"{record.submission}: not graded. {record.reason}")
+        elif tests := record.settings.tests_not_run:
+            self._listener.say(
+                f"{record.submission} ({', '.join(tests)}): not run. {NEEDS_SANDBOX}"
+            )
         if record.starter_files:
             names = format_list(record.starter_files)
             self._listener.say(f"{record.submission}: using the starter's {names}.")
@@ -212,17 +216,15 @@ def _has_row(run: GradedRun) -> bool:
 
 
 def _csv_rows(record: GradeRecord) -> list[dict[str, object]]:
-    """Return a row for each stored run, or a placeholder if the submission could not be graded."""
-    if not record.reason:
-        return [RunRow.of(run)._asdict() for run in record.runs if _has_row(run)]
+    """Return a row for each stored run, and placeholders for what will not be run."""
+    placeholder: dict[str, object] = {"submission": record.submission, "correct": False}
+    if record.reason:
+        return [placeholder | {"cause": record.reason, "result": "not graded"}]
 
-    placeholder = {
-        "submission": record.submission,
-        "correct": False,
-        "cause": record.reason,
-        "result": "not graded",
-    }
-    return [placeholder]
+    rows = [RunRow.of(run)._asdict() for run in record.runs if _has_row(run)]
+    for test in record.settings.tests_not_run:
+        rows.append(placeholder | {"fault": test, "cause": NEEDS_SANDBOX, "result": "not run"})
+    return rows
 
 
 def _json_row(run: GradedRun) -> dict[str, object]:
@@ -326,7 +328,7 @@ def _table_row(record: GradeRecord, points: Points) -> dict[str, str]:
 
 
 def _tests_not_passed(record: GradeRecord) -> Iterator[str]:
-    for result in ("wrong", "unknown"):
+    for result in ("wrong", "unknown", "not run"):
         if tests := [test for test in record.results if record.result(test) == result]:
             yield f"{result}: {', '.join(tests)}"
 

@@ -2,8 +2,8 @@
 
     python -m faultline.course.grader.sandbox PYTHON SERVER < task.json
 
-It runs as root, but is confined to the sandbox. Redis and the submission run as two separate users
-(see user_processes.py).
+With --no-sandbox, the same code runs directly on the machine. It must therefore touch only the
+files in paths.py, and the processes that reaper.py finds.
 """
 
 from __future__ import annotations
@@ -15,18 +15,16 @@ import socket
 import subprocess
 import sys
 from dataclasses import replace
-from pathlib import Path
 from traceback import format_exc
 
-from faultline.course.grader.sandbox import installation, load, one_server_run
+from faultline.course.grader.sandbox import installation, load, one_server_run, paths, reaper
 from faultline.course.grader.sandbox.captured_output import error_replies
 from faultline.course.grader.sandbox.lab5 import scenarios
 from faultline.course.grader.sandbox.lab5.network import ADDRESSES
 from faultline.course.grader.sandbox.lab_tests import Runtime
 from faultline.course.grader.sandbox.sandbox_messages import Outcome, Task
 from faultline.course.grader.sandbox.search import launcher
-from faultline.course.grader.sandbox.user_processes import as_user
-from provision.own_namespaces import is_only_user
+from faultline.course.grader.sandbox.user_processes import as_user, is_rootless
 
 RUNNERS = {
     Runtime.ONE_SERVER: one_server_run.run,
@@ -36,20 +34,21 @@ RUNNERS = {
 
 
 def main() -> None:
+    reaper.fork()
     task = Task(**json.load(sys.stdin))
     python, server = sys.argv[1:]
     _create_system_files(task)
     _check_programs(task, python, server)
     print("{}", flush=True)  # signal that the sandbox started, in case the submission breaks it
 
-    load.start()
+    load.start(task.cores)
     outcome = replace(
         _run_test(task, python, server),
-        rootless=is_only_user(),
+        rootless=is_rootless() and paths.IS_SANDBOXED,
         busy=load.busy(),
         replies=error_replies(task.user),
     )
-    print(json.dumps(vars(outcome)), flush=True)
+    print(paths.as_in_sandbox(json.dumps(vars(outcome))), flush=True)
     os._exit(0)  # threads may still be blocked on a hung Redis
 
 
@@ -58,14 +57,12 @@ def _create_system_files(task: Task) -> None:
     hosts = [f"127.0.0.1 localhost {socket.gethostname()}\n", "::1 localhost\n"]
     if task.test.needs_hosts:
         hosts += [f"{address} {host}\n" for host, address in ADDRESSES.items()]
-    Path("/etc/hosts").write_text("".join(hosts))
+    (paths.ETC / "hosts").write_text("".join(hosts))
 
-    Path("/etc/passwd").write_text(
-        f"student:x:{task.user}:{task.user}::{installation.HOME}:/bin/sh\n"
-    )
+    (paths.ETC / "passwd").write_text(f"student:x:{task.user}:{task.user}::{paths.HOME}:/bin/sh\n")
 
     if valkey_cli := shutil.which("valkey-cli"):
-        Path("/run/redis-cli").symlink_to(valkey_cli)  # /run is the last directory on PATH
+        (paths.RUN / "redis-cli").symlink_to(valkey_cli)  # the last directory on PATH
 
 
 def _check_programs(task: Task, python: str, server: str) -> None:
@@ -79,7 +76,10 @@ def _check_programs(task: Task, python: str, server: str) -> None:
             check=False,
         )
         if result.returncode:
-            sys.exit(f"The sandbox user cannot run {program}: {result.stderr}")
+            sys.exit(
+                f"The submission's user cannot run {program}: {result.stderr.strip()}\n"
+                "Use a Python (--python) and a Redis (on your PATH) that all users can run."
+            )
 
 
 def _run_test(task: Task, python: str, server: str) -> Outcome:

@@ -9,9 +9,13 @@ import threading
 import time
 from collections.abc import Iterable, Iterator
 from io import BufferedReader
+from pathlib import Path
 from typing import cast
 
-from faultline.course.grader.sandbox.user_processes import as_user, processes, send_signal
+import psutil
+
+from faultline.course.grader.sandbox import paths
+from faultline.course.grader.sandbox.user_processes import as_user, send_signal
 
 #: How many bytes to keep from each end of the output.
 KEPT_BYTES = 2000
@@ -29,10 +33,10 @@ _HEADER = HEADER.encode()
 _BEGINNING = re.compile(rb"(?<!--- Logging error ---\n)" + re.escape(_HEADER))
 #: The label that clients/sitecustomize.py puts before each line, and the files that it writes.
 _LABEL = re.compile(rb"\[(h\d )?(client|driver|worker) \d+\] ")
-REPLIES = "/tmp/redis-replies"  # noqa: S108 - inside the sandbox
-STACKS = "/tmp/stacks"  # noqa: S108
+REPLIES = paths.TMP / "redis-replies"
+STACKS = paths.TMP / "stacks"
 #: The prefix of the submission's file paths in a traceback.
-_HOME = '"/home/student/'
+_HOME = f'"{paths.HOME}/'
 #: The modules in the course's starter code.
 STARTER_FILES = ("base", "checkpoint", "config", "constants", "mrds", "myrds")
 #: Matches the end of a traceback caused by failing to start a process or thread.
@@ -168,7 +172,7 @@ def explain_missing(traceback: str) -> str:
     return f"{importer} imports {module}, which is not installed and is not part of the submission."
 
 
-def read_as(user: int, path: str) -> Output:
+def read_as(user: int, path: Path) -> Output:
     """Read an untrusted file with the permissions of ``user``, giving up after READ_SECONDS.
 
     The file could be a symlink to a private file, or to a pipe that blocks forever.
@@ -189,9 +193,9 @@ def error_replies(user: int) -> list[str]:
     return list(dict.fromkeys(replies))[:MAX_REPLIES]
 
 
-def stacks(user: int) -> str:
+def stacks(user: int, processes: Iterable[psutil.Process]) -> str:
     """Ask the submission's processes where they are, and return the first few different stacks."""
-    send_signal(processes(user), signal.SIGURG)  # programs other than Python ignore it
+    send_signal(processes, signal.SIGURG)  # programs other than Python ignore it
     time.sleep(STACK_SECONDS)
 
     stack_by_frames: dict[str, str] = {}

@@ -11,6 +11,7 @@ from pathlib import Path
 from redis import Redis
 
 from faultline.course import lab_contract
+from faultline.course.grader.sandbox import paths
 from faultline.course.grader.sandbox.clients.client import Job
 from faultline.course.grader.sandbox.generated_files import generated_names, submitted_paths
 from faultline.course.grader.sandbox.redis_service import CONTROL_SOCKET
@@ -18,22 +19,17 @@ from faultline.course.grader.sandbox.sandbox_messages import Task
 from faultline.course.grader.sandbox.user_processes import give_access
 from faultline.course.lab_contract import Settings
 
-#: Where the submission is mounted, and where it runs.
-SOURCE = Path("/submission")
-HOME = Path("/home/student")
-#: The input files, and two sets of links to them for a run with doubled input.
-DATA = Path("/data")
-DOUBLED = Path("/doubled")
-CLIENTS = Path(__file__).parent / "clients"
+#: Two sets of links to the input files, for a run with doubled input.
+DOUBLED = paths.ROOT / "doubled"
 
-LOG = lab_contract.LOG_FILE
+LOG = paths.TMP / "wc.log"
 #: The files in which our client reports a fatal error, and a problem with `MyRedis.top()`.
-REPORT = "/tmp/client-report"  # noqa: S108 - inside the sandbox
-TOP_REPORT = f"{REPORT}-top"
+REPORT = paths.TMP / "client-report"
+TOP_REPORT = paths.TMP / "client-report-top"
 
 #: The work that a submission may do in its client.py, and a pattern that the file must then match.
 CLIENT_DUTIES = {"setup": rb"\S", "takeovers": rb"claim", "checkpoints": rb"bgsave|checkpoint"}
-#: Larger files are assumed to be data, and are symlinked instead of copied.
+#: Larger files are assumed to be data. The sandbox has little room, so it only links to them.
 MAX_COPIED_BYTES = 1 << 20
 #: How long Redis stays down in each restart of the "redis" test.
 DOWNTIME_SECONDS = 1
@@ -51,21 +47,23 @@ def install(task: Task) -> str:
     Raises CannotInstall if the submission cannot be copied into the sandbox.
     """
     _copy_submission()
+    if not paths.IS_SANDBOXED:
+        _remove_outside_links()
     if task.doubled:
         _link_input(input_files(task), DOUBLED / "a")
         _link_input(input_files(task), DOUBLED / "b")
 
-    lab_contract.normalize(HOME)
-    lab_contract.configure(HOME, _settings(task))
-    give_access(HOME, task.user)
-    return lab_contract.counts_key(HOME)
+    lab_contract.normalize(paths.HOME)
+    lab_contract.configure(paths.HOME, _settings(task))
+    give_access(paths.HOME, task.user)
+    return lab_contract.counts_key(paths.HOME)
 
 
 def _copy_submission() -> None:
     try:
         shutil.copytree(
-            SOURCE,
-            HOME,
+            paths.SUBMISSION,
+            paths.HOME,
             symlinks=True,
             ignore=generated_names,
             copy_function=_copy_file,
@@ -74,15 +72,30 @@ def _copy_submission() -> None:
     except shutil.Error as error:
         failures = error.args[0]
         path, _target, reason = failures[0]
-        name = Path(path).relative_to(SOURCE)
+        name = Path(path).relative_to(paths.SUBMISSION)
         raise CannotInstall(f"Cannot copy {name} from the submission: {reason}") from None
 
 
 def _copy_file(source: str, target: str) -> None:
-    if os.path.getsize(source) > MAX_COPIED_BYTES:
+    if paths.IS_SANDBOXED and os.path.getsize(source) > MAX_COPIED_BYTES:
         os.symlink(source, target)
     else:
         shutil.copy(source, target)
+
+
+def _remove_outside_links() -> None:
+    """Remove the symlinks that lead out of the submission, which would be broken in a sandbox.
+
+    Otherwise, a link such as config.json could make the grader read or replace any file.
+    """
+
+    def leads_outside(path: Path) -> bool:
+        return not Path(os.path.realpath(path)).is_relative_to(paths.HOME)
+
+    # Removing one link can change where another one leads.
+    while links := list(filter(leads_outside, submitted_paths(paths.HOME))):
+        for link in links:
+            link.unlink()
 
 
 def _link_input(files: list[Path], folder: Path) -> None:
@@ -95,7 +108,7 @@ def _link_input(files: list[Path], folder: Path) -> None:
         names = [path for path in files if path.suffix == suffix]
         targets = names[1:] + names[:1]
         for name, target in zip(names, targets, strict=True):
-            link = folder / name.relative_to(DATA)
+            link = folder / name.relative_to(paths.DATA)
             link.parent.mkdir(parents=True, exist_ok=True)
             link.symlink_to(target)
 
@@ -110,7 +123,7 @@ def _settings(task: Task) -> Settings:
     data_path = task.data
     files = len(input_files(task))
     if task.doubled:
-        data_path = data_path.replace(str(DATA), f"{DOUBLED}/*", 1)
+        data_path = data_path.replace(str(paths.DATA), f"{DOUBLED}/*", 1)
         files *= 2
 
     workers = task.test.workers
@@ -121,6 +134,7 @@ def _settings(task: Task) -> Settings:
         crashing_workers=workers.crashing,
         slow_workers=workers.slow,
         downtime_seconds=DOWNTIME_SECONDS if task.test.restarts_redis else 0,
+        log_file=str(LOG),
     )
 
 
@@ -130,9 +144,9 @@ def client_job(task: Task) -> Job:
         settings=_settings(task),
         is_stream=task.fault == "stream",
         kills_redis_first=task.fault == "redis-scale",
-        service_socket=CONTROL_SOCKET,
-        report=REPORT,
-        top_report=TOP_REPORT,
+        service_socket=str(CONTROL_SOCKET),
+        report=str(REPORT),
+        top_report=str(TOP_REPORT),
     )
 
 
@@ -140,29 +154,29 @@ def client_arguments(task: Task) -> list[str]:
     """Return the Python arguments that start the grader's client, or the submission's own."""
     if task.keep_client:
         return ["client.py"]
-    return [str(CLIENTS / "client.py"), client_job(task).to_json()]
+    return [str(paths.CLIENTS / "client.py"), client_job(task).to_json()]
 
 
 def variables() -> dict[str, str]:
     """Return the environment variables for the submission's programs."""
-    environment = os.environ | {"PYTHONPATH": str(CLIENTS)}  # for sitecustomize.py
+    environment = os.environ | {"PYTHONPATH": str(paths.CLIENTS)}  # for sitecustomize.py
     environment.pop("PYTHONPYCACHEPREFIX", None)
     return environment
 
 
 def load_library(redis: Redis) -> str:
     """Load the submission's Lua functions. Return why Redis rejected them, or "" if it did not."""
-    rejection = lab_contract.load_library(redis, HOME)
+    rejection = lab_contract.load_library(redis, paths.HOME)
     return rejection.message if rejection else ""
 
 
 def has_older_layout() -> bool:
-    return lab_contract.has_older_layout(HOME)
+    return lab_contract.has_older_layout(paths.HOME)
 
 
 def client_duties(task: Task) -> list[str]:
     """Return the work that may be left undone because the submission's client.py is not run."""
-    path = HOME / "client.py"
+    path = paths.HOME / "client.py"
     if task.keep_client or not _is_regular_file(path):
         return []
 
@@ -172,7 +186,7 @@ def client_duties(task: Task) -> list[str]:
 
 def uses_pipelines() -> bool:
     """Return whether the submission's code may send several commands to Redis at once."""
-    modules = (path for path in submitted_paths(SOURCE) if path.suffix.lower() == ".py")
+    modules = (path for path in submitted_paths(paths.SUBMISSION) if path.suffix.lower() == ".py")
     files = filter(_is_regular_file, modules)
     return any(re.search(rb"\.(pipeline|transaction)\b", path.read_bytes()) for path in files)
 

@@ -12,6 +12,8 @@ RECOVERY = "recovery"
 #: The test of tokenizing and of unusual words. It is reported alongside the tests in `LAB_TESTS`,
 #: but cannot be chosen with --faults.
 WORDS = "words"
+#: Why a test is not run with --no-sandbox.
+NEEDS_SANDBOX = "Lab 5's three hosts and their partitions require the sandbox."
 
 
 class Runtime(Enum):

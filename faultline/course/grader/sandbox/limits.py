@@ -1,30 +1,44 @@
-"""Enforce the sandbox's resource limits and record which ones a submission hits."""
+"""Start a submission's programs, keep track of their processes, and enforce the resource limits.
+
+The sandbox refuses whatever would exceed the limits on processes and disk space. Without a sandbox,
+the processes can only be counted, and the disk space is limited per file.
+"""
 
 from __future__ import annotations
 
 import os
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
 
+from cgroups.processes import look
+from faultline.course.grader.sandbox import paths, reaper
 from faultline.course.grader.sandbox.captured_output import Output
-from faultline.course.grader.sandbox.installation import HOME, variables
-from faultline.course.grader.sandbox.redis_service import FOLDER
+from faultline.course.grader.sandbox.installation import variables
 from faultline.course.grader.sandbox.sandbox_messages import Task
-from faultline.course.grader.sandbox.user_processes import as_user, owner, processes, select, survey
+from faultline.course.grader.sandbox.user_processes import (
+    as_user,
+    inspecting,
+    is_alive,
+    select,
+    survey,
+)
+from provision.agent.programs.process_tree import ProcessTree
 
-FOLDERS = (HOME, Path("/tmp"), Path("/dev/shm"), FOLDER)  # noqa: S108 - inside the sandbox
+FOLDERS = (paths.HOME, paths.TMP, Path("/dev/shm"), paths.REDIS)  # noqa: S108 - inside the sandbox
 
 
 class Limits:
-    """Tracks a submission's resource usage.
+    """Tracks a submission's processes and their resource usage.
 
     ``memory`` is the peak combined memory use of the submission and Redis, in bytes.
     """
 
     def __init__(self, task: Task) -> None:
         self._task = task
+        self._programs: list[psutil.Process] = []
         self._reached: set[str] = set()
         self._too_many_processes = f"to run more than {task.processes} processes and threads"
         self.memory = 0
@@ -32,38 +46,76 @@ class Limits:
     def start(self, *command: object, stdin: int, stdout: int) -> subprocess.Popen[bytes]:
         """Start one of the submission's programs, as its user and within the limits."""
         task = self._task
-        limits = {"nproc": task.processes, "fsize": task.disk, "cpu": int(task.seconds) + 1}
+        limits = {"fsize": task.disk, "cpu": int(task.seconds) + 1}
+        if paths.IS_SANDBOXED:
+            # The kernel counts all of the user's processes, even those in other containers.
+            limits["nproc"] = task.processes
         options = [f"--{name}={value}" for name, value in limits.items()]
+
         # The grader has to outrun the submission, except in the search, which stops time.
         nice = [] if task.test.is_search else ["nice"]
-        return subprocess.Popen(
+        program = subprocess.Popen(
             as_user(task.user, *nice, "prlimit", "--core=0", *options, *command),
-            cwd=HOME,
+            cwd=paths.HOME,
             env=variables(),
             stdin=stdin,
             stdout=stdout,
             stderr=subprocess.STDOUT,
             start_new_session=True,
         )
+        self._programs.append(psutil.Process(program.pid))
+        return program
 
-    def poll(self, of_submission: list[psutil.Process]) -> str:
+    def processes(self) -> list[psutil.Process]:
+        """Return the submission's processes, excluding zombies."""
+        return select(self._processes_and_zombies(), is_alive)
+
+    def _processes_and_zombies(self) -> set[psutil.Process]:
+        members = set()
+        for ancestor in self._ancestors():
+            with suppress(psutil.NoSuchProcess):
+                members |= {ancestor, *ancestor.children(recursive=True)}
+        return members
+
+    def _ancestors(self) -> list[psutil.Process]:
+        """Return the live processes from which all of the submission's others descend."""
+        programs = select(self._programs, psutil.Process.is_running)  # their PIDs may be reused
+        return select(programs + reaper.orphans(), is_alive)
+
+    def kill_all(self) -> None:
+        """Kill the submission's processes."""
+        while ancestors := self._ancestors():
+            for ancestor in ancestors:
+                ProcessTree(look(ancestor.pid), with_top=True).kill()
+
+    def poll(self) -> str:
         """Sample resource usage. Return why the submission must be stopped, or "" to continue."""
         task = self._task
-        of_redis = processes(task.user + 1)
-        self.memory = max(self.memory, _memory(of_submission + of_redis))
+        self.memory = max(self.memory, _memory_of_submission_and_redis())
+        if self.memory > task.memory:
+            return f"The submission and Redis used more than {task.memory >> 20} MB of memory."
 
-        if _threads(task.user) >= task.processes:
+        # The kernel's limit counts zombies too.
+        threads = sum(survey(self._processes_and_zombies(), psutil.Process.num_threads).values())
+        if paths.IS_SANDBOXED:
+            self._note_exhausted_limits(threads)
+        elif threads > task.processes:
+            return f"The submission tried {self._too_many_processes}."
+        return ""
+
+    def _note_exhausted_limits(self, threads: int) -> None:
+        task = self._task
+        if threads >= task.processes:
             self._reached.add(self._too_many_processes)
         for folder in FOLDERS:
             if not os.statvfs(folder).f_bavail:
                 self._reached.add(f"to write more than {task.disk >> 20} MB to {folder}")
 
-        if self.memory > task.memory:
-            return f"The submission and Redis used more than {task.memory >> 20} MB of memory."
-        return ""
-
     def refused(self, *outputs: Output) -> list[str]:
         """List the actions that the sandbox blocked."""
+        if not paths.IS_SANDBOXED:
+            return []
+
         refused = self._reached | _escape_attempts()
         # Polling can miss a brief spike in the number of processes.
         if any(output.could_not_fork for output in outputs):
@@ -71,15 +123,15 @@ class Limits:
         return sorted(refused)
 
 
-def _memory(running: list[psutil.Process]) -> int:
-    """Return the total memory usage of the processes in bytes, counting shared pages only once."""
-    return sum(survey(running, lambda process: process.memory_full_info().pss).values())
+def _memory_of_submission_and_redis() -> int:
+    """Return the memory in bytes that the run uses besides the grader. Shared pages count once."""
 
+    def proportional_size(process: psutil.Process) -> int:
+        with inspecting(process):
+            return process.memory_full_info().pss
 
-def _threads(user: int) -> int:
-    """Count a user's threads, including zombies, as the kernel does for the process limit."""
-    of_user = select(psutil.process_iter(), lambda process: owner(process) == user)
-    return sum(survey(of_user, psutil.Process.num_threads).values())
+    others = [process for process in reaper.all_processes() if process.pid != os.getpid()]
+    return sum(survey(others, proportional_size).values())
 
 
 def _escape_attempts() -> set[str]:

@@ -9,6 +9,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
+from pathlib import Path
 
 import psutil
 from redis.exceptions import RedisError
@@ -23,10 +24,15 @@ from faultline.course.grader.sandbox.captured_output import (
 )
 from faultline.course.grader.sandbox.limits import Limits
 from faultline.course.grader.sandbox.name_recorder import NameRecorder
-from faultline.course.grader.sandbox.redis_service import Entries, RedisService, TooLarge
+from faultline.course.grader.sandbox.redis_service import (
+    LOCALHOST_ONLY,
+    Entries,
+    RedisService,
+    TooLarge,
+)
 from faultline.course.grader.sandbox.sandbox_messages import TIMED_OUT, Outcome, Task
 from faultline.course.grader.sandbox.sandbox_nemesis import Nemesis
-from faultline.course.grader.sandbox.user_processes import kill_all, processes, workers
+from faultline.course.grader.sandbox.user_processes import workers
 
 POLL_SECONDS = 0.2
 #: The polling interval until the first fault, because the job finishes quickly on many cores.
@@ -82,7 +88,7 @@ class OneServerRun:
         may_never_exit = installation.has_older_layout() or task.records_names
         self._must_kill_workers = may_never_exit and not task.keep_client and task.fault != "stream"
 
-        self._redis = RedisService(server, task.user + 1)
+        self._redis = RedisService(server, task.user + 1, options=LOCALHOST_ONLY)
         self._redis.start()
         self._redis.serve_stand_ins()
         self._may_stall = self._redis.stalls_pipelines() and installation.uses_pipelines()
@@ -120,7 +126,7 @@ class OneServerRun:
                 self._is_over.set()
 
             ending = self._observe_ending(reason)
-            kill_all(self._task.user)
+            self._limits.kill_all()
             injection.result()
 
         self._output.wait()
@@ -141,10 +147,10 @@ class OneServerRun:
         if time.monotonic() > self._began + self._task.seconds:
             return f"{TIMED_OUT} after {self._task.seconds:g} s."
 
-        running = processes(self._task.user)
-        if reason := self._limits.poll(running):
+        if reason := self._limits.poll():
             return reason
 
+        running = self._limits.processes()
         has_raised = bool(self._output.traceback)
         return self._activity.poll(
             running, self._entries, self._changes, self._deliveries, has_raised=has_raised
@@ -176,7 +182,7 @@ class OneServerRun:
         return self._activity.idle_seconds > IDLE_SECONDS and any(self._redis.sorted_sets())
 
     def _workers(self) -> list[psutil.Process]:
-        return workers(processes(self._task.user), self._client.pid)
+        return workers(self._limits.processes(), self._client.pid)
 
     def _observe_ending(self, reason: str) -> Ending:
         """Record whatever killing the submission's processes would change."""
@@ -196,7 +202,7 @@ class OneServerRun:
             workers=worker_count,
             unmet=self._nemesis.unmet,
             lacks_checkpoint=self._nemesis.lacks_checkpoint,
-            stacks=stacks(self._task.user) if is_stuck else "",
+            stacks=stacks(self._task.user, self._limits.processes()) if is_stuck else "",
         )
 
     def _outcome(self, ending: Ending) -> Outcome:
@@ -247,7 +253,7 @@ class OneServerRun:
             names=names,
         )
 
-    def _read_report(self, path: str) -> str:
+    def _read_report(self, path: Path) -> str:
         return read_as(self._task.user, path).text[:REPORT_LENGTH]
 
     def _read_final_state(self) -> FinalState:

@@ -22,8 +22,15 @@ from dataclasses import dataclass
 import psutil
 from redis.exceptions import RedisError
 
+from faultline.course.grader.sandbox import reaper
 from faultline.course.grader.sandbox.redis_service import ClientConnection, RedisService
-from faultline.course.grader.sandbox.user_processes import descendants, resume, survey, suspend
+from faultline.course.grader.sandbox.user_processes import (
+    descendants,
+    inspecting,
+    resume,
+    survey,
+    suspend,
+)
 from faultline_common.waiting import Deadline, attempts, wait_until
 
 #: The commands that fetch a stream entry.
@@ -249,18 +256,20 @@ class WritePauser:
 
     def _workers_by_port(self) -> dict[str, psutil.Process]:
         """Return the workers, keyed by the local ports of their TCP connections."""
-        workers = {worker.pid: worker for worker in descendants(self._client_pid)}
-        return {
-            str(connection.laddr.port): workers[connection.pid]
-            for connection in psutil.net_connections("tcp")
-            if connection.laddr and connection.pid in workers
-        }
+        ports_by_worker = survey(descendants(self._client_pid), _local_ports)
+        return {port: worker for worker, ports in ports_by_worker.items() for port in ports}
+
+
+def _local_ports(process: psutil.Process) -> list[str]:
+    with inspecting(process):
+        connections = process.net_connections("tcp")
+    return [str(connection.laddr.port) for connection in connections if connection.laddr]
 
 
 def _cpu_limiters() -> dict[psutil.Process, int]:
     """Return the running `cpulimit` stand-ins, each with the PID that it slows down."""
     limiters = {}
-    for process, arguments in survey(psutil.process_iter(), psutil.Process.cmdline).items():
+    for process, arguments in survey(reaper.all_processes(), psutil.Process.cmdline).items():
         if match := CPU_LIMITER.search(" ".join(arguments)):
             limiters[process] = int(match["pid"])
     return limiters

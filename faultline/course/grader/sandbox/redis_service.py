@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 from redis import Redis
@@ -22,13 +21,13 @@ from redis.backoff import NoBackoff
 from redis.exceptions import ConnectionError, RedisError, ResponseError
 from redis.retry import Retry
 
+from faultline.course.grader.sandbox import paths
 from faultline.course.grader.sandbox.user_processes import as_user, give_access
 from faultline.course.lab_contract import STREAM, StoredCounts, find_counts, read_counts
 from faultline_common.waiting import Deadline
 
-FOLDER = Path("/var/lib/redis")
 #: The socket on which the stand-ins ask for Redis to be started and stopped.
-CONTROL_SOCKET = "/run/redis.sock"
+CONTROL_SOCKET = paths.RUN / "redis.sock"
 
 START_SECONDS = 60.0
 #: How long Redis may take to stop or respond. This matches `docker stop`.
@@ -56,6 +55,8 @@ ESSENTIAL_COMMANDS = (
 )
 #: Save on shutdown, as in the course, but never take periodic checkpoints.
 SAVE_OPTIONS = ("--save", "1000000 1")
+#: Without a sandbox, the server must not be reachable from other machines. IPv6 is optional.
+LOCALHOST_ONLY = ("--bind", "127.0.0.1", "-::1")
 #: Since this version, Valkey can leave a pipeline unanswered after CLIENT PAUSE.
 FIRST_STALLING_VALKEY = 9
 
@@ -135,7 +136,7 @@ class RedisService:
         options: Sequence[object] = (),
         variables: Mapping[str, object] | None = None,
     ) -> None:
-        folder = FOLDER / address
+        folder = paths.REDIS / address
         folder.mkdir()
         give_access(folder, user)
         #: The file that holds the last checkpoint.
@@ -168,7 +169,7 @@ class RedisService:
                 return
 
             self._process = subprocess.Popen(
-                self._command, cwd=FOLDER, stdout=subprocess.DEVNULL, process_group=0
+                self._command, cwd=paths.REDIS, stdout=subprocess.DEVNULL, process_group=0
             )
             self.wait_for_response(START_SECONDS)
 
@@ -246,8 +247,8 @@ class RedisService:
                     actions[verbs[0]]()
                 self.wfile.write(b"0\n")
 
-        server = socketserver.ThreadingUnixStreamServer(CONTROL_SOCKET, Handler)
-        Path(CONTROL_SOCKET).chmod(0o666)
+        server = socketserver.ThreadingUnixStreamServer(str(CONTROL_SOCKET), Handler)
+        CONTROL_SOCKET.chmod(0o666)
         threading.Thread(target=server.serve_forever, daemon=True).start()
 
     def stalls_pipelines(self) -> bool:

@@ -27,7 +27,7 @@ class Task:
 
     #: The name of the test to run.
     fault: str
-    #: A glob for the input files inside the sandbox.
+    #: A glob for the input files, where the run finds them.
     data: str
     #: The timeout.
     seconds: float
@@ -54,6 +54,8 @@ class Task:
     schedules: int = SCHEDULES
     #: A schedule to run instead of searching.
     replay: str = ""
+    #: How many cores are available, which a container can limit to a fraction.
+    cores: float = 1.0
 
     @property
     def test(self) -> LabTest:
@@ -190,6 +192,8 @@ class Outcome:
 
     #: The fraction of the run that the submission lost to other programs on the machine.
     busy: float = 0.0
+    #: Whether the kernel killed a process during the run because it ran out of memory.
+    out_of_memory: bool = False
     #: Whether the server may have left the submission's pipelines unanswered.
     may_stall: bool = False
     #: Whether the submission had to share a user ID with the grader.

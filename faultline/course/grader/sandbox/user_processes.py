@@ -1,34 +1,46 @@
-"""Run programs as the sandbox's unprivileged users, and find and signal their processes.
+"""Run programs as unprivileged users, and inspect and signal processes.
 
-If root starts the sandbox, these are real users. An ordinary user has only one user ID to work
-with, so each program then gets a user namespace in which it merely appears to be another user. It
-has no privileges there, but it still owns the grader's files and processes.
+If root starts a run, Redis and the submission get a user each. An ordinary user has only one user
+ID to work with, so these programs then own the grader's files and processes. In the sandbox, they
+get a user namespace in which they merely appear to be another user, and have no privileges.
 """
 
 from __future__ import annotations
 
+import ctypes
+import os
 import signal
 import subprocess
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TypeVar
 
 import psutil
 
+from faultline.course.grader.sandbox import paths
 from provision.own_namespaces import is_only_user
 
-#: The directory of stand-in programs. Processes that run them are not counted as workers.
-PROGRAMS = str(Path(__file__).with_name("bin"))
 T = TypeVar("T")
+_libc = ctypes.CDLL(None)
+
+
+def is_rootless() -> bool:
+    """Return whether this process is unable to run submissions as separate users."""
+    return os.geteuid() != 0 or is_only_user()
 
 
 def as_user(user: int, *command: object) -> list[str]:
-    """Return a command line that runs a program as ``user``."""
-    if is_only_user():
+    """Return a command line that runs a program as ``user``, as far as that is possible."""
+    switch_user = ["setpriv", "--no-new-privs", f"--reuid={user}", f"--regid={user}"]
+    if is_rootless() and paths.IS_SANDBOXED:
         prefix = ["unshare", f"--map-user={user}", f"--map-group={user}"]
-    else:
-        prefix = ["setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups"]
+    elif is_rootless():
+        prefix = ["setpriv", "--no-new-privs"]  # this keeps the real sudo from working
+    elif paths.IS_SANDBOXED:
+        prefix = [*switch_user, "--clear-groups"]
+    else:  # only its group may enter the run's directory
+        prefix = [*switch_user, f"--groups={paths.ROOT.stat().st_gid}"]
     return [*prefix, *map(str, command)]
 
 
@@ -39,19 +51,32 @@ def give_access(folder: Path, user: int) -> None:
     """
     command = ["find", str(folder), "-xdev", "-writable", "!", "-type", "l"]
     command += ["-exec", "chmod", "u+rwX", "{}", "+"]
-    if not is_only_user():
+    if not is_rootless():
         command += ["-exec", "chown", f"{user}:{user}", "{}", "+"]
     subprocess.run(command, check=True)
 
 
-def owner(process: psutil.Process) -> int:
-    """Return the ID of the user who runs a process. Raises psutil.Error if it has exited."""
-    if not is_only_user():
-        return process.uids().real
+@contextmanager
+def inspecting(process: psutil.Process) -> Iterator[None]:
+    """Let this thread read a process's memory use and sockets, for the duration of a `with` block.
+
+    Docker denies root the capability to inspect other users' processes (SYS_PTRACE). The kernel
+    also allows that to a thread which accesses files as the same user, so we switch to that user.
+
+    Raises psutil.Error if the process has exited.
+    """
+    if is_rootless():
+        yield
+        return
+
+    user = process.uids().real
+    _libc.setfsgid(user)
+    _libc.setfsuid(user)
     try:
-        return int(Path(f"/proc/{process.pid}/uid_map").read_text().split()[0])
-    except (OSError, IndexError):  # the map is empty until `unshare` has written it
-        raise psutil.NoSuchProcess(process.pid) from None
+        yield
+    finally:
+        _libc.setfsuid(0)
+        _libc.setfsgid(os.getegid())
 
 
 def survey(
@@ -76,18 +101,11 @@ def is_alive(process: psutil.Process) -> bool:
     return process.status() != psutil.STATUS_ZOMBIE
 
 
-def processes(user: int) -> list[psutil.Process]:
-    """Return a user's processes, excluding zombies."""
-    return select(
-        psutil.process_iter(), lambda process: owner(process) == user and is_alive(process)
-    )
-
-
 def workers(candidates: list[psutil.Process], client: int) -> list[psutil.Process]:
     """Return the worker processes, excluding the client and stand-ins such as `docker`."""
 
     def is_worker(process: psutil.Process) -> bool:
-        return process.pid != client and PROGRAMS not in " ".join(process.cmdline())
+        return process.pid != client and str(paths.STAND_INS) not in " ".join(process.cmdline())
 
     return select(candidates, is_worker)
 
@@ -106,16 +124,6 @@ def resume(targets: Iterable[psutil.Process]) -> None:
 
 def kill(targets: Iterable[psutil.Process]) -> None:
     send_signal(targets, signal.SIGKILL)
-
-
-def kill_all(user: int) -> None:
-    """Kill all of a user's processes."""
-    if not is_only_user():  # a single signal also catches processes that are forking
-        subprocess.run(as_user(user, "kill", "-9", "-1"), check=False)
-        return
-
-    while survivors := processes(user):
-        kill(survivors)
 
 
 def send_signal(targets: Iterable[psutil.Process], number: signal.Signals) -> None:

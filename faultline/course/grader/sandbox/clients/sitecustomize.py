@@ -26,10 +26,12 @@ import redis
 T = TypeVar("T")
 
 CONTRACT = "faultline.course.lab_contract"
-HOME = "/home/student/"
+#: The directory that contains the run's files, or "" in the sandbox (see paths.py).
+ROOT = os.environ.get("FAULTLINE_RUN_ROOT", "")
+HOME = f"{ROOT}/home/student/"
 #: The files in which error replies and stacks are reported (see captured_output.py).
-REPLIES = "/tmp/redis-replies"  # noqa: S108 - inside the sandbox
-STACKS = "/tmp/stacks"  # noqa: S108
+REPLIES = f"{ROOT}/tmp/redis-replies"  # noqa: S108 - the run's own directory
+STACKS = f"{ROOT}/tmp/stacks"  # noqa: S108
 #: Error replies that correct submissions get all the time.
 EXPECTED_ERRORS = ("BUSYGROUP", "No matching script", "already in progress", "unknown subcommand")
 #: How many different error replies a process reports, and how many characters of each.

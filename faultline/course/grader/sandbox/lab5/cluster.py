@@ -13,7 +13,7 @@ from signal import SIGKILL
 import psutil
 
 from faultline.cluster.faults.network.topology import isolate
-from faultline.course.grader.sandbox import installation, load
+from faultline.course.grader.sandbox import installation, load, paths
 from faultline.course.grader.sandbox.captured_output import Output
 from faultline.course.grader.sandbox.lab5.driver_process import Driver, Reply
 from faultline.course.grader.sandbox.lab5.network import ADDRESSES, SWITCH, Network
@@ -24,8 +24,6 @@ from faultline.course.grader.sandbox.user_processes import (
     descendants,
     is_alive,
     kill,
-    kill_all,
-    processes,
     resume,
     select,
     suspend,
@@ -131,7 +129,7 @@ class Cluster:
 
     def stop(self) -> None:
         """Kill the submission's processes, and wait for the rest of their output."""
-        kill_all(self.task.user)
+        self.limits.kill_all()
         self._output_pipe.close()
         self.output.wait()
 
@@ -173,7 +171,7 @@ class Cluster:
     def _enforce_limits(self) -> None:
         if time.monotonic() > self._limits_checked_at + CHECK_SECONDS:
             self._limits_checked_at = time.monotonic()
-            if reason := self.limits.poll(processes(self.task.user)):
+            if reason := self.limits.poll():
                 raise Failed(reason)
 
         if self.elapsed_seconds > self.task.seconds:
@@ -245,7 +243,7 @@ class Cluster:
 
         for position, host in enumerate(hosts):
             share = files[position :: len(hosts)]
-            self.add_paths(host, [installation.DATA / name for name in share])
+            self.add_paths(host, [paths.DATA / name for name in share])
 
     def count(self, per_host: int = FILES_PER_ROUND) -> None:
         """Add new input files on every host, and wait until they are acknowledged."""

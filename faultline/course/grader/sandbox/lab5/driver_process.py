@@ -8,8 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from faultline.course.grader.sandbox.installation import CLIENTS
 from faultline.course.grader.sandbox.limits import Limits
+from faultline.course.grader.sandbox.paths import CLIENTS
 
 MAX_REPLY_BYTES = 100 << 20
 BLOCK_BYTES = 1 << 20

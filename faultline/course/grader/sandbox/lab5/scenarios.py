@@ -195,7 +195,7 @@ def run(task: Task, python: str, server: str) -> Outcome:
 
     failure = _run_scenario(cluster, replicas)
     seconds = cluster.elapsed_seconds
-    stack_dump = stacks(task.user) if isinstance(failure, Stuck) else ""
+    stack_dump = stacks(task.user, cluster.limits.processes()) if isinstance(failure, Stuck) else ""
     cluster.stop()
 
     observations = Outcome(

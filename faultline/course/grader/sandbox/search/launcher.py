@@ -8,16 +8,15 @@ import subprocess
 import tempfile
 import time
 from dataclasses import replace
-from pathlib import Path
 
 import msgspec
 
-from faultline.course.grader.sandbox import installation
+from faultline.course.grader.sandbox import installation, paths
 from faultline.course.grader.sandbox.captured_output import Output
 from faultline.course.grader.sandbox.lab5.network import ADDRESSES
 from faultline.course.grader.sandbox.lab_tests import RECOVERY
 from faultline.course.grader.sandbox.limits import Limits
-from faultline.course.grader.sandbox.redis_service import FOLDER, RedisService
+from faultline.course.grader.sandbox.redis_service import RedisService
 from faultline.course.grader.sandbox.sandbox_messages import Outcome, Search, Task
 from faultline.course.grader.sandbox.search.search_files import CLIENT_FILES, FILES
 from faultline.course.grader.sandbox.search.search_settings import (
@@ -28,7 +27,7 @@ from faultline.course.grader.sandbox.search.search_settings import (
     real_address,
 )
 from faultline.course.grader.sandbox.search.simulation.clock import Clock, build_redis_clock
-from faultline.course.grader.sandbox.user_processes import give_access, kill_all, processes
+from faultline.course.grader.sandbox.user_processes import give_access
 
 REDIS_OPTIONS = (
     *("--enable-debug-command", "yes"),  # DEBUG loads checkpoints
@@ -40,9 +39,8 @@ REDIS_OPTIONS = (
 #: in lab 4, where they are paused until the search waits for them.
 RARELY_HZ = 1
 PROMPTLY_HZ = 500
-INPUT = "/in"
-CLOCK_LIBRARY = Path("/run/redis_clock.so")
-GREENLET = "/greenlet"
+INPUT = paths.ROOT / "in"
+CLOCK_LIBRARY = paths.RUN / "redis_clock.so"
 #: How long the search may take to notice that its time is up.
 GRACE_SECONDS = 60
 POLL_SECONDS = 0.25
@@ -89,7 +87,7 @@ def _missing_requirement(python: str) -> str:
         return "The search needs a C compiler to simulate time. Install gcc."
 
     check = [python, "-c", "import greenlet, sys; sys.exit(sys.version_info < (3, 11))"]
-    if subprocess.call(check, env={"PYTHONPATH": GREENLET}, stderr=subprocess.DEVNULL):
+    if subprocess.call(check, env={"PYTHONPATH": paths.GREENLET}, stderr=subprocess.DEVNULL):
         return "The search needs Python 3.11 or later, with the greenlet package."
     return ""
 
@@ -100,19 +98,19 @@ def _install(task: Task) -> SearchSettings:
     suffix = ".csv" if has_tweets else ".txt"
     is_replicated = task.lab == 5
 
-    paths = {}
+    input_paths = {}
     for key in FILES if is_replicated else CLIENT_FILES:
-        path = Path(INPUT, FILES[key].stem + suffix)
+        path = INPUT / (FILES[key].stem + suffix)
         path.parent.mkdir(exist_ok=True)
         path.write_text(FILES[key].contents(suffix))
-        paths[key] = str(path)
+        input_paths[key] = str(path)
     if not is_replicated:
-        give_access(Path(INPUT), task.user)  # the search rewrites a file to make it large
+        give_access(INPUT, task.user)  # the search rewrites a file to make it large
 
     task = replace(task, data=f"{INPUT}/*{suffix}")
     count_key = installation.install(task)
     addresses = dict(ADDRESSES) if is_replicated else {"h1": ADDRESSES["h1"]}
-    return SearchSettings(task, addresses, str(FOLDER), paths, count_key)
+    return SearchSettings(task, addresses, str(paths.REDIS), input_paths, count_key)
 
 
 def _start_servers(settings: SearchSettings, server: str) -> str:
@@ -131,7 +129,7 @@ def _start_servers(settings: SearchSettings, server: str) -> str:
 def _start_server(settings: SearchSettings, server: str, lane: int, host: str) -> RedisService:
     task = settings.task
     address = real_address(lane, host)
-    folder = FOLDER / address
+    folder = paths.REDIS / address
     hz = PROMPTLY_HZ if task.fault == RECOVERY else RARELY_HZ
     options = ["--bind", address, "--unixsocket", folder / "socket", "--hz", hz, *REDIS_OPTIONS]
     variables = {
@@ -142,14 +140,13 @@ def _start_server(settings: SearchSettings, server: str, lane: int, host: str) -
     redis = RedisService(server, task.user, address, options, variables)
 
     (folder / SEED_FILE).write_bytes(bytes(SEED_BYTES))
-    give_access(FOLDER, task.user)
+    give_access(paths.REDIS, task.user)
     redis.start()
     return redis
 
 
 def _search(settings: SearchSettings, python: str, limits: Limits, deadline: float) -> Search:
     """Run the search as the submission's user, and return its verdict. Raises NoResult."""
-    user = settings.task.user
     with tempfile.TemporaryFile() as result_file:
         command = _command(settings, python)
         process = limits.start(*command, stdin=result_file.fileno(), stdout=subprocess.PIPE)
@@ -157,11 +154,11 @@ def _search(settings: SearchSettings, python: str, limits: Limits, deadline: flo
 
         stop_reason = ""
         while process.poll() is None and not stop_reason:
-            stop_reason = limits.poll(processes(user))
+            stop_reason = limits.poll()
             if time.monotonic() > deadline:
                 stop_reason = "The submission waited for something that the search cannot simulate."
             time.sleep(POLL_SECONDS)
-        kill_all(user)
+        limits.kill_all()
         output.wait()
 
         result_file.seek(0)
@@ -175,7 +172,7 @@ def _search(settings: SearchSettings, python: str, limits: Limits, deadline: flo
 
 
 def _command(settings: SearchSettings, python: str) -> list[str]:
-    variables = ["PYTHONHASHSEED=0", f"PYTHONPATH={installation.CLIENTS}:/grader:{GREENLET}"]
+    variables = ["PYTHONHASHSEED=0", f"PYTHONPATH={paths.CLIENTS}:{paths.CODE}:{paths.GREENLET}"]
     program = [python, "-P", "-m", "faultline.course.grader.sandbox.search"]
     job = installation.client_job(settings.task)
     return ["env", *variables, *program, job.to_json(), settings.to_json()]

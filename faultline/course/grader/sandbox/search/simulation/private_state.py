@@ -19,8 +19,10 @@ from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from types import ModuleType
 from typing import ClassVar
 
+from faultline.course.grader.sandbox import paths
+
 #: The directory that contains the submission.
-HOME = "/home/student/"
+HOME = f"{paths.HOME}/"
 _MAIN_PROCESS = multiprocessing.current_process()
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import islice
 
+from faultline.course.grader.sandbox import paths
 from faultline.course.grader.sandbox.search.simulation.redis_protocol import Command, Error, pairs
 from faultline.course.grader.sandbox.search.stories.server_snapshots import StoredKey
 
@@ -18,6 +19,7 @@ MAX_ITEMS = 30
 
 
 def shorten(text: str, width: int) -> str:
+    text = paths.as_in_sandbox(text)  # a longer path must not change where the text is cut
     return text if len(text) <= width else f"{text[:width]}..."
 
 
