@@ -73,7 +73,7 @@ def bubblewrap_obstacle(bwrap: str) -> Obstacle | None:
     ordinary = _run([*command, "true"])
     if ordinary.returncode:
         cause = f"{bwrap} cannot create a sandbox: {sentence(ordinary.stderr.strip())}"
-        return Obstacle(cause, own_namespaces.remedy())
+        return Obstacle(cause, "In a container, use the flags that docs/how-to/hosts.md lists.")
 
     trial = _run([*command, *privileged])
     if not trial.returncode:

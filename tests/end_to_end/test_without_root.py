@@ -266,6 +266,15 @@ def test_a_separate_worker_user_requires_root(student):
     assert '[workers] user = "nobody" requires root' in printed
 
 
+def grade_command(student):
+    """Give the user the course's packages, which are slow to install, and return how to grade."""
+    packages = student.home / "packages"
+    subprocess.run(["cp", "-aTu", Path(prepare().python).parents[1], packages], check=True)
+    (site,) = packages.glob("lib/*/site-packages")
+    subprocess.run(["cp", "-aT", with_greenlet(prepare(), Listener()).greenlet, site], check=True)
+    return f".venv/bin/fab grade --python {packages}/bin/python --runs 1 --output ~/grades"
+
+
 @pytest.mark.needs("bubblewrap")
 @pytest.mark.parametrize(
     ("arguments", "code"),
@@ -277,13 +286,7 @@ def test_a_separate_worker_user_requires_root(student):
     ],
 )
 def test_a_student_can_grade_their_own_work(student, arguments, code):
-    # Copy the course's packages, which are slow to install.
-    packages = student.home / "packages"
-    subprocess.run(["cp", "-aTu", Path(prepare().python).parents[1], packages], check=True)
-    (site,) = packages.glob("lib/*/site-packages")
-    subprocess.run(["cp", "-aT", with_greenlet(prepare(), Listener()).greenlet, site], check=True)
-    grade = f".venv/bin/fab grade --python {packages}/bin/python --runs 1 --output ~/grades"
-    printed = student.run(f"{grade} {arguments}", code)
+    printed = student.run(f"{grade_command(student)} {arguments}", code)
     expected = "NotImplementedError: Write AvailableRedis.write()" if code else "1 of 1 run correct"
     assert expected in printed
     assert printed.count("cannot run a submission as a separate user") == 1
@@ -301,6 +304,21 @@ def test_grading_requires_root_if_namespaces_are_blocked(student):
     printed = student.run(".venv/bin/fab grade labs/reference", code=2, prefix=IN_CHROOT)
     assert "requires user namespaces" in printed
     assert "\nsudo " in printed
+    assert "--no-sandbox" in printed
+
+
+def test_a_student_can_grade_without_a_sandbox_if_namespaces_are_blocked(student):
+    isolated = ("unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
+    isolated += ("sh", "-c", 'ip link set lo up && "$@"', "sh")
+    script = f"""
+        umask 077
+        sleep 600 & bystander=$!
+        {grade_command(student)} labs/reference --faults crash --no-sandbox
+        kill $bystander
+    """
+    printed = student.run(script.strip(), prefix=(*isolated, *IN_CHROOT))
+    assert "reference (crash): 1 of 1 run correct" in printed
+    assert "reference (words): 1 of 1 run correct" in printed
 
 
 def test_the_error_suggests_alternatives_if_namespaces_are_required_but_blocked(student):

@@ -35,6 +35,9 @@ from provision.connect import placement
 from provision.software.cache import cache
 
 TEMPORARY = "/var/tmp"  # noqa: S108 - each directory in it is created exclusively
+#: The submission's user ID if the grader is root. It is not one of `grading.USERS`, or a run in a
+#: container would use up the processes of a sandbox on the same machine.
+USER = 61180
 CONNECT_SECONDS = 1.0
 
 
@@ -147,7 +150,7 @@ def run(submission: Path, data: Path, task: Task, environment: Environment) -> O
         return Outcome(NEEDS_SANDBOX, 0.0, grader_failed=True)
 
     _require_free_port()  # a server may have been started since the previous run
-    with _run_directory(group=task.user) as root:
+    with _run_directory() as root:
         _copy_code(root)
         _copy_input(root, data, task.data)
         # Whatever the umask was, let the submission read the copies, but not change them.
@@ -157,13 +160,13 @@ def run(submission: Path, data: Path, task: Task, environment: Environment) -> O
         variables = run_process.variables(environment, root) | {paths.ROOT_VARIABLE: root}
         if sys.pycache_prefix:
             variables["PYTHONPYCACHEPREFIX"] = sys.pycache_prefix
-        task = replace(task, data=f"{root}{task.data}")
+        task = replace(task, data=f"{root}{task.data}", user=USER)
         return run_process.perform(run_process.command(environment), task, variables)
 
 
 @contextmanager
-def _run_directory(group: int) -> Iterator[str]:
-    """Provide an empty directory that only we and ``group`` can enter, to a `with` block.
+def _run_directory() -> Iterator[str]:
+    """Provide an empty directory that only we and `USER` can enter, to a `with` block.
 
     It gets the first name that is free. A random name would change the paths of the input files,
     which can affect the order of a solution's keys, so that a schedule might not replay.
@@ -176,7 +179,7 @@ def _run_directory(group: int) -> Iterator[str]:
 
     try:
         if not is_rootless():
-            os.chown(root, -1, group)
+            os.chown(root, -1, USER)
             root.chmod(0o750)
         yield str(root)
     finally:

@@ -120,6 +120,7 @@ def test_options_cause_no_warning_if_they_match_the_existing_job(inventory: Inve
             "--seed --interval",
         ),
         ("grade a --csv", "course.grader.grade_command.grade", "--csv"),
+        ("grade a --no-sandbox --jobs 2", "course.grader.grade_command.grade", "--jobs"),
     ],
 )
 def test_a_harmless_option_causes_a_warning_if_it_is_ignored(

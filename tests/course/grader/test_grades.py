@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from faultline.course.grader.grade_command import caveats
-from faultline.course.grader.grades import gradebook, trace
+from cgroups import own_limits
+from faultline.course.grader.grade_command import caveats, default_jobs
+from faultline.course.grader.grades import gradebook, gradescope, trace
 from faultline.course.grader.grades.feedback import feedback
 from faultline.course.grader.grades.grade_store import LATER_TESTS, RUNS, GradedRun, Settings, Store
 from faultline.course.grader.grades.gradebook import GRADES
@@ -375,3 +376,50 @@ def test_the_page_of_a_failing_schedule_keeps_its_owner_until_it_is_obsolete(
 
     gradebook.write_grades(tmp_path, store.shown(), {})
     assert not page.exists()
+
+
+def test_runs_without_a_sandbox_never_count_as_runs_with_one(tmp_path: Path) -> None:
+    ada = Submission("ada", digest="1")
+    store = Store(tmp_path, replace(SETTINGS, no_sandbox=True))
+    record = store.record(ada)
+    store.add(run("ada", "none", 1, "wrong"))
+    assert "--timeout 60 --no-sandbox" in feedback(record, {})
+    del store
+
+    assert Store(tmp_path, SETTINGS).record(ada).runs == []
+
+
+def test_tests_that_need_real_hosts_are_listed_as_not_run(tmp_path: Path) -> None:
+    settings = replace(SETTINGS, faults=("partition", "killed"), no_sandbox=True)
+    store = Store(tmp_path, settings)
+    record = store.record(Submission("ada", digest="1"))
+    store.add(run("ada", "killed", 1))
+    points = {"words": 1, "partition": 2, "killed": 4}
+
+    (row,) = gradebook.grade_rows([record], points)
+    assert record.results == {"words": "not run", "partition": "not run", "killed": "correct"}
+    assert (row["result"], row["points"]) == ("not run", "4 + ?")
+    assert "require the sandbox" in row["cause"]
+    assert "**not run**, ? of 2 points" in feedback(record, points)
+
+    results = gradescope.results_of(record, points)
+    partition = results["tests"][1]
+    assert "may rise by up to 3" in results["output"]
+    assert partition["name"] == "partition: not run (needs review)"
+    assert "require the sandbox" in partition["output"]
+    assert "score" not in partition
+
+    progress = Progress(Listener(), points, as_csv=False)
+    progress.begin([record])
+    assert progress.end([row], []).unknown == "ada: not run."
+
+
+@pytest.mark.parametrize(
+    ("cores", "gigabytes", "jobs"), [(0.5, 0.75, 1), (2.5, 64, 2), (64, 3, 3), (8, 16, 8)]
+)
+def test_the_default_number_of_jobs_follows_the_containers_limits(
+    monkeypatch: pytest.MonkeyPatch, cores: float, gigabytes: float, jobs: int
+) -> None:
+    monkeypatch.setattr(own_limits, "cores", lambda: cores)
+    monkeypatch.setattr(own_limits, "memory", lambda: int(gigabytes * 2**30))
+    assert default_jobs() == jobs

@@ -54,6 +54,13 @@ def test_a_failure_that_a_busy_machine_could_cause_is_unknown(counts, observed, 
     assert (busy.result, "machine was so busy" in busy.cause) == (result, result == "unknown")
 
 
+def test_only_a_failure_is_unknown_if_the_kernel_killed_a_process_for_lack_of_memory() -> None:
+    failure = verdict({"x": 1}, out_of_memory=True)
+    assert failure.result == "unknown"
+    assert "ran out of memory" in failure.cause
+    assert verdict(RIGHT, out_of_memory=True).correct
+
+
 def test_the_explanation_says_which_files_were_skipped_or_counted_twice() -> None:
     assert cause(TWICE_B).endswith("counted b more than once.")
     both = cause({"x": 5 - 3 + 1, "y": 5, "z": 4})

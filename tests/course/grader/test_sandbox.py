@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
-from faultline.course.grader import bubblewrap
+from faultline.course.grader import bubblewrap, run_process
 from faultline.course.grader.sandbox import activity
 from faultline.course.grader.sandbox.redis_service import Entries
 from faultline.course.grader.sandbox.sandbox_messages import Task
@@ -159,9 +159,10 @@ def test_a_process_is_considered_stuck_only_if_it_uses_no_cpu_time(
             child.kill()
 
 
-def test_the_outcome_blames_the_grader_if_the_sandbox_crashes(run, monkeypatch):
+def test_the_outcome_blames_the_grader_if_the_sandbox_crashes(run, submission, monkeypatch):
     crash = ["sh", "-c", "echo started; echo out of memory >&2"]
-    monkeypatch.setattr(subprocess, "run", lambda _, real=subprocess.run, **kw: real(crash, **kw))
+    monkeypatch.setattr(run_process, "command", lambda _: crash)
+    submission.mkdir()
     outcome = run()
     assert outcome.grader_failed
     assert outcome.ended == "The sandbox exited unexpectedly: out of memory"

@@ -3,7 +3,7 @@
     python -m faultline.course.grader.sandbox PYTHON SERVER < task.json
 
 With --no-sandbox, the same code runs directly on the machine. It must therefore touch only the
-files in paths.py, and the processes that reaper.py finds.
+files in paths.py, and the processes that run_reaper.py finds.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import sys
 from dataclasses import replace
 from traceback import format_exc
 
-from faultline.course.grader.sandbox import installation, load, one_server_run, paths, reaper
+from faultline.course.grader.sandbox import installation, load, one_server_run, paths, run_reaper
 from faultline.course.grader.sandbox.captured_output import error_replies
 from faultline.course.grader.sandbox.lab5 import scenarios
 from faultline.course.grader.sandbox.lab5.network import ADDRESSES
@@ -34,7 +34,7 @@ RUNNERS = {
 
 
 def main() -> None:
-    reaper.fork()
+    run_reaper.fork()
     task = Task(**json.load(sys.stdin))
     python, server = sys.argv[1:]
     _create_system_files(task)

@@ -14,7 +14,7 @@ from pathlib import Path
 import psutil
 
 from cgroups.processes import look
-from faultline.course.grader.sandbox import paths, reaper
+from faultline.course.grader.sandbox import paths, run_reaper
 from faultline.course.grader.sandbox.captured_output import Output
 from faultline.course.grader.sandbox.installation import variables
 from faultline.course.grader.sandbox.sandbox_messages import Task
@@ -80,7 +80,7 @@ class Limits:
     def _ancestors(self) -> list[psutil.Process]:
         """Return the live processes from which all of the submission's others descend."""
         programs = select(self._programs, psutil.Process.is_running)  # their PIDs may be reused
-        return select(programs + reaper.orphans(), is_alive)
+        return select(programs + run_reaper.orphans(), is_alive)
 
     def kill_all(self) -> None:
         """Kill the submission's processes."""
@@ -130,7 +130,7 @@ def _memory_of_submission_and_redis() -> int:
         with inspecting(process):
             return process.memory_full_info().pss
 
-    others = [process for process in reaper.all_processes() if process.pid != os.getpid()]
+    others = [process for process in run_reaper.all_processes() if process.pid != os.getpid()]
     return sum(survey(others, proportional_size).values())
 
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from faultline.course.grader.sandbox import reaper
+from faultline.course.grader.sandbox import run_reaper
 
 POLL_SECONDS = 0.25
 _started_at = time.monotonic()
@@ -72,7 +72,7 @@ def _seconds_lost(
 def _thread_times() -> dict[Path, ThreadTimes]:
     """Return the times of every thread in the run, by its directory in /proc."""
     times = {}
-    for process in reaper.all_processes():
+    for process in run_reaper.all_processes():
         with suppress(OSError):  # the process has exited
             for thread in Path(f"/proc/{process.pid}/task").iterdir():
                 running_ns, waiting_ns, *_ = (thread / "schedstat").read_text().split()

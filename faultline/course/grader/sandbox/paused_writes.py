@@ -22,7 +22,7 @@ from dataclasses import dataclass
 import psutil
 from redis.exceptions import RedisError
 
-from faultline.course.grader.sandbox import reaper
+from faultline.course.grader.sandbox import run_reaper
 from faultline.course.grader.sandbox.redis_service import ClientConnection, RedisService
 from faultline.course.grader.sandbox.user_processes import (
     descendants,
@@ -269,7 +269,7 @@ def _local_ports(process: psutil.Process) -> list[str]:
 def _cpu_limiters() -> dict[psutil.Process, int]:
     """Return the running `cpulimit` stand-ins, each with the PID that it slows down."""
     limiters = {}
-    for process, arguments in survey(reaper.all_processes(), psutil.Process.cmdline).items():
+    for process, arguments in survey(run_reaper.all_processes(), psutil.Process.cmdline).items():
         if match := CPU_LIMITER.search(" ".join(arguments)):
             limiters[process] = int(match["pid"])
     return limiters
