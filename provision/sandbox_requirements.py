@@ -80,7 +80,8 @@ def bubblewrap_obstacle(bwrap: str) -> Obstacle | None:
         return None
     return Obstacle(
         f"{bwrap} starts its programs without the capabilities that the grader needs "
-        f"({trial.stderr.strip()}). On Ubuntu 25.04 and later, AppArmor does this even to root.",
+        f"({trial.stderr.strip()}). On Ubuntu 25.04 and later, an AppArmor profile causes this, "
+        "even for root.",
         f"An administrator can unload that profile with `sudo apparmor_parser -R "
         f"{APPARMOR_PROFILE}`, and restore it after grading with `-r` in place of `-R`. In the "
         "meantime, other users' programs that rely on bubblewrap, such as Flatpak, may not start.",

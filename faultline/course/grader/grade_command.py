@@ -60,10 +60,6 @@ ROOTLESS = (
     "use the network or change your files, but it could tamper with its own grade and with the "
     "limits on memory and disk space."
 )
-NO_SANDBOX = (
-    "Without a sandbox, a solution can use the network, and whatever files and processes its user "
-    "can. Unless the grader runs as root, that user is you, so it could also tamper with its grade."
-)
 
 
 @dataclass(frozen=True)
@@ -71,7 +67,7 @@ class GradeOptions:
     """The options of `fab grade` that, unlike `Settings`, do not affect the result of a run.
 
     - ``source``: the directory or archive to grade, as the user typed it.
-    - ``jobs``: how many runs to perform in parallel, or None for as many as the machine suits.
+    - ``jobs``: how many runs to perform in parallel, or None for `default_jobs`.
     - ``trusted``: whether several submissions may run without root.
     """
 
@@ -181,14 +177,14 @@ class _GradingSession:
 
         no_sandbox.check_machine()
         self._resources.enter_context(no_sandbox.reserved_port())
-        self._progress.warn(NO_SANDBOX)
+        self._progress.warn(no_sandbox.risks())
 
     def _set_up_sandbox(self, submission_count: int) -> None:
         """Check that the sandbox works. Without root, refuse to grade an untrusted class in it."""
         if obstacle := bubblewrap.set_up(self._listener.warn):
             raise UsageError(
                 f"{obstacle.cause} {obstacle.remedy}\n"
-                f"To grade your own code, you can pass --no-sandbox instead. {NO_SANDBOX} "
+                f"To grade your own code, you can pass --no-sandbox instead. {no_sandbox.risks()} "
                 "Lab 5's tests on real hosts are then not run."
             )
         if self._settings.is_replicated:
@@ -290,6 +286,10 @@ class _GradingSession:
         all_rows = grade_rows(store.shown(), self._points)
         rows = [row for row in all_rows if row["submission"] in names]
         warnings = [*caveats(store.shown(), options.output), *self._points_caveats()]
+        if self._settings.no_sandbox:
+            warnings.append(no_sandbox.risks())
+        if tests := self._settings.tests_not_run:
+            warnings.append(not_run_notice(tests))
         result = self._progress.end(rows, warnings)
         if options.as_csv:
             return replace(result, text=())
@@ -310,11 +310,6 @@ def caveats(records: Sequence[GradeRecord], output: Path) -> Iterator[str]:
                 f"{output / GRADES} includes runs that were graded without root. To regrade them, "
                 "use a new --output."
             )
-
-    if any(record.settings.no_sandbox for record in records if record.runs):
-        yield NO_SANDBOX
-    if records and (tests := records[0].settings.tests_not_run):
-        yield not_run_notice(tests)
 
     if busy_runs := sum(outcome.busy >= BUSY for outcome in outcomes):
         yield (

@@ -41,6 +41,19 @@ USER = 61180
 CONNECT_SECONDS = 1.0
 
 
+def risks() -> str:
+    """Say what a user gives up by grading without a sandbox."""
+    if is_rootless():
+        return (
+            "Without a sandbox, a solution can use the network, change your files, signal your "
+            "processes and tamper with its grade."
+        )
+    return (
+        "Without a sandbox, a solution can use the network, and do whatever else an unprivileged "
+        "user can do on this machine."
+    )
+
+
 def check_machine() -> None:
     """Raise UsageError if this machine cannot run a submission even without a sandbox."""
     if not is_rootless() and (missing := placement.missing_capabilities(placement.FOR_USERS)):
@@ -190,7 +203,7 @@ def _run_directory() -> Iterator[str]:
 
 def _change_mode(mode: str, *folders: str | Path) -> None:
     """Change the permissions of directories and their contents, without following symlinks."""
-    subprocess.run(["chmod", "-R", mode, *folders], check=True)
+    subprocess.run(["chmod", "-R", mode, *folders], process_group=0, check=True)  # survives Ctrl-C
 
 
 def _provide_folders(root: str, submission: Path, environment: Environment) -> None:

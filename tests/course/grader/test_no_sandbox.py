@@ -147,27 +147,27 @@ def test_a_solution_with_too_many_processes_is_stopped(machine):
     assert "more than 100 processes" in run["cause"]
 
 
-def test_an_interrupted_grader_ends_its_run(machine):
+def signal_the_grader(machine, signal_name):
+    """Return a script that starts grading, and sends the grader a signal during the run."""
     machine.write_client("import os; os.system('setsid sleep 3601')")
-    script = f"""
+    return f"""
         {machine.grade_command("--no-sandbox", "--faults=none", "--keep-client")} &
         until pgrep -fx 'sleep 3601'; do kill -0 $! || exit; sleep 0.1; done
-        kill -TERM $!
+        kill -{signal_name} $!
         wait $!
     """
-    machine.run(script, code=130)
+
+
+def test_an_interrupted_grader_ends_its_run(machine):
+    machine.run(signal_the_grader(machine, "TERM"), code=130)
 
 
 def test_a_run_does_not_outlive_a_grader_that_is_killed(machine):
-    machine.write_client("import os; os.system('setsid sleep 3601')")
-    script = f"""
-        {machine.grade_command("--no-sandbox", "--faults=none", "--keep-client")} &
-        until pgrep -fx 'sleep 3601'; do kill -0 $! || exit; sleep 0.1; done
-        kill -KILL $!
+    await_end = """
         timeout 60 sh -c 'while pgrep -f "grader[.]sandbox"; do sleep 0.1; done'
         rm -r /var/tmp/faultline-*
     """
-    machine.run(script, code=0)
+    machine.run(signal_the_grader(machine, "KILL") + await_end, code=0)
 
 
 @pytest.mark.parametrize("address", ["0.0.0.0", pytest.param("::1", marks=large)])

@@ -8,12 +8,10 @@ from __future__ import annotations
 
 import os
 import subprocess
-from contextlib import suppress
 from pathlib import Path
 
 import psutil
 
-from cgroups.processes import look
 from faultline.course.grader.sandbox import paths, run_reaper
 from faultline.course.grader.sandbox.captured_output import Output
 from faultline.course.grader.sandbox.installation import variables
@@ -22,10 +20,11 @@ from faultline.course.grader.sandbox.user_processes import (
     as_user,
     inspecting,
     is_alive,
+    kill,
     select,
     survey,
+    suspend,
 )
-from provision.agent.programs.process_tree import ProcessTree
 
 FOLDERS = (paths.HOME, paths.TMP, Path("/dev/shm"), paths.REDIS)  # noqa: S108 - inside the sandbox
 
@@ -70,23 +69,20 @@ class Limits:
         """Return the submission's processes, excluding zombies."""
         return select(self._processes_and_zombies(), is_alive)
 
-    def _processes_and_zombies(self) -> set[psutil.Process]:
-        members = set()
-        for ancestor in self._ancestors():
-            with suppress(psutil.NoSuchProcess):
-                members |= {ancestor, *ancestor.children(recursive=True)}
-        return members
-
-    def _ancestors(self) -> list[psutil.Process]:
-        """Return the live processes from which all of the submission's others descend."""
-        programs = select(self._programs, psutil.Process.is_running)  # their PIDs may be reused
-        return select(programs + run_reaper.orphans(), is_alive)
+    def _processes_and_zombies(self) -> list[psutil.Process]:
+        """Return the submission's programs, the orphans, and all of their descendants."""
+        members = {}
+        for process, parent_pid in survey(run_reaper.all_processes(), psutil.Process.ppid).items():
+            is_orphan = parent_pid == run_reaper.PID and process.pid != os.getpid()
+            if process in self._programs or is_orphan or parent_pid in members:
+                members[process.pid] = process
+        return list(members.values())
 
     def kill_all(self) -> None:
-        """Kill the submission's processes."""
-        while ancestors := self._ancestors():
-            for ancestor in ancestors:
-                ProcessTree(look(ancestor.pid), with_top=True).kill()
+        """Kill the submission's processes. They are stopped first, so that none can fork again."""
+        while survivors := self.processes():
+            suspend(survivors)
+            kill(survivors)
 
     def poll(self) -> str:
         """Sample resource usage. Return why the submission must be stopped, or "" to continue."""

@@ -23,7 +23,8 @@ from provision.own_namespaces import PR_SET_PDEATHSIG
 
 AWAITED = {signal.SIGCHLD, signal.SIGTERM}
 #: The process that imports this module is the one that stays behind in `fork`.
-_reaper = psutil.Process()
+PID = os.getpid()
+_reaper = psutil.Process(PID)
 
 
 def fork() -> None:
@@ -64,7 +65,7 @@ def _wait_for_grader(grader_pid: int) -> int:
 
 def _kill_descendants() -> None:
     """Kill and reap all processes of the run. The kernel knows best whether any are left."""
-    tree = ProcessTree(processes.look(os.getpid()), with_top=False)
+    tree = ProcessTree(processes.look(PID), with_top=False)
     while True:
         try:
             pid, _ = os.waitpid(-1, os.WNOHANG)
@@ -75,10 +76,5 @@ def _kill_descendants() -> None:
 
 
 def all_processes() -> list[psutil.Process]:
-    """Return the processes of this run, including the grader."""
+    """Return the processes of this run, including the grader. Parents come before children."""
     return _reaper.children(recursive=True)
-
-
-def orphans() -> list[psutil.Process]:
-    """Return the processes that the reaper has adopted."""
-    return [child for child in _reaper.children() if child.pid != os.getpid()]
