@@ -120,7 +120,7 @@ def perform(
         try:
             output, errors = process.communicate(json.dumps(vars(task)), seconds)
         except subprocess.TimeoutExpired:
-            reason = f"The sandbox did not respond within {seconds:g} s."
+            reason = f"The grader did not finish the run within {seconds:g} s."
             return Outcome(reason, seconds, grader_failed=True)
         finally:
             process.terminate()  # unlike SIGKILL, this lets the reaper end the run
@@ -134,5 +134,5 @@ def perform(
     if outcome_line:
         outcome = Outcome(**json.loads(outcome_line))
     else:
-        outcome = Outcome(f"The sandbox exited unexpectedly: {reason}", seconds, grader_failed=True)
+        outcome = Outcome(f"The grader exited unexpectedly: {reason}", seconds, grader_failed=True)
     return replace(outcome, out_of_memory=own_limits.out_of_memory_kills() > kills_before)

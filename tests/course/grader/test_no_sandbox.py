@@ -190,6 +190,26 @@ def test_the_grader_refuses_to_start_if_a_redis_is_running(machine, address):
     assert not (machine.folder / "grades").exists()
 
 
+def test_the_solution_is_not_blamed_if_its_user_cannot_run_python(machine, environment):
+    copy_with_edits(REFERENCE, machine.submission, NO_PANDAS)
+    private = machine.folder / "private"
+    private.mkdir(mode=0o700)
+    shutil.copy(environment.python, private / "python")
+    (machine.folder / "venv/bin").mkdir(parents=True)
+    (machine.folder / "venv/bin/python").symlink_to(private / "python")
+    virtualenv = Path(environment.python).parents[1]
+    shutil.copy(virtualenv / "pyvenv.cfg", machine.folder / "venv")
+    shutil.copytree(
+        virtualenv / "lib",
+        machine.folder / "venv/lib",
+        ignore=shutil.ignore_patterns("pandas*", "numpy*"),
+    )
+
+    error = machine.grade("--faults=none", "--python=venv/bin/python", code=2)["error"]
+
+    assert "The submission's user cannot run" in error["message"]
+
+
 def test_several_submissions_are_refused(machine):
     for name in ("alice", "robert"):
         copy_with_edits(REFERENCE, machine.submission / name, NO_PANDAS)

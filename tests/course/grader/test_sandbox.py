@@ -165,7 +165,7 @@ def test_the_outcome_blames_the_grader_if_the_sandbox_crashes(run, submission, m
     submission.mkdir()
     outcome = run()
     assert outcome.grader_failed
-    assert outcome.ended == "The sandbox exited unexpectedly: out of memory"
+    assert outcome.ended == "The grader exited unexpectedly: out of memory"
 
 
 def test_a_virtual_environment_does_not_use_up_the_disk(run, submission):

@@ -68,8 +68,9 @@ def _create_system_files(task: Task) -> None:
 def _check_programs(task: Task, python: str, server: str) -> None:
     """Exit with an error if the submission's user cannot run Python or Redis."""
     for program, *arguments in ([python, "-c", "import redis"], [server, "--version"]):
+        # setpriv still has root's privileges when it starts a program, so let `env` do that.
         result = subprocess.run(
-            as_user(task.user, program, *arguments),
+            as_user(task.user, "env", program, *arguments),
             env=installation.variables(),
             capture_output=True,
             text=True,
