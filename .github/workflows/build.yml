@@ -39,7 +39,7 @@ jobs:
           sudo venv/bin/faultline start-job --input /usr/share/common-licenses/GPL-3
           sudo venv/bin/faultline verify
           sudo venv/bin/faultline status --json | jq --exit-status '.hosts.h1.kernel == "c"'
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: faultline-${{ matrix.machine }}
           path: dist

@@ -26,7 +26,7 @@ jobs:
           chmod o+x ~
       - run: scripts/test --nightly
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: fuzzer-findings
           path: ~/.cache/faultline/fuzz/*/findings

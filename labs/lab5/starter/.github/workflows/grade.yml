@@ -47,7 +47,7 @@ jobs:
           fi
       - name: Save the feedback, with the pages that step through a failure
         if: ${{ !cancelled() }}
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: feedback
           path: ${{ runner.temp }}/grades/feedback
