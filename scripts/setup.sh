@@ -16,6 +16,13 @@ case $(uname -s) in
     *) die "This script requires Linux. On Windows, run \`wsl --install\` and clone faultline" \
         "there, or use its dev container. See docs/how-to/laptops.md." ;;
 esac
+case $(ldd --version 2>&1) in
+    *musl*) die "This script requires glibc, but this system uses musl (like Alpine). Use faultline's" \
+        "dev container (see docs/how-to/laptops.md), or switch to a distribution such as Debian." ;;
+esac
+realpath -ms / &>/dev/null ||
+    die "This script requires GNU coreutils, but this system has more limited tools (like BusyBox)." \
+        "Install the coreutils package."
 
 # The directory for programs from conda-forge. See conda_folder() in provision/system_programs.py.
 if [ -O / ]; then
