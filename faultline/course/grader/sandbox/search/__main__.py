@@ -62,11 +62,11 @@ def _set_up(settings: SearchSettings, lane: int, job: Job) -> Setup:
         for host, address in settings.addresses.items()
     }
     clock = Clock(settings.clock_file(lane))
-    clock.advance(1)
-    for server in servers.values():
-        seconds, _microseconds = server.ask("TIME")
-        if int(seconds) != clock.time():
-            sys.exit("This Redis server does not follow the simulated clock.")
+    if not all(server.follows(clock) for server in servers.values()):
+        sys.exit(
+            "This Redis or Valkey server does not follow the simulated clock. Install another one,"
+            " such as Redis 7, and put it first on your PATH."
+        )
 
     stdlib_patches.install(settings.addresses)
     if settings.task.lab == 5:

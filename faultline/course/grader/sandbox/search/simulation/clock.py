@@ -34,8 +34,10 @@ class Clock:
     def advance(self, seconds: float) -> None:
         """Move the time forward. No process runs in the meantime."""
         self._microseconds += math.ceil(seconds * MICROSECONDS_PER_SECOND)
-        unix_microseconds = EPOCH * MICROSECONDS_PER_SECOND + self._microseconds
-        _SHARED_TIME.pack_into(self._shared, 0, unix_microseconds)
+        _SHARED_TIME.pack_into(self._shared, 0, self.unix_microseconds())
+
+    def unix_microseconds(self) -> int:
+        return EPOCH * MICROSECONDS_PER_SECOND + self._microseconds
 
     def monotonic(self) -> float:
         return UPTIME + self._microseconds / MICROSECONDS_PER_SECOND

@@ -62,8 +62,16 @@ int getpid(void) {
 
 void *fopen64(const char *path, const char *mode) {
     void *(*original)(const char *, const char *) = dlsym(RTLD_NEXT, "fopen");
-    const char *seed = getenv("STEPPED_SEED");
-    return original(seed && !strcmp(path, "/dev/urandom") ? seed : path, mode);
+    const char *seed_file = getenv("STEPPED_SEED");
+    if (seed_file && !strcmp(path, "/dev/urandom"))
+        return original(seed_file, mode);
+
+    /* If this file lists a reliable cycle counter, Valkey 9.1 calls gettimeofday() only once per
+     * millisecond, and counts cycles in between. On ARM, it does that without reading the file. */
+    if (!strcmp(path, "/proc/cpuinfo"))
+        return original("/dev/null", mode);
+
+    return original(path, mode);
 }
 
 void *fopen(const char *path, const char *mode) __attribute__((alias("fopen64")));

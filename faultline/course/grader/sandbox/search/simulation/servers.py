@@ -8,7 +8,12 @@ from typing import Any, NamedTuple
 
 from redis import Redis, ResponseError
 
+from faultline.course.grader.sandbox.search.simulation.clock import MICROSECONDS_PER_SECOND, Clock
 from faultline.course.grader.sandbox.search.simulation.redis_protocol import pairs
+
+#: How often `Server.follows` advances the clock, and how often it reads the time after each step.
+CLOCK_STEPS = 10
+READINGS_PER_STEP = 20
 
 
 class ConsumerGroup(NamedTuple):
@@ -48,6 +53,20 @@ class Server:
         for command in commands:
             pipeline.execute_command(*command)
         return pipeline.execute()
+
+    def follows(self, clock: Clock) -> bool:
+        """Advance the clock, and return whether every command sees exactly the simulated time.
+
+        A server may read the clock only now and then, and estimate the time in between. Pipelined
+        commands run back to back even on a busy machine, so they reveal such estimates.
+        """
+        for _ in range(CLOCK_STEPS):
+            clock.advance(1)
+            expected = divmod(clock.unix_microseconds(), MICROSECONDS_PER_SECOND)
+            for seconds, microseconds in self.ask_all([["TIME"]] * READINGS_PER_STEP):
+                if (int(seconds), int(microseconds)) != expected:
+                    return False
+        return True
 
     def save(self) -> bytes:
         """Return a checkpoint of the current data."""
