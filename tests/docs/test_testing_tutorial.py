@@ -1,6 +1,7 @@
 """Follow the tutorial "Test your own system", taking its commands and files from the page."""
 
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -19,7 +20,7 @@ class Terminal:
 
     def __init__(self, folder):
         self._cwd = folder / "cwd"
-        self._cwd.write_text(str(CHECKOUT))
+        self._cwd.write_text(str(folder))
         self._environment = os.environ | {
             "PATH": f"{FAB.parent}:{os.environ['PATH']}",
             "PYTHONPATH": str(CHECKOUT),
@@ -47,7 +48,7 @@ class Terminal:
 def cluster(tmp_path):
     """The cluster that the reader creates. It is destroyed even if the test stops halfway."""
     require_root()
-    cluster = TestCluster(tmp_path / "counter/inventory.toml")
+    cluster = TestCluster(tmp_path / "my-work/counter/inventory.toml")
     yield cluster
     if cluster.path.exists():
         cluster.fab("destroy", "--yes")
@@ -55,7 +56,11 @@ def cluster(tmp_path):
 
 @pytest.mark.cluster
 def test_the_reader_loses_an_increment_and_fixes_the_bug(cluster, tmp_path):
-    text = (CHECKOUT / PAGE).read_text().replace("~/", f"{tmp_path}/")
+    # The reader works inside a copy of faultline.
+    shutil.copytree(CHECKOUT / "examples/counter", tmp_path / "examples/counter")
+    shutil.copy(CHECKOUT / "pyproject.toml", tmp_path)
+
+    text = (CHECKOUT / PAGE).read_text()
     text = text.replace('name = "tutorial"', f'name = "{unique_name()}"')
     installation, *steps = tutorial_steps(PAGE, text)
     assert "pip install" in installation.script

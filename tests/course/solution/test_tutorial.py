@@ -1,4 +1,4 @@
-"""An ordinary user can follow the lab 5 tutorial outside the clone, with an installed package."""
+"""An ordinary user can follow the lab 5 tutorial with an installed package."""
 
 import os
 import shutil
@@ -61,7 +61,8 @@ def test_a_student_watches_a_first_attempt_count_files_twice(student, wheel):  #
     install(student, wheel)
     for step in tutorial_steps(PAGE, (CHECKOUT / PAGE).read_text()):
         code = int(any(text in step.output for text in FAILING))
-        script = f". ~/labs/bin/activate; cd ~; [ ! -d my-lab5 ] || cd my-lab5\n{step.script}"
+        enter = "cd ~/faultline; [ ! -d my-work/lab5 ] || cd my-work/lab5"
+        script = f". ~/labs/bin/activate; {enter}\n{step.script}"
         printed = student.run(script, code)
         assert matches(printed, step.output), f"{step.location}\n{printed}"
         assert "Traceback" not in printed
