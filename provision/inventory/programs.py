@@ -128,6 +128,8 @@ class UserProgram:
     pip: tuple[str, ...] = ()
     #: True for the programs that run a solution. They can start in any order, and never daemonize.
     of_solution: bool = False
+    #: True if it gets the course's packages, which depend on the host's Python, instead of `pip`.
+    uses_course_packages: bool = False
 
     @property
     def hosts(self) -> tuple[str, ...]:

@@ -188,8 +188,10 @@ class SolutionSettings:
     #: Run the solution in the inventory's directory instead of faultline's word count. Lab 5 has a
     #: Redis server on every host. Labs 1 to 4 all run in the same way, with one server.
     lab: Annotated[int | None, number(1, 5)] = None
-    #: The Python packages that the solution needs. redis-py is always installed.
-    pip: Annotated[tuple[str, ...], PIP] = ("redis==4.6.0", "pandas>=2,<3")
+    #: All the Python packages that the solution needs. redis-py is always installed. The default is
+    #: the same as in the grader: `redis==4.6.0` and pandas, which is version 2.0.3 on Python 3.11,
+    #: 2.3.3 on Python 3.12 to 3.14, and 3.0.6 on Python 3.15.
+    pip: Annotated[tuple[str, ...] | None, PIP] = None
     #: Additional files and directories that the solution reads, relative to the inventory.
     files: Annotated[tuple[str, ...], FILES] = ()
 

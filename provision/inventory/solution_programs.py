@@ -27,11 +27,19 @@ def with_solution(inventory: Inventory) -> Inventory:
     if not replicas:
         return inventory
 
-    pip = _with_redis_py(inventory.solution.pip)
     redis = _program("redis", replicas, RUN_REDIS, ready=f"tcp:{inventory.redis.port}")
-    workers = _workers(inventory, pip)
-    driver = _program("driver", replicas, RUN_SOLUTION, ready=DRIVER_IS_READY, pip=pip)
-    return replace(inventory, programs=(redis, *workers, driver, *inventory.programs))
+    driver = _program("driver", replicas, RUN_SOLUTION, ready=DRIVER_IS_READY)
+    python_programs = [
+        _with_packages(program, inventory.solution.pip)
+        for program in (*_workers(inventory), driver)
+    ]
+    return replace(inventory, programs=(redis, *python_programs, *inventory.programs))
+
+
+def _with_packages(program: UserProgram, pip: tuple[str, ...] | None) -> UserProgram:
+    if pip is None:
+        return replace(program, uses_course_packages=True)
+    return replace(program, pip=_with_redis_py(pip))
 
 
 def _with_redis_py(packages: tuple[str, ...]) -> tuple[str, ...]:
@@ -40,18 +48,16 @@ def _with_redis_py(packages: tuple[str, ...]) -> tuple[str, ...]:
     return packages if has_redis_py else (*packages, "redis")
 
 
-def _workers(inventory: Inventory, pip: tuple[str, ...]) -> list[UserProgram]:
+def _workers(inventory: Inventory) -> list[UserProgram]:
     """Return worker-0, worker-1 and so on, each on the hosts that have that many workers."""
     counts = {host: inventory.workers_of(host).per_host for host in inventory.hosts}
     workers = []
     for index in range(max(counts.values())):
         hosts = [host for host, count in counts.items() if index < count]
-        workers.append(_program(f"worker-{index}", hosts, RUN_SOLUTION, pip=pip))
+        workers.append(_program(f"worker-{index}", hosts, RUN_SOLUTION))
     return workers
 
 
-def _program(
-    name: str, hosts: Iterable[Host], command: str, *, ready: str = "", pip: tuple[str, ...] = ()
-) -> UserProgram:
+def _program(name: str, hosts: Iterable[Host], command: str, *, ready: str = "") -> UserProgram:
     roles = tuple(Role(host.name, command, init="", ready=ready) for host in hosts)
-    return UserProgram(name, roles, files=(), environment=(), pip=pip, of_solution=True)
+    return UserProgram(name, roles, files=(), environment=(), of_solution=True)

@@ -20,11 +20,8 @@ from faultline_common.reporting.result import Listener
 from provision import system_programs
 from provision.software import conda_forge
 from provision.software.cache import cache
+from provision.software.course_packages import course_packages
 
-#: The packages that the course uses. pandas 2.0.3 has no wheels for Python 3.12 or later, so we use
-#: the last 2.x release there. pandas 3 parses the files differently.
-COURSE_PACKAGES = ("redis==4.6.0", "pandas==2.0.3", "numpy<2")
-COURSE_PACKAGES_FROM_3_12 = ("redis==4.6.0", "pandas==2.3.3")
 #: Older versions of pandas are incompatible with numpy 2, but do not declare this to pip.
 PANDAS_FOR_NUMPY_2 = (2, 2, 2)
 #: The first version with Redis Functions.
@@ -98,8 +95,7 @@ class _Packages:
 
     @classmethod
     def of_course(cls, interpreter: _Interpreter) -> _Packages:
-        is_before_3_12 = _parse_version(interpreter.version) < (3, 12)
-        pins = list(COURSE_PACKAGES if is_before_3_12 else COURSE_PACKAGES_FROM_3_12)
+        pins = list(course_packages(_parse_version(interpreter.version)))
         return cls("the course's packages", pins, repr(pins).encode())
 
     @classmethod

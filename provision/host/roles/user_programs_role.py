@@ -12,6 +12,7 @@ from provision.host.facts import Facts
 from provision.host.operations import Action, PreconditionError
 from provision.host.python_bundles import bundle_for
 from provision.host.roles.host_role import HostRole, TemplateValues
+from provision.software.course_packages import course_packages
 from provision.software.wheels import Bundle, WheelError
 
 
@@ -22,19 +23,21 @@ class UserProgramsRole(HostRole):
         return program_files.install(facts, self.inventory, self.host, group, self.packages(facts))
 
     def packages(self, facts: Facts) -> dict[str, Bundle]:
-        """Return a bundle of packages for each program that sets `pip`, by program name.
+        """Return a bundle of packages for each program that needs any, by program name.
 
         Raises PreconditionError if the required wheels cannot be obtained.
         """
         bundles = {}
         for program in self.inventory.programs_of(self.host):
-            if not program.pip:
+            pip = course_packages(facts.python) if program.uses_course_packages else program.pip
+            if not pip:
                 continue
+
             try:
-                bundles[program.name] = bundle_for(facts, program.pip)
+                bundles[program.name] = bundle_for(facts, pip)
             except WheelError as error:
-                setting = f"[[programs]] {program.name}: pip = {json.dumps(program.pip)}"
-                raise PreconditionError(f"{setting}: {error}") from None
+                table = "[solution]" if program.of_solution else f"[[programs]] {program.name}:"
+                raise PreconditionError(f"{table} pip = {json.dumps(pip)}: {error}") from None
         return bundles
 
     def template_values(self, facts: Facts) -> TemplateValues:

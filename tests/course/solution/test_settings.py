@@ -15,8 +15,15 @@ from faultline.course.experiments.model import all_experiments
 from faultline.course.experiments.subject import current_subject
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.result import Listener
+from provision.host.facts import Facts
+from provision.host.operations import PreconditionError
+from provision.host.roles import user_programs_role
+from provision.host.roles.host_context import HostContext
 from provision.host.solution_files import code
 from provision.inventory.inventory_file import InventoryError, load
+from provision.inventory.solution_programs import with_solution
+from provision.software.course_packages import course_packages
+from provision.software.wheels import WheelError
 from tests.course.experiments.test_report_pages import CRASHES
 from tests.netns import CHECKOUT
 
@@ -44,6 +51,37 @@ def test_settings_that_a_solution_cannot_honor_are_refused(starter, old, new, me
     starter.write_text(starter.read_text().replace(old, new))
     with pytest.raises(InventoryError, match=message):
         load(starter)
+
+
+def packages_on_first_host(path, python):
+    inventory = with_solution(load(path))
+    context = HostContext(inventory, inventory.hosts[0], passwords={}, is_new_cluster=True)
+    return user_programs_role.UserProgramsRole(context).packages(Facts(python=python))
+
+
+@pytest.mark.parametrize("python", [(3, 11, 9), (3, 15, 0)])
+@pytest.mark.parametrize(
+    ("setting", "own_packages"),
+    [("", None), ("pip = []", ("redis",)), ('pip = ["polars"]', ("polars", "redis"))],
+)
+def test_hosts_get_the_graders_packages_for_their_python_unless_pip_is_set(
+    starter, monkeypatch, python, setting, own_packages
+):
+    monkeypatch.setattr(user_programs_role, "bundle_for", lambda _facts, pip: pip)
+    starter.write_text(starter.read_text() + setting)
+
+    expected = own_packages or course_packages(python)
+    programs = ("driver", "worker-0", "worker-1")
+    assert packages_on_first_host(starter, python) == dict.fromkeys(programs, expected)
+
+
+def test_an_unavailable_package_is_reported_as_a_setting_of_the_solution(starter, monkeypatch):
+    def fail(_facts, _pip):
+        raise WheelError("There is no wheel.")
+
+    monkeypatch.setattr(user_programs_role, "bundle_for", fail)
+    with pytest.raises(PreconditionError, match=r"^\[solution\] pip = .*pandas.*no wheel"):
+        packages_on_first_host(starter, (3, 15, 0))
 
 
 def test_hosts_get_the_code_but_not_data_results_or_environments(starter):

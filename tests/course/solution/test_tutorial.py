@@ -11,9 +11,9 @@ import pytest
 
 from faultline.course.grader.course_environment import prepare, with_greenlet
 from faultline_common.reporting.result import Listener
-from provision.inventory.schema import SolutionSettings
 from provision.software import pip_bundles
 from provision.software.cache import cache
+from provision.software.course_packages import course_packages
 from provision.software.wheels import Platform
 from tests.docs.blocks import matches, tutorial_steps
 from tests.end_to_end.test_without_root import student  # noqa: F401
@@ -46,7 +46,8 @@ def install(user, package):
             (site / path.name).symlink_to(path)
     fab = Path(shutil.copy(Path(sys.executable).with_name("fab"), environment / "bin"))
     fab.write_text(f"#!{environment}/bin/python\n" + fab.read_text().partition("\n")[2])
-    pip_bundles.bundle(SolutionSettings.pip, Platform(sys.version_info[:3], os.uname().machine))
+    python = sys.version_info[:3]
+    pip_bundles.bundle(course_packages(python), Platform(python, os.uname().machine))
     with_greenlet(prepare(), Listener())
     for path in (*cache().glob("wheels/pip-*"), *cache().glob("labs/" + "[0-9a-f]" * 16)):
         (copy := user.home / ".cache/faultline" / path.relative_to(cache())).parent.mkdir(
