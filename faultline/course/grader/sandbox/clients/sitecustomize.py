@@ -70,6 +70,14 @@ def fork_by_default() -> None:
     default_context._default_context = multiprocessing.get_context("fork")
 
 
+def keep_pandas_2_strings() -> None:
+    """Make `astype(str)` turn a missing value into "nan". By default, pandas 3 leaves it missing.
+
+    pandas reads this variable when it is imported.
+    """
+    os.environ["PANDAS_FUTURE_INFER_STRING"] = "0"
+
+
 def send_command(connection: redis.Connection, *words: object, **options: object) -> None:
     """Add the default username to AUTH commands, so that a passwordless Redis accepts them."""
     if len(words) == 2 and words[0] == "AUTH":
@@ -260,6 +268,7 @@ def apply_patches() -> None:
         setattr(owner, name, replacement)
 
     fork_by_default()
+    keep_pandas_2_strings()
     signal.signal(signal.SIGURG, report_stacks)
 
 
