@@ -477,7 +477,7 @@ def _grading() -> Finding:
         obstacle = sandbox_requirements.bubblewrap_obstacle(bwrap)
 
     if obstacle:
-        fix = f"To grade your own code, run `fab grade --no-sandbox`. {obstacle.remedy}"
+        fix = f"{obstacle.remedy} To grade only your own code, use `fab grade --no-sandbox`."
         return Finding(WARNING, "grading", obstacle.cause, fix)
     if not bwrap:
         return Finding(OK, "grading", "untested until `fab grade` has installed bubblewrap")

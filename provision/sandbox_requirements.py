@@ -8,7 +8,6 @@ import shutil
 import subprocess
 from typing import NamedTuple
 
-from faultline_common.reporting.output import sudo_command
 from faultline_common.wording import sentence
 from provision import own_namespaces, system_programs
 from provision.connect import placement
@@ -19,10 +18,11 @@ APPARMOR_PROFILE = "/etc/apparmor.d/bwrap-userns-restrict"
 
 
 class Obstacle(NamedTuple):
-    """Why there can be no sandbox, and how to change that. Both are whole sentences."""
+    """Why there can be no sandbox, and how to change that. The texts are whole sentences."""
 
     cause: str
     remedy: str
+    is_solved_by_sudo: bool = False
 
 
 def find_bubblewrap() -> str | None:
@@ -53,7 +53,7 @@ def namespace_obstacle() -> Obstacle | None:
     if not reason:
         return None
     cause = f"Without root, the sandbox requires user namespaces. {sentence(reason)}"
-    return Obstacle(cause, f"You can also run the command as root:\n{sudo_command()}")
+    return Obstacle(cause, "To use the sandbox anyway, grade as root.", is_solved_by_sudo=True)
 
 
 def bubblewrap_obstacle(bwrap: str) -> Obstacle | None:

@@ -132,8 +132,8 @@ class CourseCommands(Commands):
         seed: Annotated[Number, "Random seed for the first run (default: 1)."] = 1,
         jobs: Annotated[
             Number,
-            "Number of parallel runs (default: one per core and gigabyte of memory, within the"
-            " container's limits).",
+            "Number of parallel runs (default: one per core, as far as memory and a container's"
+            " limits allow).",
         ] = None,
         keep_client: Annotated[
             bool, "Use the submission's client.py instead of the built-in client."

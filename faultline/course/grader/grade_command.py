@@ -43,6 +43,7 @@ from faultline_common.reporting.result import Listener, Result
 from faultline_common.wording import plural
 from provision import system_programs, user_files
 from provision.inventory.units import ListOption, QuantityOption, TextOption, listed, one_of
+from provision.sandbox_requirements import Obstacle
 from provision.software import conda_forge
 from provision.software.extras import install_command
 
@@ -51,7 +52,7 @@ DEFAULT_RUNS = 10
 DEFAULT_RUNS_IN_LAB_5 = 3
 #: Above this load average per core, the user is warned that grading will be slow.
 BUSY_LOAD_PER_CORE = 2
-#: By default, no more runs are in progress than can have this much memory each.
+#: The default number of parallel runs allows this much memory for each.
 BYTES_PER_JOB = 1 << 30
 #: The faults that are tested by default.
 DEFAULT_FAULTS = ("none", "crash", "slow", "redis")
@@ -182,11 +183,7 @@ class _GradingSession:
     def _set_up_sandbox(self, submission_count: int) -> None:
         """Check that the sandbox works. Without root, refuse to grade an untrusted class in it."""
         if obstacle := bubblewrap.set_up(self._listener.warn):
-            raise UsageError(
-                f"{obstacle.cause} {obstacle.remedy}\n"
-                f"To grade your own code, you can pass --no-sandbox instead. {no_sandbox.risks()} "
-                "Lab 5's tests on real hosts are then not run."
-            )
+            raise UsageError(_explain_obstacle(obstacle))
         if self._settings.is_replicated:
             _check_network_programs()
         if not is_rootless():
@@ -393,6 +390,18 @@ def _check_installation() -> None:
         raise UsageError(f"Grading requires Linux. {system_programs.GET_LINUX}")
     if not find_spec("pandas"):
         raise UsageError(f"Grading requires pandas. Install it with `{install_command('labs')}`.")
+
+
+def _explain_obstacle(obstacle: Obstacle) -> str:
+    """Say why there can be no sandbox, and offer to do without one."""
+    lines = [f"{obstacle.cause} {obstacle.remedy}"]
+    if obstacle.is_solved_by_sudo:
+        lines.append(sudo_command())
+    lines.append(
+        f"To grade your own code, you can pass --no-sandbox instead. {no_sandbox.risks()} In lab "
+        "5, only the searches run."
+    )
+    return "\n".join(lines)
 
 
 def _check_network_programs() -> None:

@@ -139,6 +139,15 @@ print("user:", os.getuid())
     assert secret.read_text() == '{"answer": "forty-two"}'
 
 
+def test_a_solution_can_reach_redis_by_the_name_of_its_host(machine):
+    machine.write_client("import redis, socket; print(redis.Redis(socket.gethostname()).ping())")
+    command = machine.grade_command("--no-sandbox", "--faults=none", "--keep-client")
+
+    machine.run(f"unshare --uts sh -c {shlex.quote(f'hostname laptop; {command}')}", code=1)
+
+    assert machine.client_output() == "True\n"
+
+
 def test_a_solution_with_too_many_processes_is_stopped(machine):
     machine.write_client("import os; os.system('for n in $(seq 150); do sleep 3600 & done; wait')")
 

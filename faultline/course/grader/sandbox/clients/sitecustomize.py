@@ -264,6 +264,8 @@ def apply_patches() -> None:
     ]
     if redis.VERSION[0] == 4:
         patches.append((redis.Redis, "__init__", init_redis_4))
+    if ROOT:  # as in the sandbox, the host's name must lead to Redis
+        patches.append((socket, "gethostname", lambda: "localhost"))
     for owner, name, replacement in patches:
         setattr(owner, name, replacement)
 
