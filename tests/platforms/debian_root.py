@@ -58,8 +58,12 @@ class DebianRoot:
         git = ["git", "-c", "safe.directory=*", "clone", "--quiet", "--no-hardlinks"]
         subprocess.run([*git, CHECKOUT, f"{self.folder}{path}"], check=True, umask=0o022)
 
-    def run(self, script, prefix=()):
-        """Run a bash script as root, or under the command ``prefix``, and return its output."""
+    def run(self, script, prefix=(), outer_prefix=(), code=0):
+        """Run a bash script as root, check its exit code, and return its output.
+
+        ``prefix`` is a command of this system under which to run the script, and ``outer_prefix``
+        is a command of the real machine.
+        """
         variables = {
             name: value
             for name, value in os.environ.items()
@@ -67,7 +71,7 @@ class DebianRoot:
         }
         variables |= {"PATH": "/usr/sbin:/usr/bin", "HOME": "/root"}
 
-        unshare = ["unshare", "--mount", "--pid", "--fork", "--kill-child"]
+        unshare = [*outer_prefix, "unshare", "--mount", "--pid", "--fork", "--kill-child"]
         done = subprocess.run(
             [*unshare, "bash", "-ec", ENTER, self.folder, *prefix, "bash", "-ec", script],
             env=variables,
@@ -78,5 +82,5 @@ class DebianRoot:
             text=True,
             check=False,
         )
-        assert done.returncode == 0, f"{script}\n{done.stdout}"
+        assert done.returncode == code, f"{script}\n{done.stdout}"
         return done.stdout

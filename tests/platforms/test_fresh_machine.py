@@ -11,6 +11,7 @@ import pytest
 from tests.large import large
 from tests.machine import require_root
 from tests.netns import CHECKOUT
+from tests.platforms.confinement import DOCKER_CAPABILITIES, with_capabilities
 from tests.platforms.debian_root import DebianRoot
 
 pytestmark = [
@@ -27,11 +28,6 @@ AS_STUDENT = (
     *("env", f"HOME={HOME}", "PATH=/usr/bin"),
 )
 GRADE = "fab grade labs/reference --faults crash,search --runs 1 --schedules 1"
-#: The capabilities that Docker gives every container.
-DOCKER_CAPABILITIES = (
-    *("AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD"),
-    *("NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"),
-)
 
 
 @pytest.fixture
@@ -108,9 +104,3 @@ def test_the_dev_container_can_partition_hosts_and_grade(folder):
     assert "valid: sample-1" in printed
     assert "plain processes" not in printed
     assert "conda-forge" not in printed
-
-
-def with_capabilities(names):
-    """Return a command prefix that leaves root with only the given capabilities."""
-    kept = ",".join(f"+{name.lower()}" for name in names)
-    return ("setpriv", f"--bounding-set=-all,{kept}")
