@@ -39,7 +39,7 @@ USER_FILES = {
 COMMAND = re.compile(r"(?<![\w/.-])(?:\.venv/bin/)?fab ([a-z][a-z-]*)")
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 #: File extensions. A dotted name that ends in one, such as `inventory.toml`, is not a module.
-SUFFIXES = {"json", "toml", "log", "md", "py"}
+SUFFIXES = {"gz", "json", "toml", "log", "md", "py"}
 
 
 def code(text: str) -> Iterator[str]:
