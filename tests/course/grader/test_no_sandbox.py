@@ -20,15 +20,12 @@ from faultline.course.grader.no_sandbox import USER
 from tests.course.grader.planted import NO_PANDAS, PACED, REFERENCE, copy_with_edits
 from tests.large import large
 from tests.netns import FAB
+from tests.platforms.confinement import DOCKER_CAPABILITIES, with_capabilities
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
 FAULTLINE = FAB.with_name("faultline")
-DOCKER_CAPABILITIES = """
-    audit_write chown dac_override fowner fsetid kill mknod net_bind_service net_raw setfcap setgid
-    setpcap setuid sys_chroot
-"""
-IN_CONTAINER = f"setpriv --bounding-set=-all,+{',+'.join(DOCKER_CAPABILITIES.split())}"
+IN_CONTAINER = shlex.join(with_capabilities(DOCKER_CAPABILITIES))
 #: Runs the script $1 next to a bystander for each user that the grader involves. It then fails if
 #: any of them has died, or if the grader has left a process or a file behind.
 WITH_BYSTANDERS = f"""
