@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 import subprocess
+from pathlib import Path
 from typing import NamedTuple
 
 from faultline_common.wording import sentence
@@ -56,13 +57,26 @@ def namespace_obstacle() -> Obstacle | None:
     return Obstacle(cause, "To use the sandbox anyway, grade as root.", is_solved_by_sudo=True)
 
 
+def system_mount_options() -> list[str]:
+    """Return the options of bwrap that a sandbox needs, besides /usr, to run programs."""
+    options = []
+    for path in map(Path, ("/bin", "/sbin", "/lib", "/lib64")):
+        if path.is_symlink():
+            options += ["--symlink", str(path.readlink()), str(path)]
+        elif path.exists():
+            options += ["--ro-bind", str(path), str(path)]
+    return [*options, "--proc", "/proc", "--dev", "/dev"]
+
+
 def bubblewrap_obstacle(bwrap: str) -> Obstacle | None:
     """Try a minimal sandbox. Say why it does not work, or return None if it does.
 
     AppArmor leaves a process its capabilities and only refuses their use, so the trial uses one.
     """
-    command = [bwrap, "--unshare-pid", "--unshare-net", "--ro-bind", "/", "/", "--proc", "/proc"]
-    command += ["--cap-drop", "ALL"]
+    command = [bwrap, "--unshare-pid", "--unshare-net"]
+    # Mounting all of / would fail if any file system below it were unmounted at that moment.
+    command += [*system_mount_options(), "--ro-bind", "/usr", "/usr"]
+    command += ["--setenv", "PATH", "/usr/bin", "--chdir", "/", "--cap-drop", "ALL"]
     if os.geteuid() == 0 and not own_namespaces.is_only_user():
         command += ["--cap-add", "CAP_SETUID"]
         privileged = ["setpriv", "--reuid=65534", "true"]

@@ -110,14 +110,7 @@ def _isolation_options(task: Task) -> list[str]:
 
 def _system_folder_options(task: Task) -> list[str]:
     """Return the options that create the system's directories, and the writable ones."""
-    options = []
-    for path in (Path("/bin"), Path("/sbin"), Path("/lib"), Path("/lib64")):
-        if path.is_symlink():
-            options += ["--symlink", str(path.readlink()), str(path)]
-        elif path.exists():
-            options += ["--ro-bind", str(path), str(path)]
-
-    options += ["--proc", "/proc", "--dev", "/dev", "--dir", "/run", "--dir", "/etc"]
+    options = [*sandbox_requirements.system_mount_options(), "--dir", "/run", "--dir", "/etc"]
     options += ["--ro-bind-try", "/etc/alternatives", "/etc/alternatives"]  # for iptables
     for folder, mode in WRITABLE_FOLDERS.items():
         options += ["--perms", mode, "--size", str(task.disk), "--tmpfs", folder]

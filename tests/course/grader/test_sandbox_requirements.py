@@ -64,6 +64,13 @@ def test_a_bubblewrap_that_is_too_old_is_replaced(put_bwrap_first, tmp_path, mon
     assert find_bubblewrap() == str(recent)
 
 
+def test_the_trial_does_not_depend_on_unrelated_mounts(put_bwrap_first):
+    """bwrap cannot mount all of / while a cluster is removing one of its namespaces."""
+    put_bwrap_first('case "$*" in *"bind / /"*) exit 1 ;; esac; exec REAL "$@"')
+
+    assert bubblewrap.set_up(print) is None
+
+
 def test_apparmor_is_named_if_the_sandbox_gets_no_capabilities(put_bwrap_first, tmp_path):
     put_bwrap_first(AS_UNDER_APPARMOR)
 
