@@ -20,7 +20,10 @@ OCCASIONAL_CLOCK = """
 #include <sys/time.h>
 #include <time.h>
 
-int gettimeofday(struct timeval *out, void *zone) {
+/* Versions of glibc declare gettimeofday() differently, so define it under another name. */
+int occasional_time(struct timeval *out, void *zone) __asm__("gettimeofday");
+
+int occasional_time(struct timeval *out, void *zone) {
     static long calls, last_reading, read_at;
     struct timespec real;
     clock_gettime(CLOCK_MONOTONIC, &real);
