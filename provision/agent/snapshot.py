@@ -229,7 +229,8 @@ class Observer:
             return []
 
         for program in programs:  # report the program's own process, rather than its reaper
-            program["pid"] = process_tree.main_process(program["pid"]).pid
+            pid = process_tree.main_process(program["pid"]).pid
+            program["pid"] = 0 if process_tree.is_reaper(pid) else pid
         return [{**program, "usage": self._usage(program["pid"])} for program in programs]
 
     def _usage(self, pid: int) -> Usage:

@@ -79,14 +79,13 @@ def _decode(info: Mapping[str, Any], starts: int) -> SupervisedProcess:
     description = info["description"]
     restarts = max(0, starts - 1)
 
-    if state != "RUNNING":
-        return SupervisedProcess(
-            name, state, pid=None, uptime="", restarts=restarts, detail=description
-        )
+    uptime = ""
+    detail = description
+    if state == "RUNNING":  # the description looks like "pid 7007, uptime 0:00:12"
+        _, _, uptime = description.partition("uptime ")
+        detail = ""
 
-    # The description of a running process looks like "pid 7007, uptime 0:00:12".
-    _, _, uptime = description.partition("uptime ")
+    # A program also has a process in its first second, and while it is being stopped.
+    pid = info["pid"] or None
     usage = info.get("usage", {})
-    return SupervisedProcess(
-        name, state, pid=info["pid"], uptime=uptime, restarts=restarts, detail="", **usage
-    )
+    return SupervisedProcess(name, state, pid, uptime, restarts, detail, **usage)

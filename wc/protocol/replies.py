@@ -526,7 +526,7 @@ class ProcessFacts(TypedDict):
     name: str
     #: Its state in supervisord, such as `RUNNING` or `STOPPED`.
     state: str
-    #: The process ID, or None if it is not running.
+    #: The process ID, or None if there is no process. A `STARTING` program already has one.
     pid: int | None
     #: How long it has been running, such as `0:00:12`, or an empty string.
     uptime: str

@@ -28,7 +28,7 @@ def test_every_process_state_is_parsed() -> None:
     assert parse_processes(STATUS, []) == [
         SupervisedProcess("driver", "RUNNING", 7007, "0:00:12", 0, ""),
         SupervisedProcess("redis", "RUNNING", 7006, "1 day, 2:03:04", 0, ""),
-        SupervisedProcess("worker-0", "STARTING", None, "", 0, ""),
+        SupervisedProcess("worker-0", "STARTING", 7008, "", 0, ""),
         SupervisedProcess(
             "worker-1",
             "BACKOFF",
