@@ -16,7 +16,6 @@ a usage error. `exec` returns the exit code of COMMAND.
 from __future__ import annotations
 
 import os
-import pwd
 import sys
 from contextlib import suppress
 from typing import NoReturn
@@ -24,6 +23,7 @@ from typing import NoReturn
 from cgroups import dispositions
 from cgroups.detect import hierarchy
 from cgroups.hierarchy import GroupError, Hierarchy
+from cgroups.privileges import drop_root
 
 NO_LIMIT = "max"
 #: A worker's CPU weight, as a percentage of the weight of Redis and the driver. With equal weights,
@@ -74,19 +74,6 @@ def enter(group: str) -> bool:
         sys.stderr.flush()
         return False
     return True
-
-
-def drop_root(user: str) -> None:
-    """Permanently switch this process to the given user.
-
-    Raises KeyError if the user does not exist, or PermissionError if not running as root.
-    """
-    entry = pwd.getpwnam(user)
-    if entry.pw_uid == os.getuid():  # in a single-user namespace, root cannot set groups
-        return
-    os.initgroups(user, entry.pw_gid)
-    os.setgid(entry.pw_gid)
-    os.setuid(entry.pw_uid)
 
 
 def manage(verb: str, group: str, arguments: list[str]) -> int:

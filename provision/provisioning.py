@@ -486,7 +486,8 @@ def _note_missing_isolation(plan: Plan, hosts: list[Host]) -> None:
 
 def _isolation_warnings(plan: Plan, host: Host) -> list[str]:
     """Run `true` as if it were one of the user's programs, and return the resulting warnings."""
-    prefix = isolation_prefix.for_programs(plan.inventory, host)
+    first_program, *_ = plan.inventory.programs_of(host)
+    prefix = isolation_prefix.for_program(plan.inventory, host, first_program.name)
     trial = plan.cluster.connector(host).run(shlex.join([*prefix, "true"]))
 
     # A warning is a line such as "faultline: this program CONSEQUENCE". Keep only the consequence.

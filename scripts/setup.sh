@@ -149,7 +149,7 @@ install_packages() {
     # Debian also enables these servers at boot, which the cluster does not need. Disable the ones
     # we just installed, but leave existing installations alone.
     [ -d /run/systemd/system ] || return 0
-    for name in redis-server etcd-server postgresql nscd; do
+    for name in redis-server etcd-server postgresql nscd nginx; do
         case " ${missing[*]} " in *" $name "*)
             as_root systemctl disable --quiet "${name/etcd-server/etcd}" || true ;;
         esac

@@ -1,27 +1,29 @@
 """Command prefixes that isolate a process, as if each host were a separate machine.
 
 They set up the process's hostname, user and shared memory. The code that runs on the host is in
-provision/agent/programs/isolation.py.
+provision/agent/programs/isolation.py and launch.py.
 """
 
 from __future__ import annotations
 
 import sys
 
-from provision.agent.programs import isolation
+from provision.agent.programs import isolation, launch
 from provision.connect.factory import capabilities
+from provision.host.layout import ProgramPaths
 from provision.inventory.schema import Host, Inventory
 
 
-def for_programs(inventory: Inventory, host: Host) -> list[str]:
-    """Return the command prefix that isolates a user program. The prefix requires root."""
+def for_program(inventory: Inventory, host: Host, program: str) -> list[str]:
+    """Return the command prefix that isolates a user program and switches from root to its user."""
+    folder = inventory.folder(host)
     settings = _settings(inventory, host)
     if not _uses_real_folder(inventory, host, "/dev/shm"):  # noqa: S108
         settings.append("memory")
-    settings.append("user")
+    settings.append(f"user={inventory.worker_user}")
+    settings.append(f"home={ProgramPaths(folder, program).work}")
 
-    python = f"{inventory.folder(host)}/env/bin/python"
-    return [python, "-I", "-m", isolation.__name__, *settings, "--"]
+    return [f"{folder}/env/bin/python", "-I", "-m", launch.__name__, *settings, "--"]
 
 
 def for_commands(inventory: Inventory, host: Host) -> list[str]:

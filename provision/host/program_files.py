@@ -18,8 +18,6 @@ from faultline_common.files.archive import ArchiveError, pack
 from provision import system_programs
 from provision.agent.programs import prepare
 from provision.agent.programs.ready import NOT_FOUND
-from provision.connect import proxies
-from provision.connect.contract import run_as
 from provision.connect.factory import capabilities
 from provision.host import isolation_prefix, operations, solution_files
 from provision.host.facts import Facts
@@ -62,6 +60,14 @@ def shipped_files(inventory: Inventory, program: UserProgram) -> list[str]:
             _named_files(installation.arguments, inventory.path.parent, installation.paths.work)
         )
     return sorted(names)
+
+
+def as_program(inventory: Inventory, host: Host, program: UserProgram, script: str) -> str:
+    """Return a command for root that runs a shell script in the same way as a program.
+
+    The script does not get the program's `pip` packages.
+    """
+    return _Installation(program, inventory, host).as_program([script])
 
 
 class _Installation:
@@ -169,17 +175,15 @@ class _Installation:
         return self._with_header("\n".join(lines))
 
     def _check_script(self) -> bytes:
-        """Return a script that runs the program's readiness check.
+        """Return a script for root that runs the program's readiness check."""
+        check = self.as_program(_exec_lines(self._commands["ready"]))
+        return self._with_header(f"exec {check}")
 
-        The script must be started as root. It runs the check as the program's user, with the same
-        isolation as the program.
-        """
-        lines = self._environment_lines() + _exec_lines(self._commands["ready"])
-        check = shlex.quote("\n".join(lines))
-
-        isolation = shlex.join(isolation_prefix.for_programs(self._inventory, self._host))
-        as_user = run_as(self._inventory.worker_user)
-        return self._with_header(f"exec {isolation} {as_user}sh -c {check}")
+    def as_program(self, lines: list[str]) -> str:
+        """Return a command for root that runs `lines` with the program's user and environment."""
+        prefix = isolation_prefix.for_program(self._inventory, self._host, self._program.name)
+        script = "\n".join([*self._environment_lines(), *lines])
+        return shlex.join([*prefix, "sh", "-c", script])
 
     def _environment_lines(self) -> list[str]:
         """Return the shell commands that set the program's working directory and variables."""
@@ -192,8 +196,6 @@ class _Installation:
         if capabilities(self._inventory).is_local:
             for folder in system_programs.conda_path():
                 lines.append(f"export PATH=$PATH:{shlex.quote(folder)}")
-        else:  # supervisord may have inherited the settings of an SSH login
-            lines.append(f"unset {' '.join(proxies.VARIABLES)}")
 
         for name, value in self._variables.items():
             lines.append(f"export {name}={shlex.quote(value)}")

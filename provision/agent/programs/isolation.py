@@ -6,7 +6,9 @@
     host=NAME:ADDRESS   Add a line to /etc/hosts. Repeat this for each host.
     sockets=DIR         Mount DIR over /run/postgresql, so that servers can use the same port.
     memory              Use private System V IPC and /dev/shm, freed when the last process exits.
-    user                If root is mapped to an ordinary user, run as that user instead.
+    user=NAME           Prepare for a program that runs as NAME. If root is mapped to an ordinary
+                        user, run as that user instead.
+    home=DIR            Make DIR that user's home directory in /etc/passwd.
 
 These changes are invisible to other processes, and all other files are still shared with the
 machine. If the kernel rejects a step, a warning goes to standard error and the command runs anyway.
@@ -50,6 +52,9 @@ NSCD = "/var/run/nscd"
 LOCAL_SOURCES = {"files", "systemd", "sss"}
 #: The UID and GID to use if the namespace's root is mapped to the real root.
 NOBODY = 65534
+#: Each network namespace has its own copy of this setting.
+FIRST_UNPRIVILEGED_PORT = "/proc/sys/net/ipv4/ip_unprivileged_port_start"
+NO_LOW_PORTS = "cannot listen on ports below 1024"
 #: The start of each warning. `fab provision` looks for it.
 WARNING = "faultline: this program "
 
@@ -61,7 +66,8 @@ class Settings(NamedTuple):
     addresses: dict[str, str]
     sockets_directory: str | None
     private_memory: bool
-    as_real_user: bool
+    user: str | None
+    home: str
 
 
 class User(NamedTuple):
@@ -70,16 +76,19 @@ class User(NamedTuple):
 
 
 def main(words: list[str]) -> NoReturn:
-    separator = words.index("--")
-    settings = _parse_settings(words[:separator])
-    command = words[separator + 1 :]
-
+    settings, command = parse(words)
     if os.geteuid() == 0:
-        _isolate(settings)
+        isolate(settings)
 
     for number in (signal.SIGPIPE, signal.SIGXFSZ):  # the command would inherit SIG_IGN from Python
         signal.signal(number, signal.SIG_DFL)
     os.execvp(command[0], command)  # noqa: S606 - the command is the caller's
+
+
+def parse(words: list[str]) -> tuple[Settings, list[str]]:
+    """Return the settings and the command in a command line."""
+    separator = words.index("--")
+    return _parse_settings(words[:separator]), words[separator + 1 :]
 
 
 def _parse_settings(words: list[str]) -> Settings:
@@ -98,50 +107,53 @@ def _parse_settings(words: list[str]) -> Settings:
         addresses=addresses,
         sockets_directory=values.get("sockets"),
         private_memory="memory" in values,
-        as_real_user="user" in values,
+        user=values.get("user"),
+        home=values.get("home", "/"),
     )
 
 
-def _isolate(settings: Settings) -> None:
-    """Move this process into new namespaces, as far as the kernel allows."""
-    user = _real_user() if settings.as_real_user else None
-    with _warn_on_failure("will use the machine's hostname and shared memory"):
-        _call("unshare", CLONE_NEWNS)
+def isolate(settings: Settings) -> None:
+    """Move this process into new namespaces, as far as the kernel allows. Requires root."""
+    is_program = settings.user is not None
+    real_user = _real_user() if is_program else None
+
+    with warn_on_failure("will use the machine's hostname and shared memory"):
+        call_libc("unshare", CLONE_NEWNS)
         # Without this, our mounts could propagate to the machine.
         _mount("none", "/", MS_REC | MS_SLAVE)
-        _make_private_mounts(settings, user)
-
-    if not user:
-        return
+        _make_private_mounts(settings, real_user or _look_up(settings.user))
 
     has_own_network = settings.hostname is not None
-    if has_own_network:
-        with _warn_on_failure("cannot listen on ports below 1024"):
-            _write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")
-    with _warn_on_failure("will appear to run as root"):
-        _become(user.uid, user.gid)
+    if is_program and has_own_network:
+        # The setting is read-only in most containers. With real root, launch.py has another way.
+        with warn_on_failure(NO_LOW_PORTS) if real_user else suppress(OSError):
+            _write(FIRST_UNPRIVILEGED_PORT, "0")
+
+    if real_user:
+        with warn_on_failure("will appear to run as root"):
+            _become(real_user.uid, real_user.gid)
 
 
 def _make_private_mounts(settings: Settings, user: User | None) -> None:
     """Apply the settings that need a mount namespace. Each one may fail on its own."""
     if settings.hostname is not None:
-        with _warn_on_failure("will use the machine's hostname"):
+        with warn_on_failure("will use the machine's hostname"):
             _set_names(settings.hostname, settings.addresses)
-        with _warn_on_failure("may be unable to resolve the hosts' names"):
+        with warn_on_failure("may be unable to resolve the hosts' names"):
             _prefer_hosts_file()
 
     if settings.private_memory:
-        with _warn_on_failure("may leave shared memory behind"):
-            _call("unshare", CLONE_NEWIPC)
+        with warn_on_failure("may leave shared memory behind"):
+            call_libc("unshare", CLONE_NEWIPC)
             _mount("tmpfs", SHARED_MEMORY, MS_NOSUID | MS_NODEV, "tmpfs")
 
     if settings.sockets_directory is not None and os.path.isdir(SOCKETS):
-        with _warn_on_failure(f"will share {SOCKETS} with other hosts"):
+        with warn_on_failure(f"will share {SOCKETS} with other hosts"):
             _mount_sockets(settings.sockets_directory)
 
     if user:
-        with _warn_on_failure("has no entry in /etc/passwd"):
-            _add_to_passwd(user.uid, user.gid)
+        with warn_on_failure("will not find its home directory in /etc/passwd"):
+            _replace_passwd_entry(user, settings.home)
 
 
 def _mount_sockets(directory: str) -> None:
@@ -153,8 +165,8 @@ def _mount_sockets(directory: str) -> None:
 
 def _set_names(hostname: str, addresses: dict[str, str]) -> None:
     """Set the hostname, and make each host's name resolve only to its cluster address."""
-    _call("unshare", CLONE_NEWUTS)
-    _call("sethostname", hostname.encode(), ctypes.c_size_t(len(hostname)))
+    call_libc("unshare", CLONE_NEWUTS)
+    call_libc("sethostname", hostname.encode(), ctypes.c_size_t(len(hostname)))
 
     _mount_over("/etc/hosts", _hosts_file(addresses))
     with suppress(FileNotFoundError):
@@ -229,15 +241,24 @@ def _nobody_if_root(account_id: int) -> int:
     return NOBODY if account_id == 0 else account_id
 
 
-def _add_to_passwd(uid: int, gid: int) -> None:
-    """Add an entry for the user to /etc/passwd if there is none.
+def _look_up(name: str | None) -> User | None:
+    if not name:
+        return None
+    entry = pwd.getpwnam(name)
+    return User(entry.pw_uid, entry.pw_gid)
 
-    The entry can be missing in a container that was started with a numeric UID.
-    """
+
+def _replace_passwd_entry(user: User, home: str) -> None:
+    """Give the user an entry with this home directory, because Java and others ignore $HOME."""
     try:
-        pwd.getpwuid(uid)
-    except KeyError:
-        _mount_over("/etc/passwd", f"user{uid}:x:{uid}:{gid}::/:/bin/sh\n{_read('/etc/passwd')}")
+        name = pwd.getpwuid(user.uid).pw_name
+    except KeyError:  # a container was started with a numeric UID
+        name = f"user{user.uid}"
+
+    entry = f"{name}:x:{user.uid}:{user.gid}::{home}:/bin/sh\n"
+    lines = _read("/etc/passwd").splitlines(keepends=True)
+    other_entries = [line for line in lines if not line.startswith(f"{name}:")]
+    _mount_over("/etc/passwd", "".join([entry, *other_entries]))
 
 
 def _become(uid: int, gid: int) -> None:
@@ -246,7 +267,7 @@ def _become(uid: int, gid: int) -> None:
     The underlying kernel IDs do not change, so files keep their owner and root can still signal the
     process from outside.
     """
-    _call("unshare", CLONE_NEWUSER)
+    call_libc("unshare", CLONE_NEWUSER)
     _write("/proc/self/setgroups", "deny")
     _write("/proc/self/uid_map", f"{uid} 0 1")
     _write("/proc/self/gid_map", f"{gid} 0 1")
@@ -263,11 +284,11 @@ def _mount_over(path: str, text: str) -> None:
         os.chmod(f"{SCRATCH}/file", 0o644)
         _mount(f"{SCRATCH}/file", path, MS_BIND)
     finally:
-        _call("umount2", SCRATCH.encode(), MNT_DETACH)
+        call_libc("umount2", SCRATCH.encode(), MNT_DETACH)
 
 
 @contextmanager
-def _warn_on_failure(consequence: str) -> Iterator[None]:
+def warn_on_failure(consequence: str) -> Iterator[None]:
     """Catch an OSError and print a warning instead. `consequence` describes the impact."""
     try:
         yield
@@ -276,10 +297,10 @@ def _warn_on_failure(consequence: str) -> Iterator[None]:
 
 
 def _mount(source: str, target: str, flags: int, kind: str = "none") -> None:
-    _call("mount", *map(os.fsencode, (source, target, kind)), ctypes.c_ulong(flags), None)
+    call_libc("mount", *map(os.fsencode, (source, target, kind)), ctypes.c_ulong(flags), None)
 
 
-def _call(function: str, *arguments: object) -> None:
+def call_libc(function: str, *arguments: object) -> None:
     """Call a libc function. Raises OSError if it fails."""
     if getattr(LIBC, function)(*arguments) != 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()), function)

@@ -259,6 +259,7 @@ def _run_reason(folder: str, name: str) -> str:
     import tempfile  # noqa: PLC0415 - slow
 
     with tempfile.TemporaryFile() as output:
+        os.fchmod(output.fileno(), 0o666)  # so that the program's user can open /dev/stdout
         failure = _run_script(f"{folder}/etc/{name}.ready.sh", output.fileno())
         printed = " ".join(_tail(output.fileno()).split())
 

@@ -41,8 +41,8 @@ class UserProgramsRole(HostRole):
         return bundles
 
     def template_values(self, facts: Facts) -> TemplateValues:
-        return {
-            "user_programs": self.context.user_program_names,
-            "reaper": reaper.__name__,
-            "isolation": shlex.join(isolation_prefix.for_programs(self.inventory, self.host)),
+        prefixes = {
+            name: shlex.join(isolation_prefix.for_program(self.inventory, self.host, name))
+            for name in self.context.user_program_names
         }
+        return {"user_programs": prefixes, "reaper": reaper.__name__}

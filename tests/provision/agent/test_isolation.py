@@ -114,7 +114,7 @@ def run(before: list[str], settings: list[str], command: str) -> subprocess.Comp
 
 def test_a_program_starts_with_a_warning_if_namespaces_are_forbidden() -> None:
     require_root()
-    done = run(["setpriv", "--bounding-set=-sys_admin"], ["name=h1", "memory", "user"], "hostname")
+    done = run(["setpriv", "--bounding-set=-sys_admin"], ["name=h1", "memory"], "hostname")
     assert done.stdout == f"{socket.gethostname()}\n"
     assert "machine's hostname and shared memory" in done.stderr
 
@@ -129,8 +129,17 @@ def test_a_passwd_entry_is_added_for_a_user_who_has_none(tmp_path: Path) -> None
     tmp_path.chmod(0o755)
     (tmp_path / "passwd").write_text("root:x:0:0::/root:/bin/sh\n")
     private = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc && exec "$@"']
-    done = run([*private, str(tmp_path), *user], ["user"], "echo $(id -u; id -g; id -un)")
-    assert (done.stdout, done.stderr) == ("54321 54322 user54321\n", "")
+    ask = "echo $(id -u; id -g; id -un) ~user54321"
+    done = run([*private, str(tmp_path), *user], ["user=root", "home=/data"], ask)
+    assert (done.stdout, done.stderr) == ("54321 54322 user54321 /data\n", "")
+
+
+def test_the_passwd_entry_has_the_programs_home_directory(tmp_path: Path) -> None:
+    require_root()
+    (tmp_path / "passwd").write_text("root:x:0:0::/root:/bin/sh\nfl:x:7:8::/nonexistent:/bin/sh\n")
+    private = ["unshare", "--mount", "sh", "-c", 'mount --bind "$0" /etc && exec "$@"']
+    done = run([*private, str(tmp_path)], ["user=fl", "home=/data"], "echo ~fl ~root")
+    assert (done.stdout, done.stderr) == ("/data /root\n", "")
 
 
 #: A shell script that runs a command with a private nsswitch.conf and a private nscd.
