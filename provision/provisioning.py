@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import chain
 
 from faultline_common.reporting.exit_codes import ProvisionError
 from faultline_common.reporting.formats import format_list
@@ -31,6 +32,7 @@ from provision.host import (
     isolation_prefix,
     namespaces,
     raft_files,
+    runtimes,
     server_commands,
     steps,
 )
@@ -116,6 +118,7 @@ def provision(
 
         if not options.check:
             _note_missing_isolation(plan, hosts)
+            _note_unexpected_runtimes(plan)
         check_ports(cluster, plan.facts, reporter, dry_run=options.check)
 
 
@@ -497,3 +500,17 @@ def _isolation_warnings(plan: Plan, host: Host) -> list[str]:
         if consequence:
             warnings.append(consequence)
     return warnings
+
+
+def _note_unexpected_runtimes(plan: Plan) -> None:
+    """Warn if a program runs another executable than the user's shell would."""
+    if not capabilities(plan.inventory).is_local:  # the shell knows nothing about remote hosts
+        return
+
+    def notes_about(host: Host) -> list[str]:
+        return list(runtimes.notes(plan.inventory, plan.cluster.connector(host)))
+
+    hosts = [plan.inventory.host(name) for name in plan.facts]
+    notes_by_host, _errors = split_results(plan.cluster.each(notes_about, hosts))
+    for note in dict.fromkeys(chain.from_iterable(notes_by_host.values())):
+        plan.reporter.note(note)

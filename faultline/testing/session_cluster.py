@@ -112,7 +112,9 @@ class Clusters:
             inventory = reservation.inventory
             session = SessionCluster(self._cluster_class(inventory.path), inventory)
             with saving_logs_on_error(session.cluster, inventory, shown_lines=LOG_LINES):
-                session.cluster.provision()
+                recap = session.cluster.provision()
+            for note in recap.get("notes", []):
+                self._say(note)
             reservation.allow_copies()
 
             if blocked_addresses := _blocked_addresses(inventory):

@@ -7,13 +7,10 @@ waiting for another one.
 
 from __future__ import annotations
 
-import json
 import math
-import re
 import time
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
-from pathlib import Path
 from typing import NamedTuple
 
 from faultline_common.waiting import Deadline
@@ -23,6 +20,7 @@ from provision.agent.programs.ready import AwaitReady, NotReady
 from provision.agent.programs.supervisord import short_name
 from provision.connect.contract import Connector
 from provision.connect.hosts import Hosts, split_results
+from provision.host import startup_advice
 from provision.host.layout import program_names, readiness_checks
 from provision.inventory.programs import UserProgram
 from provision.inventory.schema import READY_SECONDS, Host, Inventory
@@ -204,8 +202,6 @@ class _Poller:
         status = self._not_ready[host.name].get(program.name)
         if status is None:  # the program is ready, or was not checked
             return False
-        if status["is_final"]:  # the reason already tells the user what to fix
-            return False
 
         has_exited = self._watch.exit_count(Instance(host.name, program.name)) > 0
         return has_exited or even_if_running
@@ -213,8 +209,11 @@ class _Poller:
     def _reason_with_log(self, host: Host, program: UserProgram) -> str:
         """Return why a program is not ready, followed by the end of its log."""
         status = self._not_ready[host.name][program.name]
-        exit_count = self._watch.exit_count(Instance(host.name, program.name))
+        if status["is_final"]:  # the reason is the only line of the log that matters
+            advice = startup_advice.for_output(status["reason"], program, self._inventory)
+            return status["reason"] + _indented(advice)
 
+        exit_count = self._watch.exit_count(Instance(host.name, program.name))
         is_crash_loop = exit_count > 1 and bool(status["ended_at"])
         reason = "keeps exiting" if is_crash_loop else status["reason"]
         log = _log_tail(self._cluster.connector(host), self._inventory, host, program)
@@ -311,12 +310,16 @@ def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: U
     """Return a program's latest output and any advice, formatted to follow a colon."""
     output = connector.run(_read_log_command(inventory.folder(host), program.name), check=False)
     lines = _without_repeats(output.stdout.strip("\n").splitlines())
-    lines += _advice(output.stdout, program, inventory.path.parent)
+    lines += startup_advice.for_output(output.stdout, program, inventory)
 
     if not lines:
         return " (no output)"
     if len(lines) == 1:
         return f" {lines[0]}"
+    return _indented(lines)
+
+
+def _indented(lines: list[str]) -> str:
     return "".join(f"\n    {line}" for line in lines)
 
 
@@ -338,28 +341,3 @@ def _without_repeats(lines: list[str]) -> list[str]:
     """Keep only the last occurrence of each line, because every restart prints the same ones."""
     newest_first = dict.fromkeys(reversed(lines))
     return list(reversed(newest_first))
-
-
-def _advice(output: str, program: UserProgram, folder: Path) -> list[str]:
-    """Suggest an inventory change if a program's log reports a missing module or file."""
-    missing_modules = re.findall(r"No module named '?(\w+)", output)
-    if missing_modules:
-        return _missing_module_advice(missing_modules[-1], program, folder)
-
-    if re.search("No such file|can't cd|cannot open", output):
-        return ["Only listed files are copied to hosts. Add any missing paths to files = [...]."]
-    return []
-
-
-def _missing_module_advice(module: str, program: UserProgram, folder: Path) -> list[str]:
-    """Suggest listing a module in `files` if it is in `folder`, and otherwise in `pip`."""
-    for name in (f"{module}.py", module):
-        if (folder / name).exists():
-            return [f'Only listed files are copied to hosts. Add "{name}" to files = [...].']
-
-    packages = "the packages listed in `pip`" if program.pip else "the system's packages"
-    pip = json.dumps([*program.pip, module])
-    return [
-        f"On hosts, python3 uses {packages}, not your virtual environment.",
-        f"Set pip = {pip} under [[programs]]. The package name may differ from the module's.",
-    ]

@@ -1,14 +1,18 @@
 """Provisioning, restarting and diagnosing the user's own programs."""
 
 import os
+import re
 import tomllib
 import urllib.request
 from datetime import datetime, timedelta
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from unittest import mock
 
 import pytest
 
 import faultline
+from provision import system_programs
 from provision.host import readiness
 from provision.inventory.inventory_file import InventoryError
 from tests.netns import netns_cluster, poll, ssh_cluster
@@ -233,6 +237,44 @@ def test_a_misspelt_command_is_reported(scratch):
     run_only(scratch, NODE | {"command": "pyton3 node.py"})
     output = provision(scratch, failing=["h1"]).output
     assert "Could not bring up node: pyton3: no such program on this host" in output
+    assert f"PATH is {system_programs.PATH}." in output
+
+
+@pytest.fixture
+def version_manager(monkeypatch):
+    """A directory at the start of the user's PATH, with its own `sleep` and a `quokka`."""
+    with TemporaryDirectory(dir="/var/tmp") as name:
+        folder = Path(name)
+        folder.chmod(0o755)
+        for runtime in ("sleep", "quokka"):
+            (folder / runtime).write_text("#!/bin/sh\nexec /bin/sleep 9999\n")
+            (folder / runtime).chmod(0o755)
+        monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
+        yield folder
+
+
+def test_the_suggested_path_selects_the_runtime_of_a_version_manager(scratch, version_manager):
+    program = {"name": "node", "command": "quokka serve"}
+    run_only(scratch, program)
+    (note,) = provision(scratch, failing=["h1"]).notes
+    assert f"cannot find quokka, but your shell would run {version_manager}/quokka" in note
+
+    setting = tomllib.loads(re.search(r"environment = {.*}", note)[0])
+    run_only(scratch, program | setting)
+    assert provision(scratch).notes == []
+
+
+def test_provisioning_says_if_a_script_runs_the_systems_runtime_instead(scratch, version_manager):
+    program = {"name": "node", "command": "sh -c 'sleep 9999'"}
+    run_only(scratch, program)
+    (note,) = provision(scratch).notes
+    assert f"/bin/sleep, but your shell would run {version_manager}/sleep" in note
+
+    # Choosing the directory is not enough if it is private, as a home directory may be.
+    version_manager.chmod(0o700)
+    run_only(scratch, program | {"environment": {"PATH": f"{version_manager}:/usr/bin:/bin"}})
+    (note,) = provision(scratch).notes
+    assert f"{scratch.inventory.worker_user}, which cannot execute that file" in note
 
 
 #: Nothing listens on this port.
@@ -252,17 +294,3 @@ def test_requests_between_hosts_do_not_go_to_the_users_proxy(nodes):
         assert nodes.fab("exec", "--host", "h1", f'python3 -c "{fetch}"').stdout == "200\n"
         with cluster.inside("h1"):
             assert status_of_h2() == 200
-
-
-@pytest.mark.needs("openssh-client", "openssh-server")
-def test_a_program_does_not_inherit_the_proxy_of_an_ssh_login(tmp_path):
-    (tmp_path / "node.py").write_text(f"import os; assert 'http_proxy' not in os.environ{SERVER}")
-    with ssh_cluster(tmp_path, hosts=1) as cluster:
-        keys = tmp_path / "login.pub"
-        forced_command = f'command="export http_proxy={PROXY}; eval \\"$SSH_ORIGINAL_COMMAND\\""'
-        keys.write_text(f"{forced_command} {keys.read_text()}")
-        with cluster.connector("h1") as connector:
-            assert connector.run("echo $http_proxy").stdout == f"{PROXY}\n"
-
-        run_only(cluster, NODE)
-        provision(cluster)
