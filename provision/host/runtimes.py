@@ -87,10 +87,16 @@ class _Lookup:
 
         outcome = f"runs {actual}" if actual else f"cannot find {name}"
         source = "its PATH selects" if self._chosen_path else "your shell would run"
-        return f"{self._program.name} {outcome}, but {source} {expected}. {self._remedy(expected)}"
+        remedy = self._remedy(Path(expected))
+        return f"The program {self._program.name} {outcome}, but {source} {expected}. {remedy}"
 
-    def _remedy(self, expected: str) -> str:
-        can_execute = self._run(f"test ! -x {shlex.quote(expected)} || echo yes")
+    def _remedy(self, expected: Path) -> str:
+        directory = expected.parent
+        is_in_virtual_environment = (directory.parent / "pyvenv.cfg").exists()
+        if is_in_virtual_environment and not expected.name.startswith("python"):
+            return "To use it, add its package to pip = [...] under [[programs]]."
+
+        can_execute = self._run(f"test ! -x {shlex.quote(str(expected))} || echo yes")
         if not can_execute:
             return (
                 f"Programs run as the user {self._inventory.worker_user}, which cannot execute that"
@@ -98,14 +104,13 @@ class _Lookup:
                 " and add that directory to PATH in the program's `environment`."
             )
 
-        directory = Path(expected).parent
         if directory.name == SHIMS:
-            name = Path(expected).name
             return (
-                f"That file is a shim, so ask your version manager `which {name}`. To use that"
-                f" version, set {_path_setting('DIRECTORY')} under [[programs]]."
+                f"That file is a shim, so run your version manager's `which {expected.name}` to"
+                f" find the real directory. Then set {_path_setting('DIRECTORY')} under"
+                " [[programs]]."
             )
-        return f"To use that one, set {_path_setting(str(directory))} under [[programs]]."
+        return f"To use it, set {_path_setting(str(directory))} under [[programs]]."
 
     def _run(self, script: str) -> str:
         """Run a shell script in the same way as the program, and return its output."""

@@ -244,8 +244,9 @@ def test_a_misspelt_command_is_reported(scratch):
 def version_manager(monkeypatch):
     """A directory at the start of the user's PATH, with its own `sleep` and a `quokka`."""
     with TemporaryDirectory(dir="/var/tmp") as name:
-        folder = Path(name)
-        folder.chmod(0o755)
+        Path(name).chmod(0o755)
+        folder = Path(name, "bin")
+        folder.mkdir()
         for runtime in ("sleep", "quokka"):
             (folder / runtime).write_text("#!/bin/sh\nexec /bin/sleep 9999\n")
             (folder / runtime).chmod(0o755)
@@ -275,6 +276,11 @@ def test_provisioning_says_if_a_script_runs_the_systems_runtime_instead(scratch,
     run_only(scratch, program | {"environment": {"PATH": f"{version_manager}:/usr/bin:/bin"}})
     (note,) = provision(scratch).notes
     assert f"{scratch.inventory.worker_user}, which cannot execute that file" in note
+
+    # A command from a virtual environment, such as gunicorn, is better installed with `pip`.
+    version_manager.with_name("pyvenv.cfg").touch()
+    (note,) = provision(scratch).notes
+    assert "pip = [...]" in note
 
 
 #: Nothing listens on this port.
