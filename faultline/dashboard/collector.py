@@ -88,7 +88,7 @@ class Collector:
         self.points: deque[ChartPoint] = deque(maxlen=KEPT_POINTS)
         #: The word that the user wants to see counted on each replica, if any.
         self.chosen_word: str | None = None
-        #: When an event was last sent to a browser, according to time.monotonic().
+        #: When a viewer last asked for the status, according to time.monotonic().
         self.viewed_at = -SILENCE_SECONDS
 
         self._started_at = time.monotonic()

@@ -1,4 +1,4 @@
-"""The dashboard web app, which serves the page, streams status updates and runs commands."""
+"""The dashboard web app, which serves the page, reports the status and runs commands."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ from faultline.cluster.faults import registry
 from faultline.cluster.faults.kind import ANY, HOST, Effect, Kind
 from faultline.dashboard import metrics, page_templates
 from faultline.dashboard.collector import INTERVAL_SECONDS, Collector
-from faultline.dashboard.dashboard_status import DashboardStatus
+from faultline.dashboard.dashboard_status import ChartPoint, DashboardStatus
 from faultline.imports import PREAMBLE
 from faultline_common.reporting.exit_codes import UsageError
 from faultline_common.reporting.output import ProgramName
@@ -54,6 +54,7 @@ ALLOWED_COMMANDS = (*registry.COMMANDS, "provision", "start-job", "read-repair")
 #: Allow only same-origin resources, plus the inline styles that the charts need.
 SECURITY_POLICY = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:"
 PAGE_HEADERS = {"content-security-policy": SECURITY_POLICY, "referrer-policy": "no-referrer"}
+NO_CACHING = {"cache-control": "no-store"}
 #: The maximum number of characters of command output to show on the page.
 MAX_OUTPUT_LENGTH = 2000
 #: The maximum length of the word that the page can ask for, in characters.
@@ -79,6 +80,14 @@ class FaultButton(TypedDict):
     hitsAny: bool
     #: True if every host gets a button for this fault.
     hitsHost: NotRequired[bool]
+
+
+class Update(TypedDict):
+    """What the page needs in order to show a new status."""
+
+    status: DashboardStatus
+    #: The chart points between the status that the page is showing and this one.
+    missed_points: list[ChartPoint]
 
 
 def _fault_button(kind: Kind) -> FaultButton:
@@ -138,6 +147,7 @@ class Dashboard:
             routes=[
                 self._route("/", self.page),
                 self._route("/{name}.{kind}", self.page),
+                self._route("/update", self.update),
                 self._route("/events", self.events),
                 self._route("/metrics", self.metrics),
                 self._route("/run", self.run, "POST"),
@@ -204,8 +214,36 @@ class Dashboard:
             url_token=quote(self._token, safe=""),  # requests for the assets need the token too
         )
 
+    async def update(self, request: Request) -> Response:
+        """Respond with an `Update`, or with 204 if the page already shows the latest status.
+
+        The X-Shown-At header is the time of the status that the page is showing, if there is one.
+
+        Never wait for a new status here. A browser opens at most six connections to a server, and
+        shares them among all tabs and the pages in its back/forward cache. If each page kept one
+        open, the seventh would not load.
+        """
+        try:
+            shown_at = float(request.headers.get("x-shown-at", 0))
+        except ValueError:
+            return PlainTextResponse("X-Shown-At must be a number.\n", status_code=400)
+
+        self._collector.viewed_at = time.monotonic()
+        status = self._status
+        if status is None or status["at"] == shown_at:
+            return Response(status_code=204, headers=NO_CACHING)
+
+        points = list(self._collector.points)  # another thread keeps appending
+        missed_points = [point for point in points if shown_at < point["at"] < status["at"]]
+        update = Update(status=status, missed_points=missed_points)
+        # JSONResponse would fail on an unpaired surrogate in a word or a file name.
+        return Response(json.dumps(update), media_type="application/json", headers=NO_CACHING)
+
     async def events(self, _: Request) -> Response:
-        """Stream server-sent events: first the charts' points so far, and then each new status."""
+        """Stream server-sent events: first the charts' points so far, and then each new status.
+
+        This is for other programs. The page uses `update`, which does not occupy a connection.
+        """
 
         async def stream() -> AsyncIterator[str]:
             yield f"event: points\ndata: {json.dumps(list(self._collector.points))}\n\n"
@@ -214,8 +252,7 @@ class Dashboard:
                 await self._updated.wait()
                 yield f"data: {json.dumps(self._status)}\n\n"
 
-        headers = {"cache-control": "no-store"}
-        return StreamingResponse(stream(), media_type="text/event-stream", headers=headers)
+        return StreamingResponse(stream(), media_type="text/event-stream", headers=NO_CACHING)
 
     async def metrics(self, _: Request) -> Response:
         text = await run_in_threadpool(metrics.text, self._collector.snapshot)

@@ -13,8 +13,8 @@ from tests.browser import browser, resize  # noqa: F401 - a fixture
 pytestmark = [pytest.mark.needs("chromium", "chromium-driver"), pytest.mark.xdist_group("browser")]
 
 NOW = 1_000_000
-#: Stands in for the server's event stream, so that the test decides when a status arrives.
-NO_SERVER = "<script>window.EventSource = class extends EventTarget {};</script>"
+#: Stands in for a server that never answers, so that the test decides when a status arrives.
+NO_SERVER = "<script>window.fetch = () => new Promise(() => {});</script>"
 
 
 class Page:
@@ -239,7 +239,7 @@ def test_the_next_step_is_labelled_until_the_connection_is_lost(page):
     page.show(healthy())
     label = "return getComputedStyle(arguments[0], '::after').content"
     assert page.chrome.execute_script(label, page.find('[data-run="partition"]')) == '"next"'
-    page.chrome.execute_script("events.onerror()")
+    page.chrome.execute_script("markStale()")
     assert not page.texts("[aria-current]")
 
 

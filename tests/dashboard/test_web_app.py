@@ -99,6 +99,29 @@ def test_the_page_and_its_assets_have_security_headers(path: str) -> None:
     assert headers["referrer-policy"] == "no-referrer"
 
 
+def test_an_update_has_the_chart_points_that_the_page_missed() -> None:
+    status = {"at": 3.5, "word": "caf\udce9"}
+    collector = SimpleNamespace(points=[{"at": 1.5}, {"at": 2.5}, {"at": 3.5}])
+    collector.snapshot = lambda: status
+    dashboard = Dashboard(cast(Collector, collector), TOKEN, None, should_exit=lambda: True)
+
+    async def ask(shown_at: bytes) -> Response:
+        request = Request({"type": "http", "headers": [(b"x-shown-at", shown_at)]})
+        return await dashboard.update(request)
+
+    async def check() -> None:
+        async with dashboard.app.router.lifespan_context(dashboard.app):
+            while (await ask(b"0")).status_code == 204:
+                await asyncio.sleep(0.01)
+
+            update = json.loads(bytes((await ask(b"1.5")).body))
+            assert (update["status"], update["missed_points"]) == (status, [{"at": 2.5}])
+            assert (await ask(b"3.5")).status_code == 204
+            assert (await ask(b"soon")).status_code == 400
+
+    asyncio.run(asyncio.wait_for(check(), timeout=60))
+
+
 @pytest.mark.parametrize("path", ["/redirect.html", "/web_app.py"])
 def test_other_files_are_not_served(path: str) -> None:
     assert get_page(path).status_code == 404

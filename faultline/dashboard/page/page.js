@@ -11,7 +11,11 @@ const times = (count) => ({1: "once", 2: "twice"})[count] ?? `${count} times`;
 const isRead = (replica) => replica.reachable && !replica.error; // reading can fail even if Redis responds
 const points = [];
 let unit = "split"; // what the replicas are made of: splits, or files for a student's solution
+const KEPT_POINTS = 300;
 const FAULT_SECONDS = 60;
+// How often to ask for a new status, and how long to wait for the answer before asking again.
+const POLL_MS = 500;
+const TIMEOUT_SECONDS = 10;
 // Figures normally arrive every second. Older ones than this are marked as out of date.
 const FRESH_SECONDS = 3;
 // The top words are counted less often, so they are normally a little behind a running job.
@@ -417,7 +421,7 @@ function show(status) {
   showRaft(status);
   for (const name of Object.keys(status.hosts)) showHost(name, status);
   points.push(status.figures);
-  if (points.length > 300) points.shift();
+  points.splice(0, points.length - KEPT_POINTS);
   if (hasReplicas(status) && (areChartsInView || updates++ % 10 === 0)) showCharts(points, status);
   const log = status.log.toReversed().join("\n");
   if (element("log").textContent !== log) element("log").textContent = log;
@@ -437,14 +441,36 @@ function markStale() {
   showNextStep(null);
 }
 
-document.querySelectorAll("button[data-run]").forEach(label);
-const events = new EventSource(`events?token=${encodeURIComponent(token)}`);
-events.addEventListener("points", (event) => points.splice(0, points.length, ...JSON.parse(event.data)));
-events.onerror = markStale;
-events.onmessage = (event) => {
+let shownAt = 0; // the time of the status on the page, by the server's clock
+function receive({status, missed_points: missedPoints}) {
+  shownAt = status.at;
   receivedAt = new Date();
   clearTimeout(staleTimer);
   staleTimer = setTimeout(markStale, 1000 * FRESH_SECONDS);
   document.body.classList.remove("stale");
-  show(JSON.parse(event.data));
-};
+  points.push(...missedPoints);
+  show(status);
+}
+
+// Poll instead of following an event stream. Each stream would occupy one of the six connections
+// that a browser allows, even from the back/forward cache, and the seventh page would not load.
+async function poll() {
+  let news = null;
+  try {
+    const response = await fetch(`update?token=${encodeURIComponent(token)}`, {
+      headers: {"x-shown-at": shownAt},
+      cache: "no-store", // otherwise, the tabs wait for each other's requests
+      signal: AbortSignal.timeout(1000 * TIMEOUT_SECONDS),
+    });
+    if (response.status === 200) news = await response.json();
+    if (!response.ok) markStale();
+  } catch {
+    markStale();
+  }
+  // The server has a new status just before each full second.
+  setTimeout(poll, POLL_MS - (Date.now() % POLL_MS));
+  if (news) receive(news);
+}
+
+document.querySelectorAll("button[data-run]").forEach(label);
+poll();

@@ -1,0 +1,84 @@
+"""Opening, leaving and returning to a running dashboard, in a real browser."""
+
+import signal
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+from selenium.webdriver.common.by import By
+
+from tests.browser import browser  # noqa: F401 - a fixture
+from tests.netns import CHECKOUT, poll, unique_name, write_inventory
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.needs("chromium", "chromium-driver"),
+    pytest.mark.xdist_group("browser"),
+]
+
+#: A browser opens at most this many connections to one server, for all of its tabs together.
+MAX_CONNECTIONS = 6
+
+
+@contextmanager
+def serving(folder, *options):
+    """Run the dashboard of a cluster that has not been provisioned, and yield its link."""
+    document = {
+        "cluster": {"name": unique_name(), "connection": "netns"},
+        "hosts": [{"name": "h1", "address": "198.18.0.1"}],
+    }
+    cluster = write_inventory(folder / "inventory.toml", document)
+    command = cluster.command("dashboard", *options)
+    with subprocess.Popen(
+        command, cwd=CHECKOUT, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    ) as process:
+        try:
+            yield process.stdout.readline().strip()
+        finally:
+            process.send_signal(signal.SIGINT)
+            _, errors = process.communicate(timeout=60)
+    assert (process.returncode, errors) == (0, "")
+
+
+@pytest.fixture(scope="module")
+def link(tmp_path_factory):
+    with serving(tmp_path_factory.mktemp("dashboard"), "--port", "0") as link:
+        yield link
+
+
+@pytest.fixture
+def chrome(browser):  # noqa: F811
+    """The shared browser, with any extra tabs closed afterwards."""
+    first_tab, timeouts = browser.current_window_handle, browser.timeouts
+    browser.set_page_load_timeout(45)  # a stalled page loads once a cached one expires, after 60 s
+    yield browser
+    for tab in set(browser.window_handles) - {first_tab}:
+        browser.switch_to.window(tab)
+        browser.close()
+    browser.switch_to.window(first_tab)
+    browser.timeouts = timeouts
+
+
+def wait_for_an_update(chrome):
+    """Wait until the page shows a new status, which replaces the cluster's name."""
+    chrome.execute_script("document.getElementById('cluster').textContent = ''")
+    poll(lambda: chrome.find_element(By.ID, "cluster").text)
+
+
+def test_pages_in_the_back_forward_cache_do_not_stall_the_next_visit(chrome, link):
+    for _ in range(MAX_CONNECTIONS + 1):
+        chrome.get(link)
+        poll(lambda: chrome.find_element(By.ID, "cluster").text)
+        chrome.get("about:blank")
+
+    chrome.back()
+    wait_for_an_update(chrome)
+
+
+def test_the_dashboard_works_in_more_tabs_than_the_browser_has_connections(chrome, link):
+    for _ in range(MAX_CONNECTIONS + 1):
+        chrome.switch_to.new_window("tab")
+        chrome.get(link)
+        poll(lambda: chrome.find_element(By.ID, "cluster").text)
+
+    wait_for_an_update(chrome)
