@@ -20,7 +20,7 @@ import uvicorn
 from prometheus_client import CONTENT_TYPE_LATEST
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
-from starlette.requests import Request
+from starlette.requests import ClientDisconnect, Request
 from starlette.responses import (
     HTMLResponse,
     JSONResponse,
@@ -181,7 +181,11 @@ class Dashboard:
             token = request.headers.get("x-token") or request.query_params.get("token", "")
             if reason := reason_to_refuse(self._token, token, request.headers):
                 return PlainTextResponse(f"{reason}\n", status_code=403)
-            return await handler(request)
+
+            try:
+                return await handler(request)
+            except ClientDisconnect:  # the client left before it had sent the whole body
+                return Response(status_code=400)
 
         return Route(path, check_and_handle, methods=[method])
 
@@ -239,7 +243,7 @@ class Dashboard:
         # JSONResponse would fail on an unpaired surrogate in a word or a file name.
         return Response(json.dumps(update), media_type="application/json", headers=NO_CACHING)
 
-    async def events(self, _: Request) -> Response:
+    async def events(self, request: Request) -> Response:
         """Stream server-sent events: first the charts' points so far, and then each new status.
 
         This is for other programs. The page uses `update`, which does not occupy a connection.
@@ -252,6 +256,9 @@ class Dashboard:
                 await self._updated.wait()
                 yield f"data: {json.dumps(self._status)}\n\n"
 
+        # An endless response to HEAD would block the client's next request on this connection.
+        if request.method == "HEAD":
+            return StreamingResponse([], media_type="text/event-stream", headers=NO_CACHING)
         return StreamingResponse(stream(), media_type="text/event-stream", headers=NO_CACHING)
 
     async def metrics(self, _: Request) -> Response:

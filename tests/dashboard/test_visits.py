@@ -1,8 +1,11 @@
-"""Opening, leaving and returning to a running dashboard, in a real browser."""
+"""How a running dashboard copes with the browsers and other clients that come and go."""
 
+import json
 import signal
 import subprocess
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+from urllib.parse import urlsplit
 
 import pytest
 from selenium.webdriver.common.by import By
@@ -82,3 +85,26 @@ def test_the_dashboard_works_in_more_tabs_than_the_browser_has_connections(chrom
         poll(lambda: chrome.find_element(By.ID, "cluster").text)
 
     wait_for_an_update(chrome)
+
+
+def test_other_programs_can_follow_the_events_even_after_a_head_request(link):
+    url = urlsplit(link)
+    with closing(HTTPConnection(url.netloc, timeout=60)) as connection:
+        connection.request("HEAD", f"/events?{url.query}")
+        connection.getresponse().read()
+
+        connection.request("GET", f"/events?{url.query}")
+        stream = connection.getresponse()
+        event, _, _, status = (stream.readline() for _ in range(4))
+
+    assert event == b"event: points\n"
+    assert list(json.loads(status.removeprefix(b"data: "))["hosts"]) == ["h1"]
+
+
+def test_a_client_that_leaves_in_the_middle_of_a_request_causes_no_traceback(tmp_path):
+    with serving(tmp_path, "--port", "0") as link:  # checks that nothing is written to stderr
+        url = urlsplit(link)
+        with closing(HTTPConnection(url.netloc, timeout=60)) as connection:
+            headers = {"content-length": "10", "expect": "100-continue"}
+            connection.request("POST", f"/run?{url.query}", headers=headers)
+            assert b"100 Continue" in connection.sock.recv(100)  # the server now awaits the body
