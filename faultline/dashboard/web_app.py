@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import re
 import secrets
 import shlex
 import socket
@@ -13,8 +15,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, closing
 from functools import cache
 from pathlib import Path
-from typing import NotRequired, TypedDict
-from urllib.parse import quote, urlsplit
+from typing import TypedDict
+from urllib.parse import unquote, urlsplit
 
 import uvicorn
 from prometheus_client import CONTENT_TYPE_LATEST
@@ -78,8 +80,6 @@ class FaultButton(TypedDict):
     names: list[str]
     #: True if every process gets a button for this fault.
     hitsAny: bool
-    #: True if every host gets a button for this fault.
-    hitsHost: NotRequired[bool]
 
 
 class Update(TypedDict):
@@ -88,6 +88,8 @@ class Update(TypedDict):
     status: DashboardStatus
     #: The chart points between the status that the page is showing and this one.
     missed_points: list[ChartPoint]
+    #: The faults that every host gets a button for.
+    host_faults: list[str]
 
 
 def _fault_button(kind: Kind) -> FaultButton:
@@ -102,6 +104,15 @@ def _fault_button(kind: Kind) -> FaultButton:
 
 
 FAULTS = {name: _fault_button(kind) for name, kind in registry.KINDS.items()}
+
+
+def _host_faults(inventory: Inventory) -> list[str]:
+    """Return the names of the faults that affect a whole host, and that this cluster supports."""
+    return [
+        name
+        for name, kind in registry.KINDS.items()
+        if kind.program == HOST and not kind.refusal(inventory)
+    ]
 
 
 def serve(
@@ -145,8 +156,8 @@ class Dashboard:
         self._updated = asyncio.Event()
         self.app = Starlette(
             routes=[
-                self._route("/", self.page),
-                self._route("/{name}.{kind}", self.page),
+                self._route("/", self.page, needs_token=False),
+                self._route("/{name}.{kind}", self.page, needs_token=False),
                 self._route("/update", self.update),
                 self._route("/events", self.events),
                 self._route("/metrics", self.metrics),
@@ -174,12 +185,20 @@ class Dashboard:
             seconds_into_interval = (time.time() + POLL_LEAD_SECONDS) % INTERVAL_SECONDS
             await asyncio.sleep(INTERVAL_SECONDS - seconds_into_interval)
 
-    def _route(self, path: str, handler: Handler, method: str = "GET") -> Route:
-        """Return a route that checks a request's token and origin before handling it."""
+    def _route(
+        self, path: str, handler: Handler, method: str = "GET", *, needs_token: bool = True
+    ) -> Route:
+        """Return a route that checks a request's origin and token before handling it."""
 
         async def check_and_handle(request: Request) -> Response:
-            token = request.headers.get("x-token") or request.query_params.get("token", "")
-            if reason := reason_to_refuse(self._token, token, request.headers):
+            _, port = request.scope["server"]
+            if reason := reason_to_refuse(request.headers, port):
+                return PlainTextResponse(f"{reason}\n", status_code=403)
+
+            if needs_token and not self._has_token(request):
+                reason = (
+                    "The token is missing or incorrect. Open the URL printed by `fab dashboard`."
+                )
                 return PlainTextResponse(f"{reason}\n", status_code=403)
 
             try:
@@ -189,11 +208,30 @@ class Dashboard:
 
         return Route(path, check_and_handle, methods=[method])
 
+    def _has_token(self, request: Request) -> bool:
+        # The page percent-encodes the token, because a header cannot hold every character.
+        token = (
+            unquote(request.headers.get("x-encoded-token", ""))
+            or request.headers.get("x-token")
+            or request.query_params.get("token", "")
+        )
+        return secrets.compare_digest(token.encode(), self._token.encode())
+
     async def page(self, request: Request) -> Response:
-        """Serve the page or one of its static assets."""
+        """Serve the page or one of its static assets.
+
+        These are served without the token, so that the page can ask for it. They must therefore
+        say nothing about the cluster.
+        """
         name = request.url.path.strip("/") or "index.html"
         if name == "index.html":
-            return HTMLResponse(self._render_index(), headers=PAGE_HEADERS)
+            page = page_templates.render(
+                "index.html",
+                program=ProgramName.name,
+                faults_json=json.dumps(FAULTS),  # Jinja's tojson would sort the buttons by name
+            )
+            status_code = 200 if self._has_token(request) else 403
+            return HTMLResponse(page, status_code, headers=PAGE_HEADERS)
         if name == "plotly.js":
             return Response(_plotly_source(), media_type=MEDIA_TYPES[".js"])
 
@@ -202,21 +240,6 @@ class Dashboard:
 
         file = ASSETS / name
         return Response(file.read_text(), media_type=MEDIA_TYPES[file.suffix], headers=PAGE_HEADERS)
-
-    def _render_index(self) -> str:
-        """Return the page, with buttons only for the host faults that this cluster supports."""
-        buttons = dict(FAULTS)
-        for name, kind in registry.KINDS.items():
-            if kind.program == HOST:
-                is_supported = not kind.refusal(self._collector.inventory)
-                buttons[name] = FAULTS[name] | {"hitsHost": is_supported}
-
-        return page_templates.render(
-            "index.html",
-            program=ProgramName.name,
-            faults_json=json.dumps(buttons),  # Jinja's tojson would sort the buttons by name
-            url_token=quote(self._token, safe=""),  # requests for the assets need the token too
-        )
 
     async def update(self, request: Request) -> Response:
         """Respond with an `Update`, or with 204 if the page already shows the latest status.
@@ -239,7 +262,8 @@ class Dashboard:
 
         points = list(self._collector.points)  # another thread keeps appending
         missed_points = [point for point in points if shown_at < point["at"] < status["at"]]
-        update = Update(status=status, missed_points=missed_points)
+        host_faults = _host_faults(self._collector.inventory)
+        update = Update(status=status, missed_points=missed_points, host_faults=host_faults)
         # JSONResponse would fail on an unpaired surrogate in a word or a file name.
         return Response(json.dumps(update), media_type="application/json", headers=NO_CACHING)
 
@@ -342,22 +366,34 @@ def _plotly_source() -> str:
     return source
 
 
-def reason_to_refuse(token: str, request_token: str, headers: Mapping[str, str]) -> str:
-    """Return the reason for rejecting a request, or an empty string if it is allowed.
+def reason_to_refuse(headers: Mapping[str, str], port: int) -> str:
+    """Return the reason for rejecting a request's host or origin, or "" if both are allowed.
 
     The server only listens on loopback, but any website open in the same browser could reach it
     through a domain that resolves to 127.0.0.1 (DNS rebinding). The Host header must therefore be a
-    local name.
+    local name, or the name under which Codespaces forwards ``port``.
     """
+    codespace_hosts = _codespace_hosts(port)
+
     host = headers.get("host", "")
-    hostname, _, _ = host.rpartition(":")
-    if hostname not in LOCAL_NAMES:
+    hostname = re.sub(r":\d+$", "", host)
+    if hostname not in LOCAL_NAMES and host not in codespace_hosts:
         return "The dashboard is only available at 127.0.0.1 or localhost."
 
     origin = headers.get("origin")
-    if origin is not None and urlsplit(origin).netloc != host:
+    if origin is not None and urlsplit(origin).netloc not in (host, *codespace_hosts):
         return "Cross-origin requests are not allowed."
-
-    if not secrets.compare_digest(request_token.encode(), token.encode()):
-        return "The token is missing or incorrect. Open the URL printed by `fab dashboard`."
     return ""
+
+
+def _codespace_hosts(port: int) -> list[str]:
+    """Return the two addresses of a port that Codespaces forwards, or none outside a codespace.
+
+    The proxy may replace the public address with the local one in the Host header, in the Origin
+    header, or in both.
+    """
+    codespace = os.environ.get("CODESPACE_NAME")
+    domain = os.environ.get("GITHUB_CODESPACES_PORT_FORWARDING_DOMAIN")
+    if not codespace or not domain:
+        return []
+    return [f"{codespace}-{port}.{domain}", f"localhost:{port}"]

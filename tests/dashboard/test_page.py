@@ -43,7 +43,7 @@ class Page:
 @pytest.fixture
 def page(browser, tmp_path):  # noqa: F811
     index = shutil.copytree(ASSETS, tmp_path / "page") / "index.html"
-    text = render("index.html", program="fab", faults_json=json.dumps(FAULTS), url_token="")
+    text = render("index.html", program="fab", faults_json=json.dumps(FAULTS))
     index.write_text(text.replace("<head>", f"<head>{NO_SERVER}"))
     index.with_name("plotly.js").touch()
     resize(browser, 1366, 768)

@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 import pytest
 from selenium.webdriver.common.by import By
 
+from faultline.dashboard.web_app import Dashboard
 from tests.browser import browser  # noqa: F401 - a fixture
 from tests.netns import CHECKOUT, poll, unique_name, write_inventory
 
@@ -108,3 +109,53 @@ def test_a_client_that_leaves_in_the_middle_of_a_request_causes_no_traceback(tmp
             headers = {"content-length": "10", "expect": "100-continue"}
             connection.request("POST", f"/run?{url.query}", headers=headers)
             assert b"100 Continue" in connection.sock.recv(100)  # the server now awaits the body
+
+
+@pytest.mark.parametrize(
+    ("query", "headers"),
+    [("", {}), ("?token=%C3%A4", {}), ("", {"x-token": "ä"}), ("", {"x-encoded-token": "%ff"})],
+)
+def test_every_route_but_the_static_files_needs_the_token(link, query, headers):
+    routes = Dashboard(None, "token", None, lambda: True).app.routes
+    with closing(HTTPConnection(urlsplit(link).netloc, timeout=60)) as connection:
+        for route in routes:
+            if route.path != "/{name}.{kind}":
+                method = "POST" if "POST" in route.methods else "GET"
+                connection.request(method, route.path + query, headers=headers)
+                response = connection.getresponse()
+                assert response.status == 403, route.path
+                assert b"token" in response.read()
+
+
+def paste(chrome, text):
+    """Wait until the page asks for the token, and submit ``text``."""
+    poll(lambda: chrome.find_elements(By.CSS_SELECTOR, "#sign-in:not([hidden])"))
+    chrome.switch_to.active_element.send_keys(f"{text}\n")
+
+
+def test_a_page_without_the_token_asks_until_it_gets_the_right_one(chrome, link):
+    address, token = link.split("?token=")
+    chrome.get(address)
+    poll(lambda: "fab dashboard" in chrome.find_element(By.ID, "sign-in").text)
+    assert not chrome.find_element(By.ID, "wrong-token").is_displayed()
+
+    paste(chrome, "wrong")
+    poll(chrome.find_element(By.ID, "wrong-token").is_displayed)
+
+    paste(chrome, f" {token} ")
+    wait_for_an_update(chrome)
+    assert chrome.current_url == link  # so reloading does not ask again
+
+
+def test_an_open_page_accepts_the_link_of_a_restarted_dashboard(chrome, tmp_path):
+    with serving(tmp_path, "--port", "0") as old_link:
+        chrome.get(old_link)
+        wait_for_an_update(chrome)
+    poll(lambda: "connection lost" in chrome.find_element(By.ID, "state").text)
+
+    token_file = tmp_path / "token"
+    token_file.write_text("a+token/of 100% & ключ")
+    port = str(urlsplit(old_link).port)
+    with serving(tmp_path, "--port", port, "--token-file", str(token_file)) as new_link:
+        paste(chrome, new_link)
+        wait_for_an_update(chrome)

@@ -24,24 +24,31 @@ PAGE = {"host": "127.0.0.1:8787"}
 
 
 @pytest.mark.parametrize(
-    ("given", "headers", "reason"),
+    ("headers", "reason"),
     [
-        (TOKEN, PAGE, ""),
-        (TOKEN, PAGE | {"origin": "http://127.0.0.1:8787"}, ""),
-        ("", PAGE, "token"),
-        ("ä", PAGE, "token"),
-        (TOKEN, PAGE | {"origin": "http://evil.example"}, "Cross-origin"),
-        (TOKEN, PAGE | {"origin": "http://127.0.0.1:9999"}, "Cross-origin"),
-        (TOKEN, PAGE | {"origin": "null"}, "Cross-origin"),
+        (PAGE, ""),
+        (PAGE | {"origin": "http://127.0.0.1:8787"}, ""),
+        ({"host": "localhost", "origin": "http://localhost"}, ""),  # port 80
+        (PAGE | {"origin": "http://evil.example"}, "Cross-origin"),
+        (PAGE | {"origin": "http://127.0.0.1:9999"}, "Cross-origin"),
+        (PAGE | {"origin": "null"}, "Cross-origin"),
         # In a DNS rebinding attack, another website's name resolves to 127.0.0.1.
-        (TOKEN, {"host": "evil.example:8787"}, "127.0.0.1"),
-        (TOKEN, {}, "127.0.0.1"),
+        ({"host": "evil.example:8787"}, "127.0.0.1"),
+        ({}, "127.0.0.1"),
+        # The proxy of a codespace may or may not rewrite each header.
+        ({"host": "mine-8787.example", "origin": "https://mine-8787.example"}, ""),
+        ({"host": "mine-8787.example", "origin": "http://localhost:8787"}, ""),
+        (PAGE | {"origin": "https://mine-8787.example"}, ""),
+        (PAGE | {"origin": "https://mine-9999.example"}, "Cross-origin"),
+        ({"host": "theirs-8787.example"}, "127.0.0.1"),
     ],
 )
-def test_a_request_is_accepted_only_with_the_token_and_a_local_origin(
-    given: str, headers: dict[str, str], reason: str
+def test_a_request_is_accepted_only_from_the_dashboards_own_address(
+    headers: dict[str, str], reason: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    message = reason_to_refuse(TOKEN, given, headers)
+    monkeypatch.setenv("CODESPACE_NAME", "mine")
+    monkeypatch.setenv("GITHUB_CODESPACES_PORT_FORWARDING_DOMAIN", "example")
+    message = reason_to_refuse(headers, port=8787)
     assert reason in message
     assert bool(message) == bool(reason)
 
@@ -73,17 +80,15 @@ def test_a_command_line_is_accepted_only_if_it_is_a_single_allowed_command(
         assert sorted(validate_command(typed.split())) == sorted(expected)
 
 
-def get_page(path: str, token: str = TOKEN) -> Response:
-    """Ask the dashboard of a default cluster for a page, without starting a server."""
-    collector = SimpleNamespace(inventory=open_inventory(None, reaches_hosts=False))
-    dashboard = Dashboard(cast(Collector, collector), token, None, should_exit=lambda: True)
-    request = Request({"type": "http", "path": path, "headers": []})
+def get_page(path: str) -> Response:
+    """Ask for a page without a token. The dashboard has no cluster, so it cannot reveal one."""
+    dashboard = Dashboard(cast(Collector, None), TOKEN, None, should_exit=lambda: True)
+    request = Request({"type": "http", "path": path, "headers": [], "query_string": b""})
     return asyncio.run(dashboard.page(request))
 
 
-def test_the_page_passes_any_token_on_to_its_assets() -> None:
-    page = bytes(get_page("/", token='MY-PROGRAM "a/b" & c').body).decode()
-    assert 'src="page.js?token=MY-PROGRAM%20%22a%2Fb%22%20%26%20c"' in page
+def test_the_page_does_not_contain_the_token() -> None:
+    assert TOKEN not in bytes(get_page("/").body).decode()
 
 
 def test_the_page_lists_the_faults_in_their_usual_order() -> None:
@@ -103,6 +108,7 @@ def test_an_update_has_the_chart_points_that_the_page_missed() -> None:
     status = {"at": 3.5, "word": "caf\udce9"}
     collector = SimpleNamespace(points=[{"at": 1.5}, {"at": 2.5}, {"at": 3.5}])
     collector.snapshot = lambda: status
+    collector.inventory = open_inventory(None, reaches_hosts=False)
     dashboard = Dashboard(cast(Collector, collector), TOKEN, None, should_exit=lambda: True)
 
     async def ask(shown_at: bytes) -> Response:

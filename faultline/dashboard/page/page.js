@@ -1,7 +1,7 @@
 "use strict";
 // Data from hosts is always inserted as plain text, never as HTML.
 
-const token = new URLSearchParams(location.search).get("token");
+let token = new URLSearchParams(location.search).get("token") ?? "";
 const program = document.documentElement.dataset.program;
 const element = (id) => document.getElementById(id);
 const NUMBERS = new Intl.NumberFormat("en");
@@ -22,7 +22,7 @@ const FRESH_SECONDS = 3;
 const FRESH_WORDS_SECONDS = 30;
 const FAULTS = JSON.parse(document.documentElement.dataset.faults);
 const PROCESS_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsAny);
-const HOST_FAULTS = Object.entries(FAULTS).filter(([, kind]) => kind.hitsHost);
+let hostFaults = []; // these depend on the cluster, so they arrive with its status
 
 function make(name, contents = [], kind = "") {
   const node = document.createElement(name);
@@ -68,8 +68,10 @@ function note(text) {
   pane.scrollTop = pane.scrollHeight;
 }
 
+const tokenHeader = () => ({"x-encoded-token": encodeURIComponent(token)});
+
 function post(path, body) {
-  return fetch(path, {method: "POST", headers: {"x-token": token}, body});
+  return fetch(path, {method: "POST", headers: tokenHeader(), body});
 }
 
 async function run(command, pressed) {
@@ -277,7 +279,7 @@ function hostCard(name) {
   card.id = `host-${name}`;
   const cut = button("isolate", `partition --isolate ${name} --for ${FAULT_SECONDS}`);
   label(cut);
-  card.append(make("h2", name), cut, faultButtons(HOST_FAULTS, `--host ${name}`));
+  card.append(make("h2", name), cut, faultButtons(hostFaults, `--host ${name}`));
   card.append(make("p", "", "replica"), make("div", "", "processes"));
   return card;
 }
@@ -324,7 +326,7 @@ function showProcess(row, one, faults) {
 function showHost(name, status) {
   const card = element(`host-${name}`) ?? element("hosts").appendChild(hostCard(name));
   const [host, replica] = [status.hosts[name], status.replicas[name]];
-  showButtons(card, HOST_FAULTS, status.faults.filter((fault) => fault.host === name));
+  showButtons(card, hostFaults, status.faults.filter((fault) => fault.host === name));
   const about = card.querySelector(".replica");
   if (replica) {
     const missing = replica.missing ? `, ${replica.missing} missing` : "";
@@ -442,7 +444,8 @@ function markStale() {
 }
 
 let shownAt = 0; // the time of the status on the page, by the server's clock
-function receive({status, missed_points: missedPoints}) {
+function receive({status, missed_points: missedPoints, host_faults: hostFaultNames}) {
+  hostFaults = hostFaultNames.map((name) => [name, FAULTS[name]]);
   shownAt = status.at;
   receivedAt = new Date();
   clearTimeout(staleTimer);
@@ -457,11 +460,15 @@ function receive({status, missed_points: missedPoints}) {
 async function poll() {
   let news = null;
   try {
-    const response = await fetch(`update?token=${encodeURIComponent(token)}`, {
-      headers: {"x-shown-at": shownAt},
+    const response = await fetch("update", {
+      headers: {...tokenHeader(), "x-shown-at": shownAt},
       cache: "no-store", // otherwise, the tabs wait for each other's requests
       signal: AbortSignal.timeout(1000 * TIMEOUT_SECONDS),
     });
+    if (response.status === 403) {
+      askForToken();
+      return;
+    }
     if (response.status === 200) news = await response.json();
     if (!response.ok) markStale();
   } catch {
@@ -471,6 +478,32 @@ async function poll() {
   setTimeout(poll, POLL_MS - (Date.now() % POLL_MS));
   if (news) receive(news);
 }
+
+function askForToken() {
+  // The dashboard was restarted, perhaps for another cluster. Start again with an empty page.
+  if (shownAt) {
+    location.reload();
+    return;
+  }
+  element("wrong-token").hidden = !token;
+  element("sign-in").hidden = false;
+  element("token").focus();
+  element("token").select();
+}
+
+// Return the token in a pasted link, or the text itself if it is not a link with a token.
+function tokenIn(text) {
+  const parameter = text.match(/\btoken=[^&#\s"]*/);
+  return parameter ? new URLSearchParams(parameter[0]).get("token") : text.trim();
+}
+
+element("sign-in").addEventListener("submit", (event) => {
+  event.preventDefault();
+  token = tokenIn(element("token").value);
+  history.replaceState(null, "", `?token=${encodeURIComponent(token)}`); // for the next reload
+  element("sign-in").hidden = true;
+  poll();
+});
 
 document.querySelectorAll("button[data-run]").forEach(label);
 poll();
