@@ -140,7 +140,7 @@ def check_access_control(address: str) -> None:
     """Check that the dashboard requires the token, and refuses commands that are not allowed."""
     bare = address.partition("?")[0]
     token = parse_qs(urlsplit(address).query)["token"][0]
-    for path in ("", "events", "metrics", "page.js"):
+    for path in ("", "events", "metrics", "update"):
         with pytest.raises(HTTPError, match="403"):
             urlopen(bare + path)
     body = json.dumps({"run": "destroy --yes"}).encode()
