@@ -53,7 +53,8 @@ def link(tmp_path_factory):
 @pytest.fixture
 def chrome(browser):  # noqa: F811
     """The shared browser, with any extra tabs closed afterwards."""
-    first_tab, timeouts = browser.current_window_handle, browser.timeouts
+    first_tab = browser.current_window_handle
+    timeouts = browser.timeouts
     browser.set_page_load_timeout(45)  # a stalled page loads once a cached one expires, after 60 s
     yield browser
     for tab in set(browser.window_handles) - {first_tab}:
