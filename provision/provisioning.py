@@ -34,6 +34,7 @@ from provision.host import (
     raft_files,
     runtimes,
     server_commands,
+    shared_ports,
     steps,
 )
 from provision.host.facts import Facts, gather, machine_facts
@@ -117,6 +118,7 @@ def provision(
             _update_hosts(plan, hosts)
 
         if not options.check:
+            _reject_shared_servers(plan, hosts)
             _note_missing_isolation(plan, hosts)
             _note_unexpected_runtimes(plan)
         check_ports(cluster, plan.facts, reporter, dry_run=options.check)
@@ -466,6 +468,12 @@ def _find_results(
                 f"Cannot check whether {host.name} has results that the others lack."
             )
     return results
+
+
+def _reject_shared_servers(plan: Plan, hosts: list[Host]) -> None:
+    for host in rollout.working_hosts(hosts, plan.reporter):
+        if problem := shared_ports.problem(plan.inventory, host):
+            plan.reporter.fail(host.name, problem)
 
 
 def _note_missing_isolation(plan: Plan, hosts: list[Host]) -> None:

@@ -217,7 +217,10 @@ class _Poller:
         is_crash_loop = exit_count > 1 and bool(status["ended_at"])
         reason = "keeps exiting" if is_crash_loop else status["reason"]
         log = _log_tail(self._cluster.connector(host), self._inventory, host, program)
-        return f"{reason}:{log}"
+
+        # The reason includes the output of a failed readiness check.
+        advice = startup_advice.for_output("\n".join([reason, *log]), program, self._inventory)
+        return f"{reason}:{_after_colon(log + advice)}"
 
 
 class Watch:
@@ -306,12 +309,15 @@ class Watch:
         return self._positions[other] <= self._positions[program]
 
 
-def _log_tail(connector: Connector, inventory: Inventory, host: Host, program: UserProgram) -> str:
-    """Return a program's latest output and any advice, formatted to follow a colon."""
+def _log_tail(
+    connector: Connector, inventory: Inventory, host: Host, program: UserProgram
+) -> list[str]:
+    """Return the last lines of a program's output."""
     output = connector.run(_read_log_command(inventory.folder(host), program.name), check=False)
-    lines = _without_repeats(output.stdout.strip("\n").splitlines())
-    lines += startup_advice.for_output(output.stdout, program, inventory)
+    return _without_repeats(output.stdout.strip("\n").splitlines())
 
+
+def _after_colon(lines: list[str]) -> str:
     if not lines:
         return " (no output)"
     if len(lines) == 1:

@@ -53,8 +53,8 @@ class _Lookup:
 
     def command_names(self) -> list[str]:
         """Return the commands that the program looks up in PATH, except those from `pip`."""
-        lines = self._program.on(self._connector.host.name).lines.values()
-        commands = [split(line)[0] for line in lines]
+        lines = self._program.on(self._connector.host.name).lines
+        commands = [split(line)[0] for key, line in lines.items() if key != "ready"]
         commands += self._running_commands()
 
         names = [command for command in dict.fromkeys(commands) if "/" not in command]
@@ -101,7 +101,7 @@ class _Lookup:
             return (
                 f"Programs run as the user {self._inventory.worker_user}, which cannot execute that"
                 " file. To use it, install it in a directory that all users can read, such as /opt,"
-                " and add that directory to PATH in the program's `environment`."
+                " and put that directory first in the PATH of the program's `environment`."
             )
 
         if directory.name == SHIMS:

@@ -11,14 +11,16 @@ import re
 from pathlib import Path
 
 from provision import system_programs
+from provision.agent.programs.launch import first_unprivileged_port
 from provision.agent.programs.ready import NOT_FOUND
-from provision.connect.factory import capabilities
+from provision.host import shared_ports
 from provision.inventory.programs import UserProgram
 from provision.inventory.schema import Inventory
 
 MISSING_MODULE = re.compile(r"No module named '?(\w+)")
 #: What our start script, a shell and `env` print if a command is not in PATH.
 MISSING_COMMAND = re.compile(f"{NOT_FOUND}|: (command )?not found|env: .*No such file")
+MISSING_FULL_PATH = re.compile(rf"/\S+: {NOT_FOUND}")
 MISSING_FILE = re.compile("No such file|can't cd|cannot open")
 #: How C, Node and Java report EACCES.
 DENIED = re.compile("permission denied|EACCES|AccessDenied", re.IGNORECASE)
@@ -30,9 +32,9 @@ def for_output(output: str, program: UserProgram, inventory: Inventory) -> list[
     if modules := MISSING_MODULE.findall(output):
         return _missing_module_advice(modules[-1], program, inventory.path.parent)
     if MISSING_COMMAND.search(output):
-        return _missing_command_advice(program, inventory)
-    if PORT_IN_USE.search(output) and _shares_network(inventory):
-        return ["These hosts share this machine's ports. Listen on {address} only."]
+        return _missing_command_advice(output, program, inventory)
+    if advice := _port_advice(output, program, inventory):
+        return advice
     if DENIED.search(output):
         return _permission_advice(inventory)
     if MISSING_FILE.search(output):
@@ -40,37 +42,60 @@ def for_output(output: str, program: UserProgram, inventory: Inventory) -> list[
     return []
 
 
-def _missing_command_advice(program: UserProgram, inventory: Inventory) -> list[str]:
-    path = dict(program.environment).get("PATH", system_programs.PATH)
-    lines = [
-        f"The program's PATH is {path}.",
-        "If the command is installed elsewhere, give its full path or set PATH in `environment`.",
-    ]
+def _missing_command_advice(output: str, program: UserProgram, inventory: Inventory) -> list[str]:
+    if MISSING_FULL_PATH.search(output):
+        lines = ["Check that the file exists on the host, and that it is executable."]
+    else:
+        path = dict(program.environment).get("PATH", system_programs.PATH)
+        lines = [
+            f"The program's PATH is {path}.",
+            "If the command is elsewhere, give its full path or set PATH in `environment`.",
+        ]
+
     if _has_own_user(inventory):
-        lines.append(f"The user {inventory.worker_user} must be able to execute it.")
+        lines.append(
+            f"Programs run as the user {inventory.worker_user}, which cannot enter private"
+            " directories."
+        )
     return lines
+
+
+def _port_advice(output: str, program: UserProgram, inventory: Inventory) -> list[str]:
+    if PORT_IN_USE.search(output) and shared_ports.are_shared(inventory):
+        return ["These hosts share this machine's ports. Listen on {address} only."]
+
+    # Some servers keep running without their port, and their last lines do not mention it.
+    lowest_port = _lowest_allowed_port(inventory)
+    for role in program.roles:
+        if role.ready_port and role.ready_port < lowest_port:
+            return [
+                f"Without root or namespaces, programs cannot listen on port {role.ready_port}."
+                f" Use port {lowest_port} or higher, or provision as root."
+            ]
+    return []
 
 
 def _permission_advice(inventory: Inventory) -> list[str]:
     lines = ["Programs are unprivileged, so keep their PID files, logs and data in {data}."]
     if _has_own_user(inventory):
+        lines.append(f"On these hosts, they run as the user {inventory.worker_user}.")
+    if lowest_port := _lowest_allowed_port(inventory):
         lines.append(
-            f"On these hosts, they run as the user {inventory.worker_user}, which cannot read your"
-            " private files. List those in files = [...]."
+            f"Without root or namespaces, they also cannot listen on ports below {lowest_port}."
         )
-    elif _shares_network(inventory):
-        lines.append("Without root or namespaces, they also cannot listen on ports below 1024.")
     return lines
+
+
+def _lowest_allowed_port(inventory: Inventory) -> int:
+    """Return the lowest port on which programs can listen, or 0 if they can use any port."""
+    if shared_ports.are_shared(inventory) and not _has_own_user(inventory):
+        return first_unprivileged_port()
+    return 0
 
 
 def _has_own_user(inventory: Inventory) -> bool:
     """Return False if the programs run as whoever provisions the cluster."""
     return inventory.worker_user != "root"
-
-
-def _shares_network(inventory: Inventory) -> bool:
-    connector = capabilities(inventory)
-    return connector.is_local and not connector.has_namespace
 
 
 def _missing_module_advice(module: str, program: UserProgram, folder: Path) -> list[str]:

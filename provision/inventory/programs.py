@@ -116,6 +116,12 @@ class Role:
         lines = {"command": self.command, "init": self.init, "ready": check}
         return {key: line for key, line in lines.items() if line.strip()}
 
+    @property
+    def ready_port(self) -> int | None:
+        """The port that a `tcp:` or `http:` readiness check connects to."""
+        check = re.match(r"(?:tcp|http):(?P<port>\d+)", self.ready)
+        return int(check["port"]) if check else None
+
 
 @dataclass(frozen=True)
 class UserProgram:

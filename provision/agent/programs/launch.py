@@ -69,7 +69,7 @@ def _switch_user(user: str) -> None:
 
     A host with its own network namespace has no privileged ports, so it needs no exception.
     """
-    if user == "root" or not _has_privileged_ports():
+    if user == "root" or first_unprivileged_port() == 0:
         drop_root(user)
         return
 
@@ -79,11 +79,12 @@ def _switch_user(user: str) -> None:
         _keep_only(CAP_NET_BIND_SERVICE)
 
 
-def _has_privileged_ports() -> bool:
+def first_unprivileged_port() -> int:
+    """Return the lowest port on which any user can listen, in this network namespace."""
     try:
-        return int(Path(isolation.FIRST_UNPRIVILEGED_PORT).read_text()) > 0
+        return int(Path(isolation.FIRST_UNPRIVILEGED_PORT).read_text())
     except OSError:  # this kernel does not have the setting
-        return True
+        return 1024
 
 
 def _keep_only(capability: int) -> None:

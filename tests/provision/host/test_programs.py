@@ -2,6 +2,7 @@
 
 import os
 import re
+import socket
 import tomllib
 import urllib.request
 from datetime import datetime, timedelta
@@ -15,7 +16,8 @@ import faultline
 from provision import system_programs
 from provision.host import readiness
 from provision.inventory.inventory_file import InventoryError
-from tests.netns import netns_cluster, poll, ssh_cluster
+from tests.machine import require_root
+from tests.netns import netns_cluster, poll, ssh_cluster, unique_name, write_inventory
 from tests.provision.software.own_wheels import index
 from tests.provision.support import provision, run_only, wait_for_programs
 
@@ -281,6 +283,42 @@ def test_provisioning_says_if_a_script_runs_the_systems_runtime_instead(scratch,
     version_manager.with_name("pyvenv.cfg").touch()
     (note,) = provision(scratch).notes
     assert "pip = [...]" in note
+
+
+LISTENER = """
+import socket, sys
+server = socket.create_server((sys.argv[1], int(sys.argv[2])))
+while True:
+    server.accept()[0].close()
+"""
+
+
+@pytest.fixture
+def port():
+    """A port that the kernel gives to no other test, but on which our servers can listen."""
+    with socket.socket() as reserved:
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserved.bind(("", 0))
+        yield reserved.getsockname()[1]
+
+
+def test_one_server_cannot_pass_the_checks_of_several_plain_process_hosts(tmp_path, port):
+    """The program on h2 keeps running without its port, as Tomcat does if the port is taken."""
+    require_root()
+    (tmp_path / "web.py").write_text(LISTENER)
+    program = {"name": "web", "ready": f"tcp:{port}"}
+    commands = {"h1": f"python3 web.py 0.0.0.0 {port}", "h2": "sleep 9999"}
+    settings = {"name": unique_name(), "connection": "loopback", "hosts": 2}
+    cluster = write_inventory(tmp_path / "plain.toml", {"cluster": settings})
+    try:
+        run_only(cluster, program | {"command": commands})
+        output = provision(cluster, failing=["h1", "h2"]).output
+        assert "listen on {address} only" in output
+
+        run_only(cluster, program | {"command": f"python3 web.py {{address}} {port}"})
+        provision(cluster)
+    finally:
+        cluster.fab("destroy", "--yes")
 
 
 #: Nothing listens on this port.
