@@ -63,9 +63,8 @@ def _namespaces(inventory: Inventory) -> Iterator[Leftover]:
     expected.add(inventory.switch_namespace)
     for name in namespaces.existing():
         if name not in expected:
-            prefixed_cluster, _, _host = name.rpartition("-")  # fl-<cluster>-<host>
             yield Leftover(
-                cluster=prefixed_cluster.removeprefix("fl-"),
+                cluster=namespaces.cluster_of(name),
                 description=f"namespace {name}",
                 is_in_use=bool(namespaces.pids([name])),
                 removal_command=f"ip netns del {name}",

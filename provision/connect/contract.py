@@ -153,7 +153,7 @@ class Connector(ABC):
 
         If it is missing, commands must be run with `outside=True`.
         """
-        return self.network is not None and not self.network.exists()
+        return self.network is not None and not namespace_exists(self.network)
 
     def enter(self) -> list[str]:
         """Return the command prefix that runs a local program in the host's network.
@@ -339,3 +339,16 @@ def kill(process: subprocess.Popen[bytes]) -> None:
         if pipe is not None:
             with suppress(OSError):  # buffered input cannot be flushed to a dead process
                 pipe.close()
+
+
+def namespace_exists(path: Path) -> bool:
+    """Return True if a namespace is mounted at `path`.
+
+    The file can outlast its namespace, for example when a container restarts and keeps its /run.
+    """
+    # All namespaces belong to one file system. `os.path.ismount` is not reliable here, because on
+    # overlayfs a plain file can report another device than its directory.
+    try:
+        return path.stat().st_dev == os.stat("/proc/self/ns/net").st_dev
+    except OSError:
+        return False

@@ -150,11 +150,7 @@ class LoopbackConnector(Connector):
 
 
 class NetnsConnector(LoopbackConnector):
-    """A connector for a host that is a network namespace.
-
-    Commands enter the namespace with `nsenter --net`. We avoid `ip netns exec` because it also
-    mounts a fresh /sys, which hides the cgroups.
-    """
+    """A connector for a host that is a network namespace."""
 
     has_firewall = has_namespace = True
     network: Path
@@ -170,7 +166,7 @@ class NetnsConnector(LoopbackConnector):
     def enter(self) -> list[str]:
         if self.lacks_network:
             raise self._missing_namespace_error()
-        return ["nsenter", f"--net={self.network}", "--"]
+        return nsenter(self.network)
 
     def _missing_namespace_error(self) -> ConnectionFailed:
         namespace = self.network.name  # fl-CLUSTER-HOST
@@ -202,6 +198,15 @@ class JoiningConnector(LoopbackConnector):
         data_home = os.path.abspath(own_namespaces.folder().parents[1])
         join = ["env", f"XDG_DATA_HOME={data_home}", sys.executable, "-ISc", JOIN]
         return [*join, "nsenter", f"--net={self._namespace}", "--"]
+
+
+def nsenter(namespace: Path) -> list[str]:
+    """Return the prefix that runs a command in the network namespace at the given path.
+
+    Use this instead of `ip netns exec` and `ip -n`, which also mount a fresh /sys. That hides the
+    cgroups, and is not allowed in a rootless container.
+    """
+    return ["nsenter", f"--net={namespace}", "--"]
 
 
 def enter(namespace: Path) -> None:

@@ -10,6 +10,7 @@ import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from provision.connect.local_connectors import NAMESPACES, nsenter
 from provision.host import server_commands
 from provision.inventory.schema import Inventory
 
@@ -115,6 +116,7 @@ def namespace_checks(tag: str) -> tuple[list[CapabilityCheck], str]:
     """
     first = f"fl-doctor-{tag}a"
     second = f"fl-doctor-{tag}b"
+    in_first = shlex.join(nsenter(NAMESPACES / first))
 
     checks = [
         # See `_add_namespaces` in provision/host/namespaces.py for why this needs `unshare`.
@@ -122,8 +124,8 @@ def namespace_checks(tag: str) -> tuple[list[CapabilityCheck], str]:
             "network namespaces",
             f"unshare --net sh -c 'ip netns add {first} && ip netns add {second}'",
         ),
-        CapabilityCheck("veth", f"ip -n {first} link add v type veth peer name w netns {second}"),
-        CapabilityCheck("bridge", f"ip -n {first} link add br0 type bridge"),
+        CapabilityCheck("veth", f"{in_first} ip link add v type veth peer name w netns {second}"),
+        CapabilityCheck("bridge", f"{in_first} ip link add br0 type bridge"),
     ]
     cleanup = f"ip netns del {first}; ip netns del {second}"
     return checks, cleanup

@@ -20,8 +20,8 @@ from typing import Any
 from cgroups import processes
 from faultline_common.waiting import attempts
 from faultline_common.wording import sentence
-from provision.connect.contract import ConnectorError
-from provision.connect.local_connectors import NAMESPACES
+from provision.connect.contract import ConnectorError, namespace_exists
+from provision.connect.local_connectors import NAMESPACES, nsenter
 from provision.inventory.schema import Host, Inventory, switch_address
 
 BRIDGE = "br0"
@@ -64,7 +64,8 @@ def create(inventory: Inventory, hosts: Sequence[Host], *, check: bool = False) 
 
     if detached and not check:
         needed = [inventory.switch_namespace, *map(inventory.namespace, hosts)]
-        missing = [name for name in needed if not _is_mounted(name)]
+        missing = [name for name in needed if not namespace_exists(NAMESPACES / name)]
+        _remove_stale_files(inventory.cluster.name)
         _add_namespaces(missing)
         _attach(inventory, detached, switch_interfaces)
         # A reattached host has a new MAC address, and its peers would keep using the old one.
@@ -73,11 +74,14 @@ def create(inventory: Inventory, hosts: Sequence[Host], *, check: bool = False) 
     return {host.name for host in detached}
 
 
-def _add_namespaces(names: Sequence[str]) -> None:
-    """Create empty namespaces, replacing any files that an interrupted attempt has left."""
-    for name in names:
-        (NAMESPACES / name).unlink(missing_ok=True)
+def _remove_stale_files(cluster: str) -> None:
+    """Remove the cluster's files in /run/netns whose namespaces no longer exist."""
+    for path in NAMESPACES.glob("fl-*"):
+        if cluster_of(path.name) == cluster and not namespace_exists(path):
+            path.unlink(missing_ok=True)
 
+
+def _add_namespaces(names: Sequence[str]) -> None:
     # After each `netns add`, `ip` switches back to its original namespace. A rootless user cannot
     # re-enter the machine's namespace, so run `ip` in a temporary one.
     _run_ip([f"netns add {name}" for name in names], prefix=("unshare", "--net"))
@@ -125,7 +129,7 @@ def _flush_neighbor_caches(
     """Make the peers of reattached hosts look up their MAC addresses, which have changed."""
     commands = [f"neigh flush to {host.address}" for host in hosts]
     for name in of_cluster(inventory.cluster.name):
-        if name not in new_namespaces and _is_mounted(name):
+        if name not in new_namespaces:
             _run_ip(commands, namespace=name)
 
 
@@ -136,6 +140,7 @@ def remove(inventory: Inventory, hosts: Iterable[Host] | None = None) -> set[str
     namespaces, even those that are not in the inventory. The virtual switch is removed along with
     the last host. Raises ConnectorError if a process cannot be killed.
     """
+    _remove_stale_files(inventory.cluster.name)
     names = _namespaces_to_remove(inventory, hosts)
     kill_processes(names)
 
@@ -175,12 +180,18 @@ def _namespaces_to_remove(inventory: Inventory, hosts: Iterable[Host] | None) ->
 
 def of_cluster(cluster: str) -> list[str]:
     """Return the cluster's existing namespaces: one per host, plus the virtual switch."""
-    return [name for name in existing() if name.rpartition("-")[0] == f"fl-{cluster}"]
+    return [name for name in existing() if cluster_of(name) == cluster]
+
+
+def cluster_of(namespace: str) -> str:
+    """Return the cluster's part of a namespace's name, which is fl-<cluster>-<host>."""
+    cluster, _, _host = namespace.removeprefix("fl-").rpartition("-")
+    return cluster
 
 
 def existing() -> list[str]:
     """Return the names of all faultline namespaces on this machine."""
-    return sorted(path.name for path in NAMESPACES.glob("fl-*"))
+    return sorted(path.name for path in NAMESPACES.glob("fl-*") if namespace_exists(path))
 
 
 def pids(names: Iterable[str]) -> list[int]:
@@ -239,11 +250,11 @@ def _bridge_address(inventory: Inventory) -> str:
 def _interfaces(namespace: str) -> dict[str, Interface]:
     """Return a namespace's interfaces by name, or {} if the namespace is missing or broken."""
     # Check this without running `ip`, which may not be installed yet during a dry run.
-    if not _is_mounted(namespace):
+    if not namespace_exists(NAMESPACES / namespace):
         return {}
 
     result = subprocess.run(
-        ["ip", "-n", namespace, "-j", "addr"], capture_output=True, text=True, check=False
+        [*_ip_in(namespace), "-j", "addr"], capture_output=True, text=True, check=False
     )
     if result.returncode != 0 or not result.stdout:
         return {}
@@ -279,13 +290,9 @@ def _is_attached(inventory: Inventory, host: Host, switch_interfaces: dict[str, 
     return _is_configured(host_interfaces, "eth0", _with_prefix(inventory, host.address))
 
 
-def _is_mounted(name: str) -> bool:
-    """Return True if the namespace is mounted.
-
-    Checking that its file exists is not enough, because an interrupted `ip netns add` leaves a
-    plain file behind.
-    """
-    return os.path.ismount(NAMESPACES / name)
+def _ip_in(namespace: str) -> list[str]:
+    """Return the command that runs `ip` in a namespace."""
+    return [*nsenter(NAMESPACES / namespace), "ip"]
 
 
 def _run_ip(commands: list[str], *, namespace: str = "", prefix: Sequence[str] = ()) -> None:
@@ -296,7 +303,7 @@ def _run_ip(commands: list[str], *, namespace: str = "", prefix: Sequence[str] =
     if not commands:
         return
 
-    ip = ["ip", "-n", namespace] if namespace else ["ip"]
+    ip = _ip_in(namespace) if namespace else ["ip"]
     result = subprocess.run(
         [*prefix, *ip, "-batch", "-"],
         input="\n".join(commands) + "\n",
