@@ -15,8 +15,9 @@ enter=(nsenter "--net=/run/netns/$netns")
 address_of() { echo "$subnet.${1#v}"; }
 
 network_up() {
-    if [ ! -e "/run/netns/$netns" ]; then
+    if ! mountpoint -q "/run/netns/$netns"; then
         say "Creating a bridge in the network namespace $netns"
+        network_down # A restarted container keeps the namespace's file.
         ip netns add "$netns"
     fi
     # Every step is idempotent, so it is safe to rerun after an interruption.
@@ -35,5 +36,5 @@ network_down() {
     [ ! -e "/run/netns/$netns" ] || ip netns del "$netns"
 }
 
-inside() { ip -netns "$netns" "$@"; }
+inside() { "${enter[@]}" ip "$@"; }
 has_link() { inside link show dev "$1" >/dev/null 2>&1; }
