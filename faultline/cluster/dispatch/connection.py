@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import shlex
 import signal
-from typing import Any, NoReturn
+import sys
+from typing import IO, Any, NoReturn
 
 import fabric  # type: ignore[import-untyped]
 from fabric.exceptions import NothingToDo  # type: ignore[import-untyped]
 from fabric.tasks import ConnectionCall  # type: ignore[import-untyped]
 from invoke.exceptions import Exit
+from invoke.runners import Local, Runner
 from invoke.tasks import Call
 from invoke.terminals import pty_size
 
@@ -69,6 +71,8 @@ class Connection(fabric.Connection):  # type: ignore[misc]
         super().__init__(name, user="root", config=fabric.Config(lazy=True))
         self.config = config or fabric.Config(overrides={"load_ssh_configs": False})
         self.config.runners.remote = _make_runner
+        if self.config.runners.local is Local:
+            self.config.runners.local = LocalRunner
 
         # Normal assignment would store these in the config, which all `fab` connections share.
         self.__dict__.update(
@@ -121,7 +125,24 @@ class Connection(fabric.Connection):  # type: ignore[misc]
     shell = forward_local = forward_remote = create_session = _refuse
 
 
-class SessionRunner(fabric.Remote):  # type: ignore[misc]
+class _OptionalStdin(Runner):
+    """Lets a runner work if `sys.stdin` cannot be read, as when pytest is capturing the output."""
+
+    def read_our_stdin(self, input_: IO[Any]) -> str | None:
+        try:
+            return super().read_our_stdin(input_)
+        except OSError:
+            if input_ is not sys.stdin:
+                raise
+        # An empty string closes the command's input, which a watcher still needs for its answers.
+        return None if self.watchers else ""
+
+
+class LocalRunner(_OptionalStdin, Local):
+    """The runner for `Connection.local`."""
+
+
+class SessionRunner(_OptionalStdin, fabric.Remote):  # type: ignore[misc]
     """A Fabric runner that uses a `Session` instead of a paramiko channel."""
 
     session: Session

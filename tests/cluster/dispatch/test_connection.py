@@ -86,8 +86,7 @@ def cluster(
 
 
 @pytest.fixture
-def c(cluster: TestCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Connection]:
-    monkeypatch.setattr("sys.stdin", io.StringIO())  # Fabric reads stdin, which pytest forbids
+def c(cluster: TestCluster) -> Iterator[Connection]:
     with faultline.Cluster(cluster.path).connection("h1") as connection:
         yield connection
 
@@ -192,6 +191,16 @@ def test_a_connection_supports_the_standard_fabric_features(
     ) as g:
         networks = {result.stdout for result in g.run("readlink /proc/self/ns/net").values()}
     assert len(networks) == (1 if cluster.inventory.cluster.connection == "loopback" else 2)
+
+
+def test_commands_get_an_empty_input_if_stdin_cannot_be_read(c, monkeypatch, tmp_path):
+    with (tmp_path / "output").open("w") as unreadable:  # like pytest's, even with `-s`
+        monkeypatch.setattr("sys.stdin", unreadable)
+        for run in (c.run, c.sudo, c.local):
+            assert run("cat").stdout == ""
+            answer = Responder("name: ", "Ada\n")
+            asked = run("printf 'name: '; head -n 1", watchers=[answer])
+            assert asked.stdout == "name: Ada\n"
 
 
 def test_file_transfers_preserve_contents_and_permissions(
