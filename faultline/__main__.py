@@ -11,13 +11,15 @@ def main() -> None:
     windows_advice.refuse_command()
     sys.path[:] = installed_first()
     load_packages()
-    from provision.software.extras import install_command  # noqa: PLC0415 - needs the new path
+    from provision.software.extras import require_control  # noqa: PLC0415 - needs the new path
 
     try:
-        from faultline.program import run  # noqa: PLC0415 - needs the optional "control" extra
+        require_control()
     except ModuleNotFoundError as error:
-        sys.stderr.write(f"{error.name} is not installed. Run:\n{install_command('control')}\n")
+        sys.stderr.write(f"{error}\n")
         sys.exit(2)  # as for any other usage error
+
+    from faultline.program import run  # noqa: PLC0415 - needs the "control" extra
 
     run()
 

@@ -5,6 +5,10 @@ from faultline.cluster.dispatch.core_cluster import CoreCluster, groups_of
 from faultline.course.course_commands import CourseCommands, open_solution
 from faultline.dashboard.dashboard_commands import DashboardCommands
 from faultline.testing.testing_commands import ChaosCommands
+from provision.software.extras import require_control
+
+# Commands import their packages lazily, so a missing one would otherwise turn up halfway through.
+require_control()
 
 
 class AllCommands(CoreCluster, ChaosCommands, CourseCommands, DashboardCommands):

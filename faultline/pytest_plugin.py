@@ -67,7 +67,11 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @pytest.fixture(scope="session")
 def _faultline_clusters(pytestconfig: pytest.Config) -> Iterator[Clusters]:
-    from faultline.api import Cluster  # noqa: PLC0415
+    try:
+        from faultline.api import Cluster  # noqa: PLC0415
+    except ModuleNotFoundError as error:  # it says how to install the "control" extra
+        raise pytest.fail.Exception(str(error), pytrace=False) from None
+
     from faultline.testing.session_cluster import Clusters  # noqa: PLC0415
 
     def say(text: str) -> None:

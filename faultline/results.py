@@ -1,5 +1,6 @@
 """The result types returned by `faultline.Cluster` methods. See docs/reference/results.md."""
 
+import faultline.all_commands  # noqa: F401 - says how to install the packages needed below
 from faultline.cluster.counts.verify import Verification
 from faultline.cluster.counts.words import Counts
 from faultline.cluster.faults.fault_results import (

@@ -14,6 +14,17 @@ from pathlib import Path
 
 from provision.software.cache import IN_CHECKOUT, PACKAGES
 
+#: The packages of the "control" extra that are needed to set up and use any cluster.
+CONTROL_MODULES = ("fabric", "toml", "jinja2", "rich", "cloudpickle")
+
+
+def require_control() -> None:
+    """Raise ModuleNotFoundError, with the command to run, if the "control" extra is missing."""
+    for name in CONTROL_MODULES:
+        if find_spec(name) is None:
+            message = f"{name} is not installed. Run:\n{install_command('control')}"
+            raise ModuleNotFoundError(message, name=name)
+
 
 def install_command(extra: str) -> str:
     """Return a shell command that installs the optional dependencies named by ``extra``.

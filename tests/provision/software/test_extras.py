@@ -52,3 +52,21 @@ def test_faultline_suggests_installing_the_checkout_if_dependencies_are_missing(
     assert done.returncode == 2
     assert re.search(r"not installed.*\n.*pip install ", done.stderr)
     assert shlex.join(["--editable", f"{PACKAGES}[control]"]) in done.stderr
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "from faultline import Cluster",
+        "import faultline.results",
+        "sys.exit(pytest.main(['-p', 'faultline.pytest_plugin', '--disable-plugin-autoload']))",
+    ],
+)
+def test_python_callers_are_told_to_install_the_control_extra(statement, tmp_path):
+    (tmp_path / "test_it.py").write_text("def test_it(faultline_cluster): pass")
+    program = f"import sys, pytest; sys.modules['toml'] = None; {statement}"
+    command = [sys.executable, "-c", program]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    advice = f"toml is not installed. Run:\n{extras.install_command('control')}"
+    assert advice in done.stdout + done.stderr
