@@ -186,7 +186,8 @@ class Cluster(AllCommands):
         """Switch this thread to a host's network for the duration of a `with` block.
 
         Sockets created in the block remain usable afterwards, from any thread. Existing threads and
-        thread pools are not affected, so use `clients` if your library relies on them.
+        thread pools are not affected, so use `clients` if your library relies on them. Without
+        root, neither are subprocesses or the sockets of C libraries.
 
         Raises Error if the host is unknown or remote, if its namespace cannot be entered, or if an
         event loop is running in this thread.

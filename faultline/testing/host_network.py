@@ -12,7 +12,7 @@ from functools import wraps
 from pathlib import Path
 from typing import Any, TypeVar
 
-from provision import own_namespaces
+from faultline.testing.socket_source import SocketSource
 from provision.connect.local_connectors import enter
 
 T = TypeVar("T")
@@ -25,17 +25,11 @@ _addresses: dict[str, dict[int, str]] = {}
 
 @contextmanager
 def inside(namespace: Path) -> Iterator[None]:
-    """Make this thread create its sockets in another network namespace.
+    """Move this thread into another network namespace, which requires root.
 
     ``namespace`` is the path to the namespace. Raises OSError if it does not exist or permission is
     denied.
     """
-    os.stat(namespace)  # fail now, rather than when the first socket is created
-    if own_namespaces.is_only_user():
-        with _redirecting_python_sockets(namespace):
-            yield
-        return
-
     with open("/proc/thread-self/ns/net", "rb") as previous_namespace:
         enter(namespace)
         try:
@@ -45,8 +39,8 @@ def inside(namespace: Path) -> Iterator[None]:
 
 
 class _ThreadState(threading.local):
-    #: Where this thread's sockets are created, if it cannot enter that namespace itself.
-    namespace: Path | None = None
+    #: Where this thread's sockets come from, if it cannot enter their namespace itself.
+    source: SocketSource | None = None
 
 
 _thread = _ThreadState()
@@ -55,21 +49,17 @@ _original_thread_start = threading.Thread.start
 
 
 @contextmanager
-def _redirecting_python_sockets(namespace: Path) -> Iterator[None]:
-    """Use short-lived helper threads to create sockets in a network namespace.
-
-    The calling thread cannot enter the namespace itself, because without root it could not switch
-    back to the machine's network.
-    """
+def sockets_from(source: SocketSource) -> Iterator[None]:
+    """Make this thread's Python code get its sockets from ``source``. This works without root."""
     socket.socket.__init__ = _init_socket_inside  # type: ignore[method-assign]
     threading.Thread.start = _start_thread_inside  # type: ignore[method-assign]
 
-    previous_namespace = _thread.namespace
-    _thread.namespace = namespace
+    previous_source = _thread.source
+    _thread.source = source
     try:
         yield
     finally:
-        _thread.namespace = previous_namespace
+        _thread.source = previous_source
 
 
 def _start_thread_inside(self: threading.Thread) -> None:
@@ -78,11 +68,11 @@ def _start_thread_inside(self: threading.Thread) -> None:
     New threads only inherit the namespace automatically when faultline runs as root. This function
     emulates that behavior for unprivileged users.
     """
-    if namespace := _thread.namespace:
+    if source := _thread.source:
         original_run = self.run
 
         def run_inside() -> None:
-            _thread.namespace = namespace
+            _thread.source = source
             original_run()
 
         self.run = run_inside  # type: ignore[method-assign]
@@ -98,35 +88,16 @@ def _init_socket_inside(
     fileno: int | None = None,
 ) -> None:
     """Like `socket.__init__`, but create the socket in the calling thread's chosen namespace."""
-    if fileno is None and _thread.namespace:
-        fileno = _create_socket_in(_thread.namespace, family, type, proto)
+    if fileno is None and _thread.source:
+        fileno = _thread.source.create(family, type, proto)
     _original_socket_init(self, family, type, proto, fileno)
-
-
-def _create_socket_in(namespace: Path, family: int, type: int, proto: int) -> int:
-    """Have a helper thread enter a namespace and create a socket there. Return its descriptor."""
-    outcomes: list[int | OSError] = []
-
-    def create_socket() -> None:
-        try:
-            enter(namespace)
-            outcomes.append(socket.socket(family, type, proto).detach())
-        except OSError as error:
-            outcomes.append(error)
-
-    helper = threading.Thread(target=create_socket)
-    _original_thread_start(helper)
-    helper.join()
-
-    outcome = outcomes[0]
-    if isinstance(outcome, OSError):
-        raise outcome
-    return outcome
 
 
 def _thread_network() -> int:
     """Return the inode of the network namespace in which this thread creates its sockets."""
-    return os.stat(_thread.namespace or "/proc/thread-self/ns/net").st_ino
+    if _thread.source:
+        return _thread.source.network
+    return os.stat("/proc/thread-self/ns/net").st_ino
 
 
 def socket_network(connection: socket.socket) -> int | None:

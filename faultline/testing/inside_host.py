@@ -9,10 +9,14 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext
 from faultline.cluster.commands.command import Error
 from faultline.cluster.dispatch import command_process
 from faultline.testing import host_network
+from faultline.testing.socket_source import SocketSource
+from faultline_common.reporting.exit_codes import CommandError
+from faultline_common.wording import sentence
+from provision import own_namespaces
 from provision.connect import proxies
-from provision.connect.factory import capabilities
+from provision.connect.factory import capabilities, connect_from_outside
 from provision.connect.local_connectors import NAMESPACES
-from provision.inventory.schema import Inventory
+from provision.inventory.schema import Host, Inventory
 from provision.software.cache import IN_CHECKOUT
 
 
@@ -29,25 +33,42 @@ def enter_host_network(inventory: Inventory, name: str) -> AbstractContextManage
     if not capabilities(inventory).has_namespace:
         return nullcontext()  # the hosts already share this process's network
 
-    namespace = NAMESPACES / inventory.namespace(inventory.host(name))
     command_process.start()  # the fork server must start outside the host's network
 
     with ExitStack() as stack:
         try:
-            stack.enter_context(host_network.inside(namespace))
+            stack.enter_context(_network_of(inventory, inventory.host(name)))
         except OSError as error:
-            raise Error(_explain_failure(name, error)) from None
+            program = "fab" if IN_CHECKOUT else "faultline"
+            raise Error(
+                f"Cannot enter {name}'s namespace: {sentence(error.strerror)}"
+                f" Run `{program} provision`."
+            ) from None
+        except CommandError as error:
+            raise Error(str(error)) from None
 
         host_network.register_names({host.name: host.address for host in inventory.hosts})
         return stack.pop_all()
+
+
+def _network_of(inventory: Inventory, host: Host) -> AbstractContextManager[None]:
+    """Return a context manager in which this thread's sockets belong to a host's network."""
+    is_real_root = os.geteuid() == 0 and not own_namespaces.is_only_user()
+    if is_real_root:
+        return host_network.inside(NAMESPACES / inventory.namespace(host))
+
+    with connect_from_outside(inventory, host) as connector:
+        return host_network.sockets_from(SocketSource(connector.enter()))
 
 
 def _require_enterable(inventory: Inventory, name: str) -> None:
     __tracebackhide__ = True
     if _is_event_loop_running():
         raise Error(
-            "inside() would affect every task on this event loop. Start the loop inside the"
-            f" block instead: `with cluster.inside({name!r}): asyncio.run(...)`."
+            "inside() would affect every task on this event loop. In a notebook or a coroutine,"
+            " put the `with` block in a plain function, and call it with"
+            " `await asyncio.to_thread(function)`. For async code, start a new loop inside the"
+            " block with `asyncio.run(...)`."
         )
 
     if not capabilities(inventory).is_local:
@@ -62,14 +83,3 @@ def _is_event_loop_running() -> bool:
     # asyncio is slow to import, and there cannot be a loop unless the caller has imported it.
     asyncio = sys.modules.get("asyncio")
     return asyncio is not None and asyncio._get_running_loop() is not None
-
-
-def _explain_failure(name: str, error: OSError) -> str:
-    """Say why a host's namespace could not be entered, and what to do about it."""
-    program = "fab" if IN_CHECKOUT else "faultline"
-    if os.geteuid() != 0:
-        return (
-            f"Cannot enter {name}'s namespace without root."
-            f" Run your tests with `{program} exec pytest`."
-        )
-    return f"Cannot enter {name}'s namespace: {error.strerror}. Run `{program} provision`."

@@ -37,7 +37,7 @@ def cluster(
     """A cluster in which only h1's network namespace exists.
 
     Each test runs as root and as an ordinary user. `Cluster.inside` works differently for an
-    ordinary user, whose threads cannot leave a host's namespace.
+    ordinary user, who gets a host's sockets from a helper process.
     """
     monkeypatch.setattr(own_namespaces, "is_only_user", lambda: request.param != "root")
     name = unprovisioned.inventory.namespace(unprovisioned.inventory.host("h1"))
@@ -82,13 +82,22 @@ def test_host_names_resolve_inside_a_host(cluster):
         socket.getaddrinfo("h2", 7000, flags=socket.AI_NUMERICHOST)
 
 
-def test_entering_a_host_from_a_coroutine_raises_an_error(cluster):
-    async def coroutine() -> None:
-        with cluster.inside("h1"):
-            pass
+def test_a_coroutine_is_told_to_enter_a_host_from_a_thread(cluster):
+    def function() -> int | None:
+        with cluster.inside("h1"), socket.socket() as created:
+            return host_network.socket_network(created)
 
-    with pytest.raises(faultline.Error, match="loop inside the block"):
-        asyncio.run(coroutine())
+    async def notebook_cell() -> int | None:
+        with pytest.raises(faultline.Error, match=r"await asyncio.to_thread\(function\)"):
+            function()
+        return await asyncio.to_thread(function)
+
+    assert asyncio.run(notebook_cell()) == function() != os.stat("/proc/self/ns/net").st_ino
+
+
+def test_an_invalid_socket_is_refused_inside_a_host_as_it_is_outside(cluster):
+    with cluster.inside("h1"), pytest.raises(OSError, match="Protocol not supported"):
+        socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_UDP)
 
 
 def test_the_original_network_is_restored_after_an_exception(cluster):
