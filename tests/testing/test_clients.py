@@ -10,6 +10,7 @@ import re
 import socket
 import threading
 import time
+import unittest
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -203,6 +204,42 @@ def test_invalid_arguments_are_rejected_before_clients_start(cluster: faultline.
         (lambda history, host: lock, {}, "connections inside the client function"),
     ):
         with pytest.raises(faultline.Error, match=message), cluster.clients(function, **options):
+            pass
+
+
+def test_a_client_explains_why_it_cannot_stop_at_a_breakpoint(cluster, monkeypatch):
+    monkeypatch.delenv("PYTHONBREAKPOINT", raising=False)
+
+    def stops(history, host):
+        breakpoint()
+        print("went on")
+
+    error = pytest.raises(faultline.Error, match=r"cannot use breakpoint\(\).* Use print\(\)")
+    with error, cluster.clients(stops, hosts="h1"):
+        pass
+
+
+class TestClientsInATestCase(unittest.TestCase):
+    @pytest.fixture(autouse=True)
+    def _use_cluster(self, cluster):
+        self.cluster = cluster
+
+    def setUp(self):
+        self.key = str(uuid.uuid4())
+        self.callbacks = [self.writes_key]  # this refers back to `self`
+        self.lock = threading.Lock()
+
+    def writes_key(self, history, host):
+        with history.write("key", self.key):
+            self.assertEqual(self.callbacks, [self.writes_key])  # noqa: PT009
+
+    def test_a_method_gets_the_attributes_that_can_be_copied(self):
+        with self.cluster.clients(self.writes_key, hosts="h1") as history:
+            pass
+        assert [operation.value for operation in operations(history)] == [self.key]
+
+        error = pytest.raises(faultline.Error, match=r"self\.lock cannot be pickled")
+        with error, self.cluster.clients(lambda history, host: self.lock.acquire(), hosts="h1"):
             pass
 
 

@@ -236,7 +236,8 @@ def _pickle_work(plan: ClientPlan) -> bytes:
     except (TypeError, pickle.PicklingError) as error:
         raise Error(
             f"Cannot send the client to another process: {sentence(error)}"
-            " Create connections inside the client function."
+            " Create connections inside the client function. If it uses `self` or another object"
+            " that holds a connection, make it a nested function that uses only plain values."
         ) from None
 
 

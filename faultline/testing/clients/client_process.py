@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import faulthandler
 import inspect
+import io
 import mmap
 import os
 import pickle
@@ -20,6 +21,7 @@ import threading
 import time
 import traceback
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import partial
@@ -27,7 +29,7 @@ from typing import NoReturn
 
 from faultline.history.journal import Journal
 from faultline.history.recording import History, NoAnswer, clock
-from faultline.testing.clients.channel import call
+from faultline.testing.clients.channel import FatalError, call
 from faultline.testing.clients.restore_globals import install_import_hook
 from provision.agent.programs.process_tree import KILL_PROGRAM
 from provision.agent.programs.reaper import adopt_orphans, exit_with
@@ -242,6 +244,7 @@ def _wait_for_exit(client_pid: int) -> int:
 def _run_client(settings: ClientSettings, counter: _ValueCounter) -> NoReturn:
     """Run the client function and exit. If it fails, print the traceback and exit with code 1."""
     _enable_stack_traces()
+    sys.stdin = _NoTerminal(open(os.devnull, "rb"))  # noqa: SIM115 - stays open
 
     exit_code = 1
     try:
@@ -258,7 +261,28 @@ def _run_client(settings: ClientSettings, counter: _ValueCounter) -> NoReturn:
         user_frames = error.__traceback__.tb_next if error.__traceback__ else None
         traceback.print_exception(error.with_traceback(user_frames))
     finally:
+        _save_coverage()
         os._exit(exit_code)  # do not wait for threads that libraries left running
+
+
+class _NoTerminal(io.TextIOWrapper):
+    """A client's standard input. It tells the user why a prompt, such as pdb's, cannot work."""
+
+    def readline(self, size: int = -1) -> NoReturn:  # type: ignore[override]  # noqa: ARG002
+        raise FatalError(
+            "A client runs in a separate process without a terminal, so it cannot use breakpoint()"
+            " or input(). Use print() instead, and read its output in the directory `history.run`."
+            ' To step through a client, set [cluster] connection = "loopback" and use your'
+            " editor's debugger."
+        )
+
+
+def _save_coverage() -> None:
+    """If coverage.py is measuring this process, save its data, which `os._exit` would lose."""
+    coverage = sys.modules.get("coverage")
+    with suppress(Exception):  # the client must exit, whatever happens here
+        if coverage and (measurement := coverage.Coverage.current()):
+            measurement.save()
 
 
 def _enable_stack_traces() -> None:

@@ -13,9 +13,7 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import spec_from_file_location
 from types import ModuleType
-from typing import NoReturn
 
-from faultline.testing.clients.channel import FatalError
 from faultline.testing.clients.globals_snapshot import Snapshot
 from faultline.testing.clients.introspection import (
     DEFINITIONS,
@@ -26,7 +24,7 @@ from faultline.testing.clients.introspection import (
     parts_of,
     set_part,
 )
-from faultline.testing.clients.pickling import try_dumps
+from faultline.testing.clients.pickling import Unavailable, try_dumps
 
 #: A function that asks the test for the snapshot of the module with a given name.
 FetchSnapshot = Callable[[str], Snapshot]
@@ -118,22 +116,6 @@ class _Finder:
 
         loader = self._loader_class(name, file) if self._loader_class else None
         return spec_from_file_location(name, file, loader=loader)
-
-
-class Unavailable:
-    """Stands in for a value that could not be copied. The client fails if it uses the value."""
-
-    def __init__(self, name: str) -> None:
-        self._name = name
-
-    def _fail(self, *_: object, **__: object) -> NoReturn:
-        raise FatalError(
-            f"The test's value of {self._name} cannot be pickled, so clients cannot use it."
-            " Create connections and mocks inside the client function."
-        )
-
-    __getattr__ = __getitem__ = __call__ = __enter__ = __exit__ = _fail
-    __bool__ = __eq__ = __hash__ = __repr__ = _fail
 
 
 class _Restorer:
