@@ -17,7 +17,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import cache
 from pathlib import Path
 from socket import gethostname
@@ -174,7 +174,7 @@ def enter(cluster: str = "rootless") -> None:
         sys.stdout.flush()  # or the child would inherit the buffered output
         sys.stderr.flush()
         # The parent stays outside the namespaces, to clean up after the command.
-        if child := os.fork():
+        if child := _fork_without_debugger():
             exit_code = _wait(child)
             _stop_holder_if_unused(data, lock)
             os._exit(exit_code)
@@ -184,6 +184,21 @@ def enter(cluster: str = "rootless") -> None:
         scopes.leave_login(os.getpid(), cluster, "command")
         _join(holder)
         _act_as_root()
+
+
+def _fork_without_debugger() -> int:
+    """Like `os.fork`, but keep debugpy from starting its threads in the child.
+
+    A process with several threads cannot join a user namespace. debugpy gets here if a test that is
+    being debugged runs the `faultline` command.
+    """
+    unfollowed = getattr(sys.modules.get("pydevd"), "skip_subprocess_arg_patch", nullcontext)
+    with unfollowed():
+        child = os.fork()
+
+    if child == 0 and "pydevd" in sys.modules:
+        sys.settrace(None)  # without those threads, the child could stop but never resume
+    return child
 
 
 def _act_as_root() -> None:
@@ -333,7 +348,7 @@ def _join(holder: int) -> None:
     os.chdir(working_directory)
 
     # A process stays in its PID namespace. Only its children enter the one that it has joined.
-    if child := os.fork():
+    if child := _fork_without_debugger():
         os._exit(_wait(child))
 
     libc.prctl(PR_SET_PDEATHSIG, signal.SIGTERM)  # do not outlive the parent

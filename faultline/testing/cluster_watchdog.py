@@ -7,7 +7,6 @@ files. A watchdog process shares the lock, and takes over if pytest dies.
 from __future__ import annotations
 
 import subprocess
-import sys
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -15,6 +14,7 @@ from pathlib import Path
 import toml
 
 from cgroups import dispositions, scopes
+from faultline.cluster.dispatch.helper_python import HELPER_PYTHON
 from faultline.cluster.dispatch.temporary_cluster import destroy
 from faultline.imports import PREAMBLE
 from faultline.testing.reservation_lock import COPY_SUFFIX, Lock, lock_path, try_lock
@@ -24,8 +24,16 @@ from provision.inventory.schema import Inventory
 
 #: The watchdog retries, because a command that pytest started may still be shutting down.
 ATTEMPTS = 10
-#: The watchdog's program. Its standard input is a pipe that closes when pytest dies.
-WATCHDOG = f"{PREAMBLE} sys.stdin.read(); from {__name__} import take_over; take_over(sys.argv[1:])"
+#: The watchdog's program. Its standard input is a pipe that closes when pytest dies. The first line
+#: moves it to the background, because a debugger's stop button kills all of pytest's descendants.
+#: The second line dismisses it.
+WATCHDOG = f"""{PREAMBLE}
+import os
+sys.stdin.readline()
+if os.fork() == 0 and not sys.stdin.readline():
+    from {__name__} import take_over
+    take_over(sys.argv[1:])
+"""
 
 
 @contextmanager
@@ -41,25 +49,33 @@ def destroyed_afterwards(inventory: Inventory, locks: Sequence[Lock]) -> Iterato
         try:
             # The cluster survives a logout, so its watchdog must too.
             scopes.leave_login(watchdog.pid, inventory.cluster.name, "watchdog")
+            _move_to_background(watchdog)
             yield
         finally:
             _destroy_described_cluster(name_lock)
-            watchdog.kill()
+            watchdog.communicate(b"\n")  # its output ends when it exits
 
 
 def _start_watchdog(locks: Sequence[Lock]) -> subprocess.Popen[bytes]:
     """Start a process that inherits the locks, and calls `take_over` when this one is gone."""
     arguments = [f"{lock.descriptor}:{lock.path}" for lock in locks]
     return subprocess.Popen(
-        [sys.executable, "-P", "-c", WATCHDOG, *arguments],
+        [*HELPER_PYTHON, "-c", WATCHDOG, *arguments],
         stdin=subprocess.PIPE,
-        stdout=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
         stderr=subprocess.DEVNULL,
         pass_fds=[lock.descriptor for lock in locks],
         cwd="/",
         start_new_session=True,
         preexec_fn=dispositions.reset_in_child(),  # noqa: PLW1509 - takes no locks
     )
+
+
+def _move_to_background(watchdog: subprocess.Popen[bytes]) -> None:
+    assert watchdog.stdin  # noqa: S101 - narrows the type
+    watchdog.stdin.write(b"\n")
+    watchdog.stdin.flush()
+    watchdog.wait()
 
 
 def take_over(arguments: Sequence[str]) -> None:

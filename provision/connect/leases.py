@@ -141,7 +141,10 @@ class Lease:
 
         if holder is None:
             _needed_leases.append(self)
-            Thread(target=self._keep_renewing, daemon=True).start()
+            renewer = Thread(target=self._keep_renewing, daemon=True)
+            # debugpy and PyCharm would otherwise suspend it while a test is at a breakpoint.
+            renewer.pydev_do_not_trace = True  # type: ignore[attr-defined]
+            renewer.start()
         return holder
 
     def _request(self, wait_seconds: float) -> Holder | None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
+import psutil
 import pytest
 
 import faultline
@@ -165,6 +166,9 @@ def test_a_session_waits_until_a_killed_session_has_released_its_port(tmp_path, 
 
             def kill_the_first_run(message):
                 messages.append(message)
+                # A debugger's stop button kills the descendants too.
+                for descendant in psutil.Process(first_run.pid).children(recursive=True):
+                    descendant.kill()
                 first_run.kill()
 
             reservation = Reservation(session, second.path, say=kill_the_first_run)

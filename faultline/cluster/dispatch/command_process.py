@@ -16,14 +16,12 @@ from typing import IO, NamedTuple
 
 from cgroups import dispositions, processes
 from faultline.cluster.commands.command import Options, Reply
+from faultline.cluster.dispatch.helper_python import HELPER_PYTHON
 from faultline.imports import PREAMBLE
 from faultline_common.reporting.exit_codes import CommandError
 from provision.connect.unnamed_file import unnamed_file
 from provision.inventory import renaming
 
-#: Newer Python versions warn when a multithreaded process forks (see agent_fork.py), and the user
-#: may have turned warnings into errors.
-PYTHON = (sys.executable, "-P", "-W", "ignore::DeprecationWarning")
 #: The server's program. It loads every command, including those of the tools.
 SERVER = (
     f"{PREAMBLE} from faultline.api import COMMANDS;"
@@ -142,7 +140,7 @@ def _launch_server() -> socket.socket:
         # This does not block, because the server moves itself to the background. It must not remain
         # our child, or a caller that waits for all its children would hang.
         subprocess.run(
-            [*PYTHON, "-c", SERVER, str(server_end.fileno()), server_label()],
+            [*HELPER_PYTHON, "-c", SERVER, str(server_end.fileno()), server_label()],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
