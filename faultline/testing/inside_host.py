@@ -53,12 +53,13 @@ def enter_host_network(inventory: Inventory, name: str) -> AbstractContextManage
 
 def _network_of(inventory: Inventory, host: Host) -> AbstractContextManager[None]:
     """Return a context manager in which this thread's sockets belong to a host's network."""
+    with connect_from_outside(inventory, host) as connector:
+        enter_host = connector.enter()  # raises ConnectionFailed if the namespace is missing
+
     is_real_root = os.geteuid() == 0 and not own_namespaces.is_only_user()
     if is_real_root:
         return host_network.inside(NAMESPACES / inventory.namespace(host))
-
-    with connect_from_outside(inventory, host) as connector:
-        return host_network.sockets_from(SocketSource(connector.enter()))
+    return host_network.sockets_from(SocketSource(enter_host))
 
 
 def _require_enterable(inventory: Inventory, name: str) -> None:
