@@ -511,7 +511,7 @@ def _isolation_warnings(plan: Plan, host: Host) -> list[str]:
 
 
 def _note_unexpected_runtimes(plan: Plan) -> None:
-    """Warn if a program runs another executable than the user's shell would."""
+    """Warn if the user's shell would run a different executable than a program does."""
     if not capabilities(plan.inventory).is_local:  # the shell knows nothing about remote hosts
         return
 

@@ -94,7 +94,7 @@ def _lowest_allowed_port(inventory: Inventory) -> int:
 
 
 def _has_own_user(inventory: Inventory) -> bool:
-    """Return False if the programs run as whoever provisions the cluster."""
+    """Return False if the programs run as the user who provisions the cluster."""
     return inventory.worker_user != "root"
 
 
