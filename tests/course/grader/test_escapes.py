@@ -18,6 +18,7 @@ import pytest
 from faultline.course.grader.course_environment import prepare
 from faultline.course.grader.input_data import Data
 from faultline.course.grader.judge import judge
+from faultline.course.grader.sandbox import limits, paths, run_reaper
 from faultline.course.grader.sandbox.sandbox_messages import Outcome, Task
 from tests.machine import require_root
 from tests.netns import CHECKOUT, poll
@@ -162,3 +163,14 @@ def test_a_submission_cannot_escape_the_sandbox_or_exceed_its_limits(folder: Pat
     # None of the submission's processes survive the run.
     pgrep = ["pgrep", "-u", str(USER)]
     poll(lambda: subprocess.run(pgrep, capture_output=True, check=False).returncode == 1)
+
+
+def test_limits_that_are_reached_between_two_samples_are_all_reported(monkeypatch):
+    monkeypatch.setattr(paths, "IS_SANDBOXED", True)
+    monkeypatch.setattr(limits, "FOLDERS", ())
+    monkeypatch.setattr(run_reaper, "all_processes", list)
+    task = Task("none", "/data/*", 60, USER, memory=-1, processes=0)  # both are already reached
+    watched = limits.Limits(task)
+
+    assert "MB of memory" in watched.poll()
+    assert "to run more than 0 processes and threads" in watched.refused()

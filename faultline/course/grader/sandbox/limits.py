@@ -88,14 +88,15 @@ class Limits:
         """Sample resource usage. Return why the submission must be stopped, or "" to continue."""
         task = self._task
         self.memory = max(self.memory, _memory_of_submission_and_redis())
-        if self.memory > task.memory:
-            return f"The submission and Redis used more than {task.memory >> 20} MB of memory."
 
         # The kernel's limit counts zombies too.
         threads = sum(survey(self._processes_and_zombies(), psutil.Process.num_threads).values())
-        if paths.IS_SANDBOXED:
+        if paths.IS_SANDBOXED:  # do this first, because this may be the last sample
             self._note_exhausted_limits(threads)
-        elif threads > task.processes:
+
+        if self.memory > task.memory:
+            return f"The submission and Redis used more than {task.memory >> 20} MB of memory."
+        if threads > task.processes and not paths.IS_SANDBOXED:
             return f"The submission tried {self._too_many_processes}."
         return ""
 
